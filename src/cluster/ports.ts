@@ -50,8 +50,11 @@ export interface Replica {
   resolveLocks(migration: Migration): Promise<ResolvedLocks>;
   /** Returns this proxy's clients whose locks conflict with `locks`. */
   tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;
-  /** Announces that a local transaction is about to be prepared in this database, and will have to be decoded. */
-  expectWrite(database: string): void;
+  /**
+   * Announces that a local transaction is about to be prepared in this database, and will have to be decoded.
+   * `outcome` resolves when its commit has succeeded or failed.
+   */
+  expectWrite(database: string, outcome?: Promise<unknown>): void;
   notificationsOf(database: string): Pick<Notifications, 'deferDelivery' | 'release' | 'delivery'>;
   /** Registers an unprepared transaction, which its session keeps open until the outcome is known. */
   registerUnprepared(gid: Gid, database: string, unprepared: UnpreparedTransaction): void;

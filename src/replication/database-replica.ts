@@ -439,6 +439,7 @@ export class DatabaseReplica {
           own,
           events,
           closed,
+          maySleep: () => this.#reader.maySleep,
           unprepared: this.#options.unprepared,
           secret: this.#options.secret,
           subtransactions: subtransactionsOf(this.#watch),
@@ -456,8 +457,8 @@ export class DatabaseReplica {
   }
 
   /** Resumes decoding if it is suspended, because a local transaction is about to be prepared in this database. */
-  expectWrite(): void {
-    this.#reader.expect();
+  expectWrite(outcome?: Promise<unknown>): void {
+    this.#reader.expect(outcome);
   }
 
   #onClosed(error: Error): void {

@@ -407,10 +407,10 @@ export class LocalReplica {
   }
 
   /** Makes sure that the database is being decoded, because a local transaction is about to be prepared in it. */
-  expectWrite(database: string): void {
+  expectWrite(database: string, outcome?: Promise<unknown>): void {
     // There is no need to await a reconnect: a newly opened database starts with its decoder running.
     void this.#databases.lost.need(database);
-    this.#databases.get(database)?.expectWrite();
+    this.#databases.get(database)?.expectWrite(outcome);
   }
 
   registerUnprepared(gid: Gid, database: string, held: UnpreparedTransaction): void {

@@ -289,7 +289,6 @@ export class ClientCommits implements Commits {
     onBlocked,
   }: CommitRequest): PendingCommit {
     const { replica } = this.#options;
-    replica.expectWrite(database);
     if (unprepared !== undefined) replica.registerUnprepared(gid, database, unprepared);
     this.#revealed.delete(gid);
     const everywhere = level === 'remote_apply';
@@ -307,6 +306,7 @@ export class ClientCommits implements Commits {
         onBlocked,
       }),
     );
+    replica.expectWrite(database, outcome);
     this.#node.step({
       type: 'begin',
       gid,

@@ -85,6 +85,8 @@ export interface DecoderOptions extends WalsenderOptions {
   readonly secret: string;
   /** Whether to restart the walsender now to free its memory; see walsender-replacement.ts. */
   readonly needsReplacement: (relations: number, received: Lsn) => boolean;
+  /** Whether the walsender may sleep between status updates, because no commit waits for it. */
+  readonly maySleep?: () => boolean;
 }
 
 /** The number of decoded bytes between two calls of `handlers.decoding`. */
@@ -145,6 +147,7 @@ export class Decoder {
       keepalive: (position) => this.#onKeepalive(position),
       closed: (error) => this.#onError(error),
       confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
+      maySleep: () => options.maySleep?.() === true && this.isIdle,
       received: () => this.#received,
       isInTransaction: () => this.#current !== undefined,
       restarting: () => {
@@ -236,6 +239,11 @@ export class Decoder {
    */
   offer(xid: number, gid: Gid): boolean {
     return this.#streamed.offer(xid, gid, (name) => this.#options.handlers.wants(name));
+  }
+
+  /** Makes a sleeping walsender continue; see `maySleep`. */
+  wake(): void {
+    this.#walsender.wake();
   }
 
   /** Resumes decoding after `handlers.changes` has returned false. */

@@ -1,6 +1,6 @@
 import { formatLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { Backend } from '../../wire/codes.ts';
+import { Backend, Frontend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { Message, readLsn } from '../pgoutput/messages.ts';
@@ -18,6 +18,8 @@ export interface StreamHandlers {
    * database reports its position only every 30 seconds.
    */
   readonly requestsReply?: boolean;
+  /** Whether the next messages may be delayed until the next status update, or until `wake` is called. */
+  readonly maySleep?: () => boolean;
 }
 
 /** Microseconds between the Unix epoch and PostgreSQL's, 2000-01-01. */
@@ -30,6 +32,12 @@ const BATCH_THRESHOLD = 64;
 /** The milliseconds between two batched reads of the socket. */
 const BATCH_INTERVAL = 0.5;
 const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));
+
+/**
+ * The number of keepalives after which a woken walsender may sleep again. A walsender sends a keepalive whenever it
+ * checks for more WAL, so it has read its backlog only at the second.
+ */
+const KEEPALIVES_BEFORE_SLEEP = 2;
 
 const isRow = (type: number): boolean => type === Message.insert || type === Message.update || type === Message.delete;
 
@@ -53,6 +61,9 @@ export class ReplicationStream {
   #isPaused = false;
   #isBatching = false;
   #batchReadAt = 0;
+  #isAsleep = false;
+  /** The number of keepalives since the last status update or call of `wake`. */
+  #keepalives = 0;
 
   /** `server` must be a replication connection to the slot's database. */
   constructor(server: ServerConnection, handlers: StreamHandlers) {
@@ -143,6 +154,24 @@ export class ReplicationStream {
     });
   }
 
+  /**
+   * Stops the walsender until the next status update. A walsender wakes up and sends a keepalive after each WAL flush,
+   * in whichever database, which costs far more than reading the same WAL in one pass.
+   *
+   * The protocol has no command for a pause. Instead, the first byte of the status update is sent early, and the
+   * walsender waits for the rest of the message.
+   */
+  #sleep(): void {
+    this.#isAsleep = true;
+    this.#server.writeUnconverted(Buffer.of(Frontend.copyData));
+  }
+
+  /** Makes a sleeping walsender continue. */
+  wake(): void {
+    this.#keepalives = 0;
+    if (this.#isAsleep) this.#sendStatus();
+  }
+
   stop(): void {
     this.#stopped = true;
     clearInterval(this.#timer);
@@ -154,13 +183,17 @@ export class ReplicationStream {
   #sendStatus(): void {
     const confirmed = this.#handlers.confirmed();
     const requestsReply = this.#handlers.requestsReply === true && !this.#stopped;
-    if (confirmed === ZERO_LSN && !requestsReply) return;
+    if (confirmed === ZERO_LSN && !requestsReply && !this.#isAsleep) return;
     const message = Buffer.allocUnsafe(34);
     message[0] = 0x72;
     for (const at of [1, 9, 17]) message.writeBigUInt64BE(confirmed, at);
     message.writeBigInt64BE(BigInt(Date.now()) * 1000n - POSTGRES_EPOCH, 25);
     message[33] = requestsReply ? 1 : 0;
-    this.#server.write(new FrontendWriter(64).copyData(message).take());
+    const update = new FrontendWriter(64).copyData(message).take();
+    if (this.#isAsleep) this.#server.writeUnconverted(update.subarray(1));
+    else this.#server.write(update);
+    this.#isAsleep = false;
+    this.#keepalives = 0;
   }
 
   #receive(bytes: Buffer, at: number, end: number): void {
@@ -177,5 +210,12 @@ export class ReplicationStream {
     if (bytes[at] !== 0x6b) return;
     this.#handlers.keepalive(readLsn(bytes, at + 1));
     if (bytes[at + 17] === 1) this.#sendStatus();
+    else this.#countKeepalive();
+  }
+
+  #countKeepalive(): void {
+    this.#keepalives += 1;
+    if (this.#keepalives < KEEPALIVES_BEFORE_SLEEP || this.#isAsleep || this.#stopped) return;
+    if (this.#handlers.maySleep?.() === true) this.#sleep();
   }
 }

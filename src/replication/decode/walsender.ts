@@ -126,6 +126,10 @@ export class Walsender {
     this.#stream?.resume();
   }
 
+  wake(): void {
+    this.#stream?.wake();
+  }
+
   stop(): void {
     this.#isStopped = true;
     this.#stream?.stop();
