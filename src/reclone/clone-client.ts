@@ -1,4 +1,5 @@
 import type { CloneReceiver } from '../cluster/ports.ts';
+import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { CloneMessage, CopyRequest, PeerMessage } from '../cluster/messages.ts';
 
@@ -26,6 +27,8 @@ interface Pending {
 const PIECE_BYTES = 1024 * 1024;
 /** Milliseconds to wait for a piece of the copy. It is long because the donor may first have to run a checkpoint. */
 const TIMEOUT = 120_000;
+/** Milliseconds between the requests of `keepAlive`. The donor abandons a copy after a minute without requests. */
+const KEEPALIVE_INTERVAL = 15_000;
 
 /** Fetches a copy of a donor's data over the peer link, one piece at a time. */
 export class CloneClient implements CloneReceiver {
@@ -39,14 +42,24 @@ export class CloneClient implements CloneReceiver {
   }
 
   /** Requests the piece at byte offset `from`. Rejects on the donor's error, a broken link or a timeout. */
-  read(donor: NodeId, from: number, request: CopyRequest): Promise<ClonePiece> {
+  read(donor: NodeId, from: number, request: CopyRequest, limit = PIECE_BYTES): Promise<ClonePiece> {
     return new Promise((resolve, reject) => {
       const id = ++this.#id;
       const timer = setTimeout(() => this.#fail('request timed out'), TIMEOUT);
       this.#pending = { donor, id, resolve, reject, timer };
       if (this.#stopped) return this.#fail('stopped');
-      if (!this.#send(donor, { t: 'clone', id, from, limit: PIECE_BYTES, ...request })) this.#fail('no link');
+      if (!this.#send(donor, { t: 'clone', id, from, limit, ...request })) this.#fail('no link');
     });
+  }
+
+  /**
+   * Waits for `loading`, and meanwhile requests empty pieces of a logical copy so that the donor does not abandon it.
+   * Loading one piece can take minutes, as when it completes a schema of thousands of tables.
+   */
+  async keepAlive(donor: NodeId, from: number, request: CopyRequest, loading: Promise<void>): Promise<void> {
+    const settled = Promise.allSettled([loading]).then(() => true);
+    while (!(await withTimeout(settled, KEEPALIVE_INTERVAL, false))) await this.read(donor, from, request, 0);
+    await loading;
   }
 
   onAnswer(from: NodeId, { id, clone, end, total, error, unlike }: CloneMessage): void {

@@ -293,7 +293,9 @@ export class Recloner {
       for (;;) {
         bytes += piece.bytes.length;
         this.#status = { state: 'copying', method, donor, bytes, total: Math.max(piece.total, bytes), problem: null };
-        await receiver.push(piece.bytes);
+        const loading = receiver.push(piece.bytes);
+        if (method === 'logical' && !piece.end) await this.#options.client.keepAlive(donor, bytes, request, loading);
+        else await loading;
         if (piece.end) break;
         piece = await this.#options.client.read(donor, bytes, request);
       }

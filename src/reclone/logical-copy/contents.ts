@@ -77,6 +77,15 @@ export async function readTables(connection: ServerConnection): Promise<SourceTa
   });
 }
 
+/** Returns the OID and the quoted name of every table, whether or not its rows are copied. */
+export function listTables(connection: ServerConnection): Promise<{ oid: string; name: string }[]> {
+  return ask(
+    connection,
+    `SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name FROM pg_catalog.pg_class c
+     JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND ${USER_SCHEMA}`,
+  );
+}
+
 /** Returns the partitioned and the unlogged tables, which are copied without rows. */
 export async function readEmptyTables(connection: ServerConnection): Promise<string[]> {
   const rows = await ask<{ schema: string; name: string }>(
@@ -227,22 +236,31 @@ export async function sequencePositions(connection: ServerConnection, writable: 
   return statements.join('\n');
 }
 
-/** Returns statements that create the large objects with their owners, privileges and comments, but without data. */
-export async function largeObjects(connection: ServerConnection): Promise<string> {
-  const rows = await ask<{ oid: string; owner: string; comment: string | null; acl: Acl }>(
-    connection,
-    `SELECT m.oid::pg_catalog.text AS oid, pg_catalog.pg_get_userbyid(m.lomowner) AS owner,
-       pg_catalog.obj_description(m.oid, 'pg_largeobject') AS comment, ${aclOf('m.lomacl')} AS acl
-     FROM pg_catalog.pg_largeobject_metadata m ORDER BY m.oid`,
-  );
-  return rows
-    .flatMap(({ oid, owner, comment, acl }) => [
-      `SELECT pg_catalog.lo_create(${oid});`,
-      `ALTER LARGE OBJECT ${oid} OWNER TO ${quote(owner)};`,
-      ...grantStatements(`LARGE OBJECT ${oid}`, owner, acl),
-      ...(comment === null ? [] : [`COMMENT ON LARGE OBJECT ${oid} IS ${literal(comment)};`]),
-    ])
-    .join('\n');
+/** The number of large objects that one script creates. */
+const OBJECTS_PER_SCRIPT = 1000;
+
+/** Yields scripts that create the large objects with their owners, privileges and comments, but without data. */
+export async function* largeObjects(connection: ServerConnection): AsyncGenerator<string, void> {
+  for (let after = '0'; ;) {
+    const rows = await ask<{ oid: string; owner: string; comment: string | null; acl: Acl }>(
+      connection,
+      `SELECT m.oid::pg_catalog.text AS oid, pg_catalog.pg_get_userbyid(m.lomowner) AS owner,
+         pg_catalog.obj_description(m.oid, 'pg_largeobject') AS comment, ${aclOf('m.lomacl')} AS acl
+       FROM pg_catalog.pg_largeobject_metadata m WHERE m.oid > ${literal(after)}
+       ORDER BY m.oid LIMIT ${OBJECTS_PER_SCRIPT}`,
+    );
+    if (rows.length === 0) return;
+    const oids = `'{${rows.map(({ oid }) => oid).join()}}'::pg_catalog.oid[]`;
+    yield [
+      `SELECT pg_catalog.count(pg_catalog.lo_create(o)) FROM pg_catalog.unnest(${oids}) o;`,
+      ...rows.flatMap(({ oid, owner, comment, acl }) => [
+        `ALTER LARGE OBJECT ${oid} OWNER TO ${quote(owner)};`,
+        ...grantStatements(`LARGE OBJECT ${oid}`, owner, acl),
+        ...(comment === null ? [] : [`COMMENT ON LARGE OBJECT ${oid} IS ${literal(comment)};`]),
+      ]),
+    ].join('\n');
+    after = rows[rows.length - 1].oid;
+  }
 }
 
 /**

@@ -3,7 +3,7 @@ import { ServerConnection, type ConnectionOptions } from '../../postgres/connect
 import { COPY_READER } from '../../replication/apply/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { PausedRead } from '../../replication/commit/commit-pauses.ts';
-import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
+import { listTables, readEmptyTables, readTables, type SourceTable } from './contents.ts';
 
 export interface CutOptions {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
@@ -32,23 +32,34 @@ const COMMIT_PAUSE_LIMIT = 1000;
 const LOCK_TIMEOUT = 300;
 const ATTEMPTS = 20;
 const RETRY_DELAY = 500;
+/** The limit on a reader's nested savepoints. Each takes memory, and slows down the visibility checks of rows. */
+const MAX_SAVEPOINTS = 100;
 
 /**
  * Takes a _cut_: a snapshot of each database at the same log index, while commits are paused. A snapshot does not
- * protect against a later TRUNCATE or table rewrite, so every table is also locked in ACCESS SHARE mode during the
- * pause. An attempt that takes too long is retried. Rejects with the last attempt's error.
+ * protect against a later TRUNCATE or table rewrite, so every table is also locked in ACCESS SHARE mode.
+ *
+ * Locking thousands of tables takes too long for the pause. A second connection, the _holder_, therefore locks them
+ * before the pause, and is closed when the reader has its own locks. A failed attempt is retried. Rejects with the last
+ * attempt's error.
  */
-export async function takeCut(options: CutOptions): Promise<Cut> {
+export async function takeCut({ server, databases, pauseCommits }: CutOptions): Promise<Cut> {
   for (let left = ATTEMPTS; ; left--) {
     const readers: ServerConnection[] = [];
+    const holders: ServerConnection[] = [];
     try {
-      for (const database of options.databases) readers.push(await connectReader(options.server, database));
-      const { index, found } = await options.pauseCommits(COMMIT_PAUSE_LIMIT, () =>
-        Promise.all(readers.map((reader, at) => begin(reader, options.databases[at]))),
-      );
-      return { index, databases: found };
+      for (const database of databases) {
+        readers.push(await connectReader(server, database));
+        holders.push(await connectReader(server, database));
+      }
+      await Promise.all(holders.map(lockAll));
+      const { index, found } = await pauseCommits(COMMIT_PAUSE_LIMIT, () => Promise.all(readers.map(exportSnapshot)));
+      const cuts = readers.map(async (reader, at): Promise<CutDatabase> => {
+        return { name: databases[at], reader, snapshot: found[at], tables: await takeOverLocks(reader, holders[at]) };
+      });
+      return { index, databases: await Promise.all(cuts) };
     } catch (error) {
-      for (const reader of readers) reader.destroy();
+      for (const connection of [...readers, ...holders]) connection.destroy();
       const { message } = error as Error;
       if (left <= 1) throw new Error(`could not obtain a snapshot of all databases: ${message}`, { cause: error });
       await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
@@ -66,25 +77,47 @@ export function connectReader(server: CutOptions['server'], database: string): P
   });
 }
 
-async function begin(reader: ServerConnection, name: string): Promise<CutDatabase> {
+const lock = (table: string): string => `LOCK TABLE ONLY ${table} IN ACCESS SHARE MODE`;
+
+async function lockAll(holder: ServerConnection): Promise<void> {
+  const tables = await listTables(holder);
+  await holder.query(['BEGIN', ...tables.map(({ name }) => lock(name))].join(';'));
+}
+
+async function exportSnapshot(reader: ServerConnection): Promise<string> {
   await reader.query('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY');
   const [[snapshot]] = await reader.query('SELECT pg_catalog.pg_export_snapshot()');
+  return snapshot ?? '';
+}
+
+/**
+ * Locks the snapshot's tables on `reader`, closes `holder`, and returns the tables to copy. Rejects unless `holder` has
+ * kept every table locked since the snapshot.
+ */
+async function takeOverLocks(reader: ServerConnection, holder: ServerConnection): Promise<SourceTable[]> {
+  const all = await listTables(reader);
   const tables = await readTables(reader);
   await reader.query(lockStatements(tables, await readEmptyTables(reader)).join(';'));
-  return { name, reader, snapshot: snapshot ?? '', tables };
+  const held = new Set(
+    (await holder.query(`SELECT relation FROM pg_catalog.pg_locks WHERE pid = ${holder.pid}`)).flat(),
+  );
+  const created = all.find(({ oid }) => !held.has(oid));
+  if (created !== undefined) throw new Error(`table ${created.name} was created meanwhile`);
+  await holder.query('ROLLBACK');
+  holder.end();
+  return tables;
 }
 
 /**
  * Returns statements that lock the tables so that they can be unlocked one by one. Each lock follows its own savepoint,
- * and ROLLBACK TO releases it once the table has been read.
+ * and ROLLBACK TO releases it once the table has been read. Beyond MAX_SAVEPOINTS, several tables share a savepoint.
  *
  * ROLLBACK TO also releases all later locks, so the tables are locked in reverse reading order. The tables in `empty`
  * come last: their rows are not copied, so they are needed only until the schema is dumped.
  */
 export function lockStatements(tables: readonly SourceTable[], empty: readonly string[]): string[] {
-  const lock = (table: string) => `LOCK TABLE ONLY ${table} IN ACCESS SHARE MODE`;
   const locks = tables.map((table, at) => [
-    `SAVEPOINT ${savepoint(at)}`,
+    ...(hasSavepoint(at, tables.length) ? [`SAVEPOINT ${savepoint(at)}`] : []),
     ...(table.isLockable ? [lock(`${quote(table.schema)}.${quote(table.name)}`)] : []),
   ]);
   return [...locks.reverse().flat(), `SAVEPOINT ${SCHEMA}`, ...empty.map(lock)];
@@ -92,13 +125,15 @@ export function lockStatements(tables: readonly SourceTable[], empty: readonly s
 
 const SCHEMA = 'schema';
 const savepoint = (at: number): string => `table_${at}`;
+const hasSavepoint = (at: number, tables: number): boolean =>
+  (tables - 1 - at) % Math.ceil(tables / MAX_SAVEPOINTS) === 0;
 
 /** Unlocks the tables that are copied without rows. Call it when the schema has been dumped. */
 export async function releaseSchema({ reader }: CutDatabase): Promise<void> {
   await reader.query(`ROLLBACK TO ${SCHEMA}`);
 }
 
-/** Unlocks a table that has been read. Tables must be released in reading order. */
-export async function releaseTable({ reader }: CutDatabase, at: number): Promise<void> {
-  await reader.query(`ROLLBACK TO ${savepoint(at)}`);
+/** Unlocks a table once all tables of its savepoint have been read. Tables must be released in reading order. */
+export async function releaseTable({ reader, tables }: CutDatabase, at: number): Promise<void> {
+  if (hasSavepoint(at, tables.length)) await reader.query(`ROLLBACK TO ${savepoint(at)}`);
 }

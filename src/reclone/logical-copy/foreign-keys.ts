@@ -21,14 +21,16 @@ const ADDS_CONSTRAINT = /^(ALTER TABLE (ONLY )?.+\n {4}ADD CONSTRAINT .+);$/gm;
 
 /**
  * Returns a statement that marks a foreign key as validated, including its child constraints. A key that references a
- * partitioned table has a child for each partition.
+ * partitioned table has a child for each partition. OFFSET 0 and the array prevent joins that would read all of
+ * pg_constraint for every key.
  */
 const markValid = (table: string, name: string): string => `
 WITH RECURSIVE part (id) AS (
   SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conrelid = ${literal(table)}::pg_catalog.regclass
     AND k.conname = ${literal(name)}
-  UNION ALL SELECT k.oid FROM pg_catalog.pg_constraint k JOIN part ON k.conparentid = part.id)
-UPDATE pg_catalog.pg_constraint SET convalidated = true WHERE oid IN (SELECT id FROM part);`;
+  UNION ALL SELECT child.oid FROM part,
+    LATERAL (SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conparentid = part.id OFFSET 0) child)
+UPDATE pg_catalog.pg_constraint SET convalidated = true WHERE oid = ANY (ARRAY(SELECT id FROM part));`;
 
 /**
  * Rewrites a dump's post-data section so that it creates foreign keys without checking the rows. The donor may have

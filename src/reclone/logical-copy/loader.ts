@@ -14,9 +14,16 @@ import { refuseForeignPrepared } from './swap.ts';
 import { explainBlockedFunction, guardPostData, installGuard, REMOVE_GUARD, UNBLOCK } from './restore-guard.ts';
 import { loadParser } from '../../sql/parser.ts';
 import { grantStatements, missingRoles } from './roles.ts';
+import { inOwnTransactions, statementsOf } from './script.ts';
 import type { TargetServer } from './target-server.ts';
 
 const PURPOSE = `${APPLICATION_NAME} copy`;
+/**
+ * The options of CREATE DATABASE that are applied later, so that only superusers can connect while the schema is
+ * created. A dump commits each function before it sets the owner. In between, an ordinary role could call its own
+ * SECURITY DEFINER function as a superuser. The database's owner could lift the connection limit.
+ */
+const DEFERRED_OPTIONS = ['OWNER', 'CONNECTION LIMIT'];
 
 /**
  * Loads a logical copy into staging databases (names.ts), beside the databases that it will replace. The staging
@@ -56,7 +63,7 @@ export class CopyLoader {
       case 'database':
         return this.#beginDatabase(frame.database);
       case 'sql':
-        return this.#run(this.#current.name, frame.sql);
+        return this.#run(this.#current.name, inOwnTransactions(statementsOf(frame.sql)));
       case 'table':
         return this.#beginTable(frame.table);
       case 'data':
@@ -94,7 +101,10 @@ export class CopyLoader {
   async #beginDatabase(definition: DatabaseDefinition): Promise<void> {
     const { name, options, hasPublic } = definition;
     this.#closeData();
-    const settings = options.map(([option, value]) => `${option} ${value}`).join(' ');
+    const settings = [
+      ...options.filter(([option]) => !DEFERRED_OPTIONS.includes(option)).flat(),
+      'CONNECTION LIMIT 0',
+    ].join(' ');
     await this.#control(this.#target.maintenance, async (client) => {
       await client.ask(`CREATE DATABASE ${quote(copyName(name))} WITH TEMPLATE template0 ${settings}`);
     });
@@ -121,6 +131,8 @@ export class CopyLoader {
         session_replication_role: 'replica',
         synchronous_commit: 'off',
         row_security: 'off',
+        // The catalogs' statistics describe an empty database, and would lead to a catalog scan for each object.
+        enable_seqscan: 'off',
       },
     });
     this.#track(connection);
@@ -135,11 +147,11 @@ export class CopyLoader {
     this.#open.add(connection);
   }
 
-  /** Runs a script as one transaction. It gets its own session, because a dump changes session settings. */
-  async #run(database: string, sql: string): Promise<void> {
+  /** Runs the queries of a script. It gets its own session, because a dump changes session settings. */
+  async #run(database: string, queries: Iterable<string>): Promise<void> {
     const connection = await this.#connect(database);
     try {
-      await connection.query(sql);
+      for (const sql of queries) await connection.query(sql);
     } finally {
       this.#open.delete(connection);
       connection.end();
@@ -190,8 +202,12 @@ export class CopyLoader {
     )
       throw new Error('the copy ended before it was complete');
     await loadParser();
+    // The functions of indexes may need the privileges of pg_database_owner.
+    for (const { name, owner } of this.#definitions)
+      await this.#run(name, [`ALTER DATABASE ${quote(copyName(name))} OWNER TO ${quote(owner)}`]);
     try {
-      for (const [database, sql] of this.#postData) await this.#run(database, guardPostData(sql));
+      for (const [database, sql] of this.#postData)
+        await this.#run(database, inOwnTransactions(guardPostData(statementsOf(sql))));
     } catch (error) {
       throw explainBlockedFunction(error);
     }
@@ -199,15 +215,17 @@ export class CopyLoader {
     return header;
   }
 
-  async #finishDatabase({ name, owner, acl, comment }: DatabaseDefinition, { node }: CopyHeader): Promise<void> {
+  async #finishDatabase(definition: DatabaseDefinition, { node }: CopyHeader): Promise<void> {
+    const { name, owner, acl, comment, options } = definition;
     const { databases, node: self, cluster, stride } = this.#target;
     const object = `DATABASE ${quote(copyName(name))}`;
-    for (const sql of [UNBLOCK, 'ANALYZE', REMOVE_GUARD]) await this.#run(name, sql);
+    for (const sql of [UNBLOCK, 'ANALYZE', REMOVE_GUARD]) await this.#run(name, [sql]);
     await this.#control(copyName(name), async (client) => {
       await client.ask(`SET synchronous_commit = on`);
       for (const statement of grantStatements(object, owner, acl)) await client.ask(statement);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
       await installCatalog(client, { nodeId: self, stride });
+      await client.ask(`ALTER ${object} CONNECTION LIMIT ${new Map(options).get('CONNECTION LIMIT') ?? '-1'}`);
       // End with a synchronous commit, which flushes the whole load to disk. In the first database, that transaction
       // stores the donor's identity, which a physical copy would contain too. In other databases it only gets a
       // transaction ID, so that it writes a commit record.

@@ -48,6 +48,11 @@ export interface LogicalCopyOptions extends CutOptions {
 
 /** Milliseconds between checks whether the copy's locks block another session. */
 const WATCH_INTERVAL = 500;
+/**
+ * Milliseconds after which a piece is sent even if it is short or empty. Otherwise the receiver's request would time
+ * out during a long step, such as pg_dump.
+ */
+const PIECE_TIME = 10_000;
 const WAITS = `SELECT EXISTS (SELECT FROM pg_catalog.pg_locks
   WHERE NOT granted AND pg_catalog.pg_blocking_pids(pid) && $1::pg_catalog.int4[]) AS waits`;
 
@@ -69,6 +74,8 @@ export class LogicalCopy implements CopySource {
   readonly #began = performance.now();
   /** A second connection to the database that is being read, for steps that need a read-write transaction. */
   #writable: ServerConnection | undefined;
+  /** The frame that is being produced. It can take longer than one call of `take`. */
+  #nextFrame: Promise<Buffer | undefined> | undefined;
   #total = 0;
   #sent = 0;
   #rest = Buffer.alloc(0);
@@ -129,8 +136,6 @@ export class LogicalCopy implements CopySource {
     const { index, databases } = this.#cut;
     const { node, keys, former } = this.#options;
     const names = databases.map(({ name }) => name);
-    const dumps: SchemaDump[] = [];
-    for (const database of databases) dumps.push(await this.#dump(database));
     const extensions = (await Promise.all(databases.map(({ reader }) => readExtensions(reader)))).flat();
     const globals = await readGlobals(databases[0].reader, names);
     const header = {
@@ -145,6 +150,8 @@ export class LogicalCopy implements CopySource {
       ...globals,
     } as const;
     yield encodeFrame({ type: 'header', header });
+    const dumps: SchemaDump[] = [];
+    for (const database of databases) dumps.push(await this.#dump(database));
     for (const [at, database] of databases.entries()) yield* this.#database(database, dumps[at]);
     for (const [at, { after }] of dumps.entries()) yield encodeFrame({ type: 'rest', database: names[at], sql: after });
     yield encodeFrame({ type: 'end' });
@@ -166,11 +173,12 @@ export class LogicalCopy implements CopySource {
     yield encodeFrame({ type: 'database', database: await readDatabase(reader, name) });
     yield encodeFrame({ type: 'sql', sql: before });
     for (const proxyTable of await readProxyTables(reader)) yield* this.#table(database, proxyTable);
-    const objects = await largeObjects(reader);
-    if (objects !== '') {
-      yield encodeFrame({ type: 'sql', sql: objects });
-      yield* this.#table(database, LARGE_OBJECT_PAGES);
+    let hasLargeObjects = false;
+    for await (const sql of largeObjects(reader)) {
+      hasLargeObjects = true;
+      yield encodeFrame({ type: 'sql', sql });
     }
+    if (hasLargeObjects) yield* this.#table(database, LARGE_OBJECT_PAGES);
     await releaseSchema(database);
     for (const [at, table] of tables.entries()) {
       yield* this.#table(database, table);
@@ -227,13 +235,23 @@ export class LogicalCopy implements CopySource {
     const taken: Buffer[] = [this.#rest];
     let size = this.#rest.length;
     let end = false;
-    while (size < limit && !end) {
-      const bytes = await this.#next();
-      if (bytes === undefined) end = true;
-      else taken.push(bytes);
-      size += bytes?.length ?? 0;
+    let timer: NodeJS.Timeout | undefined;
+    const late = new Promise<'late'>((resolve) => (timer = setTimeout(() => resolve('late'), PIECE_TIME)));
+    try {
+      while (size < limit && !end) {
+        this.#nextFrame ??= this.#next();
+        // The first piece must not be empty, because a second request for offset 0 would start a new copy.
+        const frame = await (this.#sent + size === 0 ? this.#nextFrame : Promise.race([this.#nextFrame, late]));
+        if (frame === 'late') break;
+        this.#nextFrame = undefined;
+        if (frame === undefined) end = true;
+        else taken.push(frame);
+        size += frame?.length ?? 0;
+      }
+    } finally {
+      clearTimeout(timer);
     }
-    const all = Buffer.concat(taken);
+    const all = taken.length === 1 ? this.#rest : Buffer.concat(taken);
     const bytes = all.subarray(0, limit);
     this.#rest = all.subarray(limit);
     this.#sent += bytes.length;

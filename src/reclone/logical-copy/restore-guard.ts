@@ -45,19 +45,18 @@ export function explainBlockedFunction(error: unknown): unknown {
  * Rewrites a dump's post-data section so that the functions of ordinary roles can be called only during index builds.
  * CHECK constraints are added without checking the rows.
  */
-export function guardPostData(script: string): string {
-  const bytes = Buffer.from(script);
-  const statements = parseBytes(bytes, 'utf8');
-  if (statements === undefined) throw new Error('could not parse the schema that the donor has sent');
-  const parts: string[] = [];
+export function* guardPostData(statements: Iterable<string>): Generator<string> {
   let isBlocked = true;
-  for (const statement of statements) {
+  for (const text of statements) {
+    const parsed = parseBytes(Buffer.from(text), 'utf8');
+    if (parsed?.length !== 1) throw new Error('could not parse the schema that the donor has sent');
+    const [statement] = parsed;
     const blocks: boolean = mustBlock(statement) ?? isBlocked;
-    if (blocks !== isBlocked) parts.push(blocks ? BLOCK : UNBLOCK);
+    if (blocks !== isBlocked) yield blocks ? BLOCK : UNBLOCK;
     isBlocked = blocks;
-    parts.push(bytes.toString('utf8', statement.start, statement.end), `${withoutCheck(statement)};`);
+    yield `${text}\n${withoutCheck(statement)}`;
   }
-  return [...parts, BLOCK].join('\n');
+  yield BLOCK;
 }
 
 /**

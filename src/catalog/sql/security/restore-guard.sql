@@ -38,7 +38,10 @@ BEGIN
   IF tg_tag = 'ALTER FUNCTION' THEN
     PERFORM multimaster.copy_block(c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
-    PERFORM multimaster.waive_domain_checks();
+    -- This is waive_domain_checks() for one domain, so that the cost does not grow with the number of domains.
+    UPDATE pg_constraint k SET contype = 't'
+    WHERE k.contypid = ANY (ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c))
+      AND k.contype = 'c' AND {{may_be_violated}};
   END IF;
 END
 $function$;

@@ -1,0 +1,28 @@
+import { split } from '../../sql/split.ts';
+
+/** The approximate length of a query string of `inOwnTransactions`. */
+const QUERY_LENGTH = 32 * 1024;
+
+/** Yields the statements of a script, without their semicolons. */
+export function* statementsOf(script: string): Generator<string> {
+  const bytes = Buffer.from(script);
+  for (const { start, end } of split(bytes, 0, bytes.length)) yield bytes.toString('utf8', start, end);
+}
+
+/**
+ * Yields query strings that run each statement in its own transaction, as psql does. One transaction would keep a lock
+ * on every object that it creates, and overflow the lock table.
+ *
+ * The strings must not be pipelined, because no statement may run after an error. If ALTER FUNCTION ... OWNER TO has
+ * failed, for example, a later statement could run an ordinary role's function as a superuser.
+ */
+export function* inOwnTransactions(statements: Iterable<string>): Generator<string> {
+  let query = '';
+  for (const statement of statements) {
+    query += `BEGIN; ${statement}\n; COMMIT;\n`;
+    if (query.length < QUERY_LENGTH) continue;
+    yield query;
+    query = '';
+  }
+  if (query !== '') yield query;
+}
