@@ -23,7 +23,7 @@ export async function switchGuard(query: Query, proxy: string | undefined): Prom
  * Adds or drops the guard's trigger on every table that needs it, one table at a time. Skips tables that another
  * transaction has locked, such as a transaction in doubt. Returns the number of skipped tables, which must be retried.
  */
-export async function fixGuard(query: Query): Promise<number> {
+async function fixGuard(query: Query): Promise<number> {
   const { rows } = await query<{ oid: number }>('SELECT u::pg_catalog.oid AS oid FROM multimaster.unguarded() u');
   let remaining = 0;
   for (const { oid } of rows) {
@@ -32,4 +32,43 @@ export async function fixGuard(query: Query): Promise<number> {
     if (!done.rows[0].done) remaining += 1;
   }
   return remaining;
+}
+
+/**
+ * A number that changes when a relation is created or altered, or a trigger is dropped. It is null if track_counts is
+ * off.
+ */
+const CATALOG_CHANGES = `SELECT CASE WHEN pg_catalog.current_setting('track_counts') = 'on' THEN
+  pg_catalog.pg_stat_get_tuples_inserted('pg_catalog.pg_class'::pg_catalog.regclass)
+    + pg_catalog.pg_stat_get_tuples_updated('pg_catalog.pg_class'::pg_catalog.regclass)
+    + pg_catalog.pg_stat_get_tuples_deleted('pg_catalog.pg_trigger'::pg_catalog.regclass) END AS changes`;
+/** The minimum milliseconds between a search that left no table to retry and the next search. */
+const SEARCH_INTERVAL = 60_000;
+
+/**
+ * Maintains the guard's triggers in one database. Event triggers do that for new tables, and a search for other tables
+ * reads all of pg_class. So the search is repeated only while tables are left to retry, or after a catalog change.
+ */
+export class GuardKeeper {
+  readonly #query: Query;
+  /** The value of CATALOG_CHANGES before the last search that left no table to retry. */
+  #changes: string | null = null;
+  #nextSearch = 0;
+
+  constructor(query: Query) {
+    this.#query = query;
+  }
+
+  /** Adds or drops triggers as needed, and returns the number of tables that are in use. Call it periodically. */
+  async fix(now: number): Promise<number> {
+    if (now < this.#nextSearch) return 0;
+    const [{ changes }] = (await this.#query<{ changes: string | null }>(CATALOG_CHANGES)).rows;
+    if (changes !== null && changes === this.#changes) return 0;
+    const remaining = await fixGuard(this.#query);
+    if (remaining === 0) {
+      this.#changes = changes;
+      this.#nextSearch = now + SEARCH_INTERVAL;
+    }
+    return remaining;
+  }
 }

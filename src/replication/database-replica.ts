@@ -1,4 +1,4 @@
-import { fixGuard, switchGuard } from '../catalog/guard.ts';
+import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
 import { clearTemplateRecords, installCatalog } from '../catalog/install.ts';
 import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
@@ -116,6 +116,7 @@ export class DatabaseReplica {
   /** The connection for slow queries, such as advancing the history slot over a large amount of WAL. */
   readonly #keeper: ControlClient;
   readonly #schema: KnownSchema;
+  readonly #guard = new GuardKeeper((sql, values) => this.#keeper.ask(sql, values));
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
   /** The replayed transactions that change the allocation of sequence blocks, with the names of the sequences. */
@@ -508,7 +509,7 @@ export class DatabaseReplica {
 
   /** Installs the guard on the tables that lack it. Tables that are in use are left for a later call. */
   async fixGuard(): Promise<void> {
-    const left = await fixGuard((sql, values) => this.#keeper.ask(sql, values));
+    const left = await this.#guard.fix(performance.now());
     if (left > 0) this.#options.log.info({ database: this.#options.database, tables: left }, GUARD_WAITS);
   }
 
