@@ -3,6 +3,7 @@ import type { ClientBase } from 'pg';
 import { HAS_OWN_SCHEMA, hasOwnTable, REFUSE_FOREIGN_SCHEMA } from './own-schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
+import { LockBudget } from './lock-budget.ts';
 import type { CatalogModule } from './module.ts';
 import { INSTALLING } from './sql/constants.ts';
 import { fragment, MODULES } from './sql/library.ts';
@@ -18,6 +19,11 @@ class CatalogError extends Error {
  * changes.
  */
 const CATALOG_VERSION = 1;
+/**
+ * The version that is recorded while a new node's installation is only partly committed. Some sequences may still have
+ * another node's position then. Older programs, which would not finish the installation, refuse this version.
+ */
+const INCOMPLETE_VERSION = 0;
 /** The publication that every slot of the proxy reads. */
 export const PUBLICATION = 'pgmm';
 
@@ -46,6 +52,9 @@ const FINGERPRINT = createHash('sha256')
 
 /** How long an installation waits for a table that another session has locked. */
 const LOCK_TIMEOUT = '30s';
+const BEGIN = `BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL lock_timeout = '${LOCK_TIMEOUT}';
+  SET LOCAL search_path = pg_catalog; SET LOCAL jit = off`;
+const BEGIN_INSTALLING = `${BEGIN}; SET LOCAL ${INSTALLING} = on`;
 
 export interface CatalogOptions {
   readonly nodeId: NodeId | number;
@@ -65,16 +74,14 @@ interface Installed {
 
 /**
  * Installs or upgrades schema `multimaster` in the database of `client`, which must be a superuser's connection with no
- * open transaction. The function is idempotent, so it can run at every start.
+ * open transaction. The function is idempotent, so it can run at every start. It uses one transaction, unless it must
+ * alter more relations than the lock table has room for.
  *
  * Every node installs for itself. The rows written here are in schema `multimaster`, whose changes are not replayed.
  */
 export async function installCatalog(client: ClientBase, options: CatalogOptions): Promise<void> {
-  await client.query('BEGIN');
   try {
-    await client.query('SET LOCAL session_replication_role = replica');
-    await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
-    await client.query(`SET LOCAL search_path = pg_catalog; SET LOCAL jit = off; SET LOCAL ${INSTALLING} = on`);
+    await client.query(BEGIN_INSTALLING);
     await ensureOwnSchema(client);
     const installed = await readInstalled(client);
     checkInstalled(installed, options);
@@ -87,10 +94,17 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await recordInstallation(client, options);
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
+    const isNewNode =
+      installed?.node_id !== options.nodeId || !installed.same_system || installed.version === INCOMPLETE_VERSION;
+    const budget = new LockBudget(client, async () => {
+      if (isNewNode) await client.query(`UPDATE multimaster.installation SET version = ${INCOMPLETE_VERSION}`);
+      await client.query(`${fragment('attach_own_objects')} COMMIT; ${BEGIN_INSTALLING}`);
+      await recordInstallation(client, options);
+    });
+    await adaptExistingRelations(budget, isNewNode);
+    // The publication comes last, because a published table without a replica identity cannot be updated.
     await ensurePublication(client);
     await client.query(fragment('attach_own_objects'));
-    const isNewNode = installed?.node_id !== options.nodeId || !installed.same_system;
-    await adaptExistingRelations(client, isNewNode);
     await client.query('COMMIT');
   } catch (error) {
     await client.query('ROLLBACK').catch(() => undefined);
@@ -122,23 +136,41 @@ export async function createCatalog(client: ClientBase): Promise<void> {
   await client.query(`BEGIN; ${settings}; ${ENSURE_SECRET} ${INSTALL_SQL} COMMIT`);
 }
 
-/** Removes the proxy's objects, and restores the original definitions of users' tables and sequences. */
+/**
+ * Removes the proxy's objects, and restores the original definitions of users' tables and sequences. In a large schema
+ * this takes several transactions. After an interruption, another call finishes the work.
+ */
 export async function uninstallCatalog(client: ClientBase): Promise<void> {
-  await client.query('BEGIN');
   try {
-    await client.query('SET LOCAL session_replication_role = replica');
-    await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
-    await client.query('SET LOCAL search_path = pg_catalog');
+    await client.query(BEGIN);
     await client.query(DETACH_OWN_OBJECTS);
     for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
-    for (const sql of sections('uninstall')) await client.query(sql);
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
+    await restoreRelations(client);
+    for (const sql of sections('uninstall')) await client.query(sql);
     await client.query('DROP SCHEMA IF EXISTS multimaster CASCADE');
     await client.query('COMMIT');
   } catch (error) {
     await client.query('ROLLBACK').catch(() => undefined);
     throw error;
   }
+}
+
+/** Reverts the proxy's changes to users' tables and sequences. */
+async function restoreRelations(client: ClientBase): Promise<void> {
+  const exists = async (object: string): Promise<boolean> =>
+    (await client.query(`SELECT WHERE ${object} IS NOT NULL`)).rowCount === 1;
+  if (!(await exists(`to_regclass('multimaster.installation')`))) return;
+  const budget = new LockBudget(client, () => client.query(`COMMIT; ${BEGIN}`));
+  // If the installed version is too old to have this function, it has changed no WHEN conditions.
+  if (await exists(`to_regproc('multimaster.keep_from_replay')`))
+    await budget.forEach(fragment('triggers_kept_from_replay'), 'multimaster.keep_from_replay(item::oid, false)');
+  for (const statements of [
+    fragment('restore_identities'),
+    fragment('restore_sequences'),
+    fragment('drop_own_triggers'),
+  ])
+    await budget.forEach(statements, 'multimaster.execute_quietly(item)');
 }
 
 /** Creates schema `multimaster`, unless a superuser has done so. Fails if another role has taken the name. */
@@ -160,7 +192,7 @@ async function readInstalled(client: ClientBase): Promise<Installed | undefined>
 
 function checkInstalled(installed: Installed | undefined, { stride }: CatalogOptions): void {
   if (installed === undefined) return;
-  if (installed.version !== CATALOG_VERSION) {
+  if (installed.version !== CATALOG_VERSION && installed.version !== INCOMPLETE_VERSION) {
     throw new CatalogError(
       `schema multimaster has version ${installed.version}, but this program requires version ${CATALOG_VERSION}`,
     );
@@ -242,32 +274,35 @@ async function ensurePublication(client: ClientBase): Promise<void> {
  * If `isNewNode` is false, only catalogs are read, to avoid a deadlock: a transaction in doubt may hold a lock on any
  * table or sequence, and may be unable to finish until the proxy has started.
  */
-async function adaptExistingRelations(client: ClientBase, isNewNode: boolean): Promise<void> {
-  await client.query('SELECT multimaster.fix_all_firing()');
-  await client.query(
-    `SELECT multimaster.fix_identity(c.oid::regclass), multimaster.fix_deferrable(c.oid::regclass) FROM pg_class c
+async function adaptExistingRelations(budget: LockBudget, isNewNode: boolean): Promise<void> {
+  await budget.forEach(fragment('triggers_to_keep_from_replay'), 'multimaster.keep_from_replay(item::oid, true)');
+  await budget.forEach(
+    `SELECT c.oid FROM pg_class c
      WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384
        AND c.relnamespace NOT IN
          ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
        AND c.relnamespace::regnamespace::text NOT LIKE 'pg\\_temp\\_%'`,
+    'multimaster.fix_identity(item::oid), multimaster.fix_deferrable(item::oid)',
   );
-  await client.query(
-    `SELECT multimaster.fix_generated_unless_locked(c.oid::regclass) FROM pg_class c
+  await budget.forEach(
+    `SELECT c.oid FROM pg_class c
      WHERE c.relkind = 'r' AND c.relpersistence = 'p'
        AND (c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')
          OR c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.atttypid >= 16384)
            AND ${fragment('has_inexact_column', 'c.oid')})`,
+    'multimaster.fix_generated_unless_locked(item::oid)',
   );
-  await client.query(
-    `SELECT multimaster.align_sequence(c.oid::regclass, $1) FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid
+  await budget.forEach(
+    `SELECT c.oid FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid
      JOIN multimaster.sequence k ON k.sequence = c.oid
-     WHERE $1 OR (k.increment, k.start, k.min, k.max) <> (s.seqincrement, s.seqstart, s.seqmin, s.seqmax)`,
-    [isNewNode],
+     WHERE ${isNewNode} OR (k.increment, k.start, k.min, k.max) <> (s.seqincrement, s.seqstart, s.seqmin, s.seqmax)`,
+    `multimaster.align_sequence(item::oid, ${isNewNode})`,
   );
   if (!isNewNode) return;
-  await client.query(
-    `SELECT multimaster.adopt_sequence(b.sequence) FROM multimaster.sequence_block b
+  await budget.forEach(
+    `SELECT c.oid FROM multimaster.sequence_block b
      JOIN pg_class c ON c.oid = b.sequence
      WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,
+    'multimaster.adopt_sequence(item::oid)',
   );
 }

@@ -38,8 +38,10 @@ export class SavedSequencePositions {
       const reached = (saved[key] ??= {});
       await this.#withClient(database, async (client) => {
         if (!(await this.#isOwn(client))) return;
-        const { rows } = await client.ask<Position & { name: string }>(POSITIONS);
-        for (const { name, last, ascending } of rows) reached[name] = further({ last, ascending }, reached[name]);
+        for (const { oid, name, ascending } of (await client.ask<FoundSequence>(SEQUENCES)).rows) {
+          const [{ last }] = (await client.ask<{ last: string | null }>(LAST_VALUE, [oid])).rows;
+          if (last !== null) reached[name] = further({ last, ascending }, reached[name]);
+        }
       });
       // Save after each database, because the next database may be unreachable.
       await replaceDurably(this.#file, `${JSON.stringify(saved)}\n`);
@@ -118,15 +120,22 @@ type Position = z.infer<typeof POSITION_SCHEMA>;
 /** The saved positions, by database key and sequence name. */
 type SavedPositions = z.infer<typeof FILE_SCHEMA>;
 
-/** Reads the positions of the sequences that have been used. CYCLE sequences are omitted: they repeat values anyway. */
-const POSITIONS = `
-SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, p.last::pg_catalog.text AS last,
-  s.seqincrement > 0 AS ascending
+interface FoundSequence {
+  readonly oid: number;
+  readonly name: string;
+  readonly ascending: boolean;
+}
+
+/** Lists the sequences whose positions are saved. CYCLE sequences are omitted: they repeat values anyway. */
+const SEQUENCES = `
+SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, s.seqincrement > 0 AS ascending
 FROM pg_catalog.pg_sequence s
-JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace,
-  LATERAL (SELECT pg_catalog.pg_sequence_last_value(c.oid) AS last) p
+JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND c.oid >= 16384 AND n.nspname <> 'multimaster' AND n.nspname NOT LIKE 'pg\\_temp\\_%'
-  AND NOT s.seqcycle AND p.last IS NOT NULL`;
+  AND NOT s.seqcycle`;
+
+/** Reads the position of one sequence; null if it is unused. A query for all sequences would lock them all at once. */
+const LAST_VALUE = 'SELECT pg_catalog.pg_sequence_last_value($1::pg_catalog.oid)::pg_catalog.text AS last';
 
 function further(a: Position, b: Position | undefined): Position {
   return b === undefined || (a.ascending ? BigInt(a.last) > BigInt(b.last) : BigInt(a.last) < BigInt(b.last)) ? a : b;

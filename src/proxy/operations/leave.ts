@@ -2,6 +2,7 @@ import type pg from 'pg';
 import { HAS_OWN_SCHEMA, REFUSE_FOREIGN_SCHEMA } from '../../catalog/own-schema.ts';
 import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { uninstallCatalog } from '../../catalog/install.ts';
+import { LockBudget } from '../../catalog/lock-budget.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
@@ -14,19 +15,21 @@ const NAME_PREFIX = 'pgmm_';
  * Advances each sequence past the blocks of values that other nodes have used. A standalone server knows nothing of
  * these blocks, and would otherwise generate their values again.
  */
-const SKIP_USED_BLOCKS = `
-DO $do$ BEGIN
-  SET LOCAL session_replication_role = replica;
-  SET LOCAL search_path = pg_catalog;
-  IF to_regclass('multimaster.sequence_block') IS NULL THEN RETURN; END IF;
-  PERFORM multimaster.put_sequence_to(u.sequence, multimaster.next_in_class(u.behind, now.next, now.step), true)
-  FROM (
-    SELECT b.sequence, max(upper(b.held)) AS behind
-    FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence WHERE b.used GROUP BY b.sequence
-  ) u, multimaster.sequence_now(u.sequence) now
-  WHERE EXISTS (SELECT FROM multimaster.sequence_block b
-    WHERE b.sequence = u.sequence AND b.used AND b.node <> multimaster.own_node() AND upper(b.held) > now.next);
-END $do$`;
+async function skipUsedBlocks(client: pg.Client): Promise<void> {
+  const begin = 'BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog';
+  await client.query(begin);
+  if ((await client.query(`SELECT WHERE to_regclass('multimaster.sequence_block') IS NOT NULL`)).rowCount === 1)
+    await new LockBudget(client, () => client.query(`COMMIT; ${begin}`)).forEach(
+      'SELECT DISTINCT c.oid FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence WHERE b.used',
+      `(SELECT multimaster.put_sequence_to(item::oid, multimaster.next_in_class(u.behind, now.next, now.step), true)
+        FROM multimaster.sequence_now(item::oid) now, (
+          SELECT max(upper(b.held)), max(upper(b.held)) FILTER (WHERE b.node <> multimaster.own_node())
+          FROM multimaster.sequence_block b WHERE b.sequence = item::oid AND b.used
+        ) u (behind, behind_others)
+        WHERE u.behind_others > now.next)`,
+    );
+  await client.query('COMMIT');
+}
 
 export interface LeaveOptions {
   /** Whether the cluster continues without this node, so that transactions prepared here can safely be rolled back. */
@@ -119,7 +122,7 @@ async function uninstall(client: pg.Client): Promise<boolean> {
   await client.query(REFUSE_FOREIGN_SCHEMA);
   const { rows } = await client.query<{ found: boolean }>(`SELECT ${HAS_OWN_SCHEMA} AS found`);
   if (!rows[0].found) return false;
-  await client.query(SKIP_USED_BLOCKS);
+  await skipUsedBlocks(client);
   await uninstallCatalog(client);
   return true;
 }

@@ -111,19 +111,14 @@ BEGIN
 END
 $function$;
 
--- @uninstall
--- Restores the replica identities, and the triggers of deferrable constraints, as their owners defined them.
-
-DO $do$
-BEGIN
-  IF to_regclass('multimaster.installation') IS NULL THEN RETURN; END IF;
-  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY %s', k.relation,
-    CASE k.original WHEN 'n' THEN 'NOTHING' WHEN 'f' THEN 'FULL' ELSE 'DEFAULT' END))
-  FROM multimaster.identity k JOIN pg_catalog.pg_class c ON c.oid = k.relation;
-
-  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE TRIGGER %I', t.tgrelid::regclass, t.tgname))
-  FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_constraint k ON k.oid = t.tgconstraint AND k.conrelid = t.tgrelid
-  JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
-  WHERE t.tgenabled = 'A' AND k.contype IN ('p', 'u', 'x') AND c.relkind = 'r';
-END
-$do$;
+-- @export restore_identities
+-- A query for the statements that restore the replica identities, and the triggers of deferrable constraints, as their
+-- owners defined them.
+SELECT format('ALTER TABLE %s REPLICA IDENTITY %s', k.relation,
+  CASE k.original WHEN 'n' THEN 'NOTHING' WHEN 'f' THEN 'FULL' ELSE 'DEFAULT' END)
+FROM multimaster.identity k JOIN pg_class c ON c.oid = k.relation
+UNION ALL
+SELECT format('ALTER TABLE %s ENABLE TRIGGER %I', t.tgrelid::regclass, t.tgname)
+FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.conrelid = t.tgrelid
+JOIN pg_class c ON c.oid = t.tgrelid
+WHERE t.tgenabled = 'A' AND k.contype IN ('p', 'u', 'x') AND c.relkind = 'r'

@@ -181,16 +181,9 @@ BEGIN
 END
 $function$;
 
--- @uninstall
--- Restores each sequence's increment, start and bounds as the user defined them. Each sequence keeps its position, so
--- no value is returned twice.
-
-DO $do$
-BEGIN
-  IF to_regclass('multimaster.installation') IS NULL THEN RETURN; END IF;
-  PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
-    k.sequence, d.base_increment, d.base_min, d.base_max, d.base_start))
-  FROM multimaster.sequence k JOIN pg_catalog.pg_class c ON c.oid = k.sequence,
-    multimaster.sequence_definition(k.sequence) d;
-END
-$do$;
+-- @export restore_sequences
+-- A query for the statements that restore each sequence's increment, start and bounds as the user defined them. Each
+-- sequence keeps its position, so no value is returned twice.
+SELECT format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
+  k.sequence, d.base_increment, d.base_min, d.base_max, d.base_start)
+FROM multimaster.sequence k JOIN pg_class c ON c.oid = k.sequence, multimaster.sequence_definition(k.sequence) d

@@ -108,25 +108,22 @@ END
 $function$;
 
 -- Gives each user trigger that would fire during replay a WHEN condition that prevents it. Only the tables of those
--- triggers are locked. This runs at every start of a proxy, when transactions in doubt may hold locks on any table.
+-- triggers are locked.
 CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.keep_from_replay(t.oid, true) FROM {{user_triggers}}
-  WHERE {{fires_as_replica}} AND NOT {{has_replay_condition}};
+  PERFORM multimaster.keep_from_replay(t.oid, true) FROM ({{triggers_to_keep_from_replay}}) t;
 END
 $function$;
 
--- @uninstall
--- Restores the original WHEN conditions of users' triggers.
+-- @export triggers_to_keep_from_replay
+-- The user triggers that would fire during replay. The query locks no user table: it runs at every start of a proxy,
+-- when transactions in doubt may hold locks on any table.
+SELECT t.oid FROM {{user_triggers}} WHERE {{fires_as_replica}} AND NOT {{has_replay_condition}}
 
-DO $do$
-BEGIN
-  -- If the installed version is too old to have this function, it has changed no WHEN conditions.
-  IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
-  PERFORM multimaster.keep_from_replay(t.oid, false) FROM {{user_triggers}} WHERE {{has_replay_condition}};
-END
-$do$;
+-- @export triggers_kept_from_replay
+-- The user triggers whose WHEN condition the proxy has extended.
+SELECT t.oid FROM {{user_triggers}} WHERE {{has_replay_condition}}
 
 -- @define fires_as_replica
 -- Whether trigger `t` fires under session_replication_role = replica, and is not one of the proxy's checks.

@@ -71,6 +71,12 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.show_own_triggers(regclass) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.hide_own_triggers() TO PUBLIC;
 
+-- @export drop_own_triggers
+-- A query for the statements that drop the proxy's triggers from users' tables. DROP SCHEMA ... CASCADE would drop them
+-- too, but would lock all those tables at once.
+SELECT format('DROP TRIGGER %I ON %s', t.tgname, t.tgrelid::regclass)
+FROM pg_trigger t WHERE {{is_own_trigger}} AND t.tgparentid = 0
+
 -- @define is_own_trigger
 ({{adds_checksums}} OR {{checks_exactness}} OR {{is_guard}})
 
