@@ -20,8 +20,8 @@ import type { TargetServer } from './target-server.ts';
 const PURPOSE = `${APPLICATION_NAME} copy`;
 /**
  * The options of CREATE DATABASE that are applied later, so that only superusers can connect while the schema is
- * created. A dump commits each function before it sets the owner. In between, an ordinary role could call its own
- * SECURITY DEFINER function as a superuser. The database's owner could lift the connection limit.
+ * created. Each function is committed before its privileges are set, and any role could call it in between. The
+ * database's owner could lift the connection limit.
  */
 const DEFERRED_OPTIONS = ['OWNER', 'CONNECTION LIMIT'];
 

@@ -9,6 +9,22 @@ export function* statementsOf(script: string): Generator<string> {
   for (const { start, end } of split(bytes, 0, bytes.length)) yield bytes.toString('utf8', start, end);
 }
 
+/** Joins each CREATE statement with the OWNER TO that follows, so that no session sees the object as a superuser's. */
+function* withOwners(statements: Iterable<string>): Generator<string> {
+  let creation: string | undefined;
+  for (const statement of statements) {
+    const before = creation;
+    creation = statement.startsWith('CREATE ') ? statement : undefined;
+    if (before !== undefined && /^ALTER .* OWNER TO /s.test(statement)) {
+      yield `${before}\n; ${statement}`;
+      continue;
+    }
+    if (before !== undefined) yield before;
+    if (creation === undefined) yield statement;
+  }
+  if (creation !== undefined) yield creation;
+}
+
 /**
  * Yields query strings that run each statement in its own transaction, as psql does. One transaction would keep a lock
  * on every object that it creates, and overflow the lock table.
@@ -18,7 +34,7 @@ export function* statementsOf(script: string): Generator<string> {
  */
 export function* inOwnTransactions(statements: Iterable<string>): Generator<string> {
   let query = '';
-  for (const statement of statements) {
+  for (const statement of withOwners(statements)) {
     query += `BEGIN; ${statement}\n; COMMIT;\n`;
     if (query.length < QUERY_LENGTH) continue;
     yield query;
