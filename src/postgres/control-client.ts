@@ -4,7 +4,7 @@ import { tuneSocket } from '../runtime/sockets.ts';
 import type { ConnectionOptions } from './connection.ts';
 import { LosslessClient } from './encoding/lossless-client.ts';
 import { asPgError } from './errors.ts';
-import { beginOwnSession, startupOptions } from './own-session.ts';
+import { beginOwnSession, startupOptions, type OwnSettings } from './own-session.ts';
 
 /**
  * A node-postgres client that several callers can share; their queries run one at a time. Rows are objects, as parsed
@@ -16,7 +16,10 @@ export class ControlClient extends LosslessClient {
   override connect = withPgErrors(super.connect.bind(this));
   override query = withPgErrors(serialized(super.query.bind(this)));
 
-  constructor({ host, port, user, password, ssl, database, applicationName, keepalive }: ConnectionOptions) {
+  constructor(
+    { host, port, user, password, ssl, database, applicationName, keepalive }: ConnectionOptions,
+    settings: OwnSettings = {},
+  ) {
     super({
       host,
       port,
@@ -27,7 +30,7 @@ export class ControlClient extends LosslessClient {
       application_name: applicationName,
       connectionTimeoutMillis: 10_000,
       // A catalog query must not wait indefinitely for a lock that another session holds.
-      options: startupOptions({ lock_timeout: '5s' }),
+      options: startupOptions({ lock_timeout: '5s', ...settings }),
     });
     // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
     this.on('error', () => undefined);

@@ -11,7 +11,7 @@ import { literal } from '../runtime/sql-text.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import { ApplyPool, type ApplyPoolOptions } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
-import { LockQueries } from './apply/lock-queries.ts';
+import { LOCK_QUERY_SETTINGS, LockQueries } from './apply/lock-queries.ts';
 import { SignedStatements } from './apply/signed-statements.ts';
 import { roomForStandIns } from './apply/stand-in-sessions.ts';
 import type { LanePositions } from '../commit/core/commit-progress.ts';
@@ -137,10 +137,10 @@ export class DatabaseReplica {
   private constructor(options: DatabaseReplicaOptions) {
     this.#options = options;
     const { server, database, key, spool, own, events, log } = options;
-    const client = (purpose: string) =>
-      new ControlClient({ ...server, database, applicationName: `${APPLICATION_NAME} ${purpose}` });
+    const client = (purpose: string, settings = {}) =>
+      new ControlClient({ ...server, database, applicationName: `${APPLICATION_NAME} ${purpose}` }, settings);
     this.#control = client('control');
-    this.#watch = client('watch');
+    this.#watch = client('watch', LOCK_QUERY_SETTINGS);
     this.#keeper = client('history keeper');
     this.#jobs = new OpenJobs(this.#control);
     const isClosed = (): boolean => this.#closed;

@@ -11,6 +11,12 @@ import { findUsers, resolveLocks, type ResolvedLocks } from './table-users.ts';
 
 type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf'>;
 
+/**
+ * The settings of the connection for LockQueries. Planning its prepared queries takes longer than running them, and the
+ * cached plans must stay fast while the catalogs grow.
+ */
+export const LOCK_QUERY_SETTINGS = { plan_cache_mode: 'force_generic_plan', enable_seqscan: 'off' };
+
 /** Queries PostgreSQL for the lock waits and the progress of one database's replays. */
 export class LockQueries {
   readonly #client: ControlClient;

@@ -22,21 +22,28 @@ const QUALIFIED = `pg_catalog.format('%I.%I', n.nspname, c.relname)`;
 /**
  * Resolves the table names of a migration's locks. The query reads only catalogs, so it waits for no lock. It omits
  * relations that the role may not lock, and names that a temporary relation may hide. OFFSET 0 prevents a plan that
- * scans all of pg_class.
+ * scans all of pg_class, and pg_depend finds the rows for which their own catalog has no index. The LIMIT removes no
+ * row. It lowers the planner's estimate, by which each execution sizes the hash table of the recursive query.
  */
 const RESOLVE = `
 WITH RECURSIVE wanted AS (
   SELECT * FROM ROWS FROM (pg_catalog.json_to_recordset($1)
     AS (schema name, name name, mode text, recurses bool, related text, "constraint" name)) WITH ORDINALITY
+  LIMIT pg_catalog.json_array_length($1)
 ), found AS (
   SELECT w.*, c.oid, c.relkind, c.relowner,
     pg_catalog.rank() OVER (PARTITION BY w.ordinality ORDER BY pg_catalog.array_position($2::name[], n.nspname))
   FROM wanted w, LATERAL (
-    SELECT oid, relkind, relowner, relnamespace FROM pg_catalog.pg_class WHERE relname = w.name
-    UNION ALL SELECT oid, relkind, relowner, relnamespace FROM pg_catalog.pg_class WHERE w.name = '' OFFSET 0
-  ) c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-  WHERE n.nspname = w.schema OR w.schema = '' AND n.nspname = ANY ($2)
-    AND pg_catalog.has_schema_privilege((SELECT oid FROM pg_catalog.pg_roles WHERE rolname = $3), n.oid, 'USAGE')
+    SELECT oid, nspname FROM pg_catalog.pg_namespace
+    WHERE nspname = ANY (CASE w.schema WHEN '' THEN $2::name[] ELSE ARRAY[w.schema] END) OFFSET 0
+  ) n, LATERAL (
+    SELECT oid, relkind, relowner FROM pg_catalog.pg_class WHERE relname = w.name AND relnamespace = n.oid
+    UNION ALL SELECT oid, relkind, relowner FROM pg_catalog.pg_class WHERE w.name = '' AND oid = ANY (ARRAY(
+      SELECT CASE WHEN classid = 'pg_catalog.pg_class'::pg_catalog.regclass THEN objid END FROM pg_catalog.pg_depend
+      WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = n.oid)) OFFSET 0
+  ) c
+  WHERE w.schema <> ''
+    OR pg_catalog.has_schema_privilege((SELECT oid FROM pg_catalog.pg_roles WHERE rolname = $3), n.oid, 'USAGE')
     AND NOT EXISTS (
       SELECT FROM pg_catalog.pg_class t
       WHERE t.relname = w.name AND t.relnamespace::pg_catalog.regnamespace::text LIKE 'pg\\_temp\\_%' OFFSET 0)
@@ -55,13 +62,15 @@ WITH RECURSIVE wanted AS (
     UNION ALL SELECT confrelid, false, NULL FROM pg_catalog.pg_constraint
       WHERE conrelid = l.oid AND (l.related = 'dropped' AND conparentid = 0 OR conname = l."constraint")
     UNION ALL SELECT conrelid, true, NULL FROM pg_catalog.pg_constraint
-      WHERE l.related = 'referencing' AND confrelid = l.oid
+      WHERE l.related = 'referencing' AND confrelid = l.oid AND oid = ANY (ARRAY(
+        SELECT objid FROM pg_catalog.pg_depend
+        WHERE refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND refobjid = l.oid))
   ) e (oid, recurses, place)
 ), held AS MATERIALIZED (SELECT locktype, relation, mode FROM pg_catalog.pg_locks WHERE pid = $4 AND granted)
 SELECT ${QUALIFIED} AS relation, l.mode, pg_catalog.min(l.place) IS NOT NULL AND c.relkind IN ('r', 'p') AS is_named,
   EXISTS (SELECT FROM held WHERE locktype <> 'virtualxid') AS holds_locks
-FROM locked l, LATERAL (SELECT * FROM pg_catalog.pg_class WHERE oid = l.oid OFFSET 0) c
-JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+FROM locked l, LATERAL (SELECT * FROM pg_catalog.pg_class WHERE oid = l.oid OFFSET 0) c,
+  LATERAL (SELECT nspname FROM pg_catalog.pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
 WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT LIKE 'pg\\_%' AND NOT EXISTS (
   SELECT FROM held h WHERE h.relation = c.oid
     AND h.mode IN ('AccessExclusiveLock', pg_catalog.replace(pg_catalog.initcap(l.mode), ' ', '') || 'Lock'))
