@@ -82,8 +82,10 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
   return [
     `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true)`,
-    // The WHERE clause skips settings that this server's version does not have.
-    `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting) WHERE ${exists}`,
+    // The WHERE clause skips settings that this server's version does not have, and those that already have the value.
+    // Setting timezone_abbreviations, for example, reads and parses a file.
+    `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting)
+     WHERE pg_catalog.current_setting(v.name, true) OPERATOR(pg_catalog.<>) v.setting`,
     ...(storesRole(ddl.statement) ? unrestricted(ddl, path) : restricted(ddl, path)),
     // A null value resets a setting to the value that it had at the start of the session.
     `SELECT pg_catalog.set_config(v.name, NULL, true)
