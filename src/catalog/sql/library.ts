@@ -24,6 +24,9 @@ const FILES: readonly string[] = [
   'security/write-guard.sql',
   // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
   // installed. Every function that they call must therefore be installed before the trigger function itself.
+  'triggers/unobserved.sql',
+  'ddl/written-rows.sql',
+  'ddl/attached-partitions.sql',
   'commit/catalog-writes.sql',
   'security/run-as.sql',
   'replay/identity-columns.sql',

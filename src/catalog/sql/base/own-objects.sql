@@ -18,7 +18,7 @@ $function$;
 
 -- Refuses a schema statement that has changed one of the proxy's objects.
 CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 BEGIN
   IF current_setting('multimaster.quiet', true) = 'on' THEN RETURN; END IF;
   IF to_regnamespace('multimaster') IS NULL THEN
@@ -116,17 +116,23 @@ $do$;
 -- it and pg_dump omits it.
 (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql')
 
+-- @define in_own_schema(catalog)
+-- An array of a catalog's objects in schema multimaster. Only pg_depend has an index that finds objects by schema.
+ARRAY(SELECT s.objid FROM (
+  SELECT x.classid, x.objid FROM pg_catalog.pg_depend x
+  WHERE x.refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass
+    AND x.refobjid = pg_catalog.to_regnamespace('multimaster') OFFSET 0
+) s WHERE s.classid = 'pg_catalog.{{catalog}}'::pg_catalog.regclass)
+
 -- @define own_objects
 SELECT 'pg_catalog.pg_namespace'::pg_catalog.regclass AS catalog, n.oid AS object, n.nspacl AS privileges
 FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster'
 UNION ALL
 SELECT 'pg_catalog.pg_class', c.oid, c.relacl
-FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname = 'multimaster' AND c.relkind IN ('r', 'v', 'S')
+FROM pg_catalog.pg_class c WHERE c.oid = ANY ({{in_own_schema(pg_class)}}) AND c.relkind IN ('r', 'v', 'S')
 UNION ALL
 SELECT 'pg_catalog.pg_proc', p.oid, p.proacl
-FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
-WHERE n.nspname = 'multimaster'
+FROM pg_catalog.pg_proc p WHERE p.oid = ANY ({{in_own_schema(pg_proc)}})
 UNION ALL
 SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL FROM pg_catalog.pg_event_trigger e
 WHERE e.evtname IN ({{TRIGGER_NAMES}})

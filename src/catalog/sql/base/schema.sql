@@ -50,10 +50,12 @@ COMMENT ON TABLE multimaster.membership
 -- Whether the proxy's objects were installed on this server. If a dump has brought the event triggers to another
 -- server, they must do nothing there.
 CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT EXISTS (
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
     SELECT FROM multimaster.installation i, pg_control_system() c WHERE i.system_identifier = c.system_identifier
-  )
+  );
+END
 $function$;
 
 -- Runs a statement in replica mode, so that ordinary event triggers do not fire, whether the proxy's or a user's. The
@@ -84,8 +86,10 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.is_origin() RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT current_setting('session_replication_role') <> 'replica'
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN current_setting('session_replication_role') <> 'replica';
+END
 $function$;
 
 -- @grants

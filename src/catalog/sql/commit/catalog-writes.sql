@@ -144,6 +144,7 @@ BEGIN
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   {{await_moves}}
   IF NOT {{is_client}} THEN RETURN; END IF;
+  {{track_written_rows}}
   IF tg_event = 'ddl_command_end' THEN
     PERFORM multimaster.note_catalog_locks();
     RETURN;
@@ -152,20 +153,27 @@ BEGIN
 END
 $function$;
 
--- Runs a statement without firing event triggers. The statement must change no rows and drop nothing.
+-- Runs a statement without firing event triggers. The statement must change no rows and drop nothing. It
+-- must call no code of users, and must lock each relation that it alters.
 --
--- From PostgreSQL 17 on, this function turns off event_triggers, which keeps the session's cached plans. Its fallback,
--- execute_quietly(), changes session_replication_role, which discards all plans, including those of the event triggers.
+-- From PostgreSQL 17 on, this function turns off event_triggers, which keeps the session's cached plans. Older
+-- versions use triggers/unobserved.sql. The last resort, execute_quietly(), changes session_replication_role, which
+-- discards all plans, including those of the event triggers.
 CREATE OR REPLACE FUNCTION multimaster.execute_keeping_plans(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  IF current_setting('event_triggers', true) IS NULL AND {{is_client}} THEN
+    IF multimaster.execute_unobserved(statement) THEN RETURN; END IF;
+  END IF;
   IF current_setting('event_triggers', true) IS DISTINCT FROM 'on' OR NOT {{is_client}} THEN
     PERFORM multimaster.execute_quietly(statement);
     RETURN;
   END IF;
   {{begin_statement}}
   PERFORM set_config('event_triggers', 'off', true);
+  {{begin_locked_writes}}
   EXECUTE statement;
+  {{end_locked_writes}}
   PERFORM set_config('event_triggers', 'on', true), multimaster.note_catalog_locks();
 END
 $function$;

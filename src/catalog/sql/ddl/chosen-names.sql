@@ -8,10 +8,13 @@
 
 -- @install
 
+DROP FUNCTION IF EXISTS multimaster.names_made();
 -- Returns the indexes, constraints, sequences and statistics objects that the transaction has created on the tables of
 -- the current schema statement. On a single table, only indexes can compete for a name, because several transactions
 -- can create them at once. The table's lock rules that out for the other kinds of object.
-CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
+--
+-- If `only_partition` is not null, the table's other partitions are skipped (attached-partitions.sql).
+CREATE OR REPLACE FUNCTION multimaster.names_made(only_partition oid) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN (
@@ -23,7 +26,8 @@ BEGIN
       WHERE c.classid = 'pg_class'::regclass AND c.schema_name <> 'pg_temp'
     ), touched AS (
       SELECT t.oid, r.nspname, r.relname FROM (
-        SELECT n.oid FROM named n UNION SELECT t.relid FROM named n, pg_partition_tree(n.oid) t
+        SELECT n.oid FROM named n
+        UNION SELECT t.relid FROM named n, pg_partition_tree(coalesce(only_partition, n.oid)) t
       ) t, LATERAL (
         SELECT (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace), c.relname FROM pg_class c
         WHERE c.oid = t.oid AND c.relkind IN ('r', 'p', 'f', 'm') OFFSET 0

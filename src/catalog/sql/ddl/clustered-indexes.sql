@@ -5,16 +5,16 @@
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.send_clustered_indexes() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
   PERFORM multimaster.run_on_others(format('DO %L', format(
     'BEGIN IF NOT indisclustered FROM pg_catalog.pg_index
        WHERE indexrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(%L)::pg_catalog.oid
      THEN ALTER TABLE %s CLUSTER ON %I; END IF; END', c.oid::regclass, i.indrelid::regclass, c.relname)))
-  FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-  WHERE CASE WHEN i.indisclustered THEN {{is_own_row(i)}} END
-    AND c.oid >= 16384 AND c.relnamespace <> pg_my_temp_schema();
+  FROM pg_index i, LATERAL (SELECT * FROM pg_class x WHERE x.oid = i.indexrelid OFFSET 0) c
+  WHERE i.indrelid = ANY ({{relations_locked_here}}) AND CASE WHEN i.indisclustered THEN {{is_own_row(i)}} END
+    AND c.relnamespace <> pg_my_temp_schema();
 END
 $function$;
 

@@ -102,12 +102,17 @@ $function$;
 -- Returns the tables that this transaction created without firing an event trigger. They are recognized by their lack
 -- of a usable replica identity, which the event triggers would have set.
 CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 BEGIN
+  -- Every new table has a row type, and is locked until the transaction ends.
+  IF pg_stat_get_xact_tuples_inserted('pg_type'::regclass) = 0 AND current_setting('track_counts') = 'on' THEN
+    RETURN;
+  END IF;
   RETURN QUERY SELECT c.* FROM pg_class c
   WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't'
-    AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
-    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND {{is_own_row(c)}};
+    AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema())
+    AND c.oid = ANY ({{relations_locked_here}})
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary OFFSET 0) AND {{is_own_row(c)}};
 END
 $function$;
 

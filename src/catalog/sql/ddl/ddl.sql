@@ -53,8 +53,10 @@ BEGIN
   THEN
     PERFORM pg_catalog.set_config('multimaster.ddl_caller', pg_catalog.jsonb_build_object(
       'role', current_user, 'sessionRole', session_user, 'settings', (
-        SELECT pg_catalog.jsonb_object_agg(s.name, s.setting) FROM pg_catalog.pg_settings s
-        WHERE s.name OPERATOR(pg_catalog.=) ANY ('{{STATEMENT_SETTINGS}}'::pg_catalog.text[])
+        SELECT pg_catalog.jsonb_object_agg(name, setting)
+        FROM pg_catalog.unnest('{{STATEMENT_SETTINGS}}'::pg_catalog.text[]) name,
+          pg_catalog.current_setting(name, true) setting
+        WHERE setting IS NOT NULL
       ) OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
         '{{SEQUENCES}}', coalesce(pg_catalog.current_setting('{{SEQUENCES}}', true), '')
       ))::pg_catalog.text, true);
@@ -152,6 +154,7 @@ DECLARE
   is_nested boolean;
   of_temporary text;
 BEGIN
+  {{return_if_unobserved}}
   GET DIAGNOSTICS called = PG_CONTEXT;
   is_nested := {{is_nested}};
   IF NOT is_nested THEN of_temporary := current_setting('multimaster.of_temporary', true); END IF;
@@ -215,8 +218,9 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT coalesce(schema = 'pg_temp'
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN coalesce(schema = 'pg_temp'
     OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
     SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop())
     FROM pg_class c
@@ -229,17 +233,20 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
       WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
       WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
     END
-  ), false)
+  ), false);
+END
 $function$;
 
 -- Sends a finished schema statement to the other nodes, unless the proxy has sent it already. This trigger must fire
 -- before users' event triggers: those may run statements that depend on this one, and must be replayed after it.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C'
+{{catalog_lookups}} AS $function$
 DECLARE
   state text;
   called text;
 BEGIN
+  {{return_if_unobserved}}
   -- The statement has renamed schema multimaster. Leave it to on_own_check() to raise the error.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
@@ -318,27 +325,33 @@ $function$;
 -- Pops the finished statement from `multimaster.ddl_stack`. Also sends the origin's value of each column or domain
 -- default that the other nodes could evaluate differently.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 DECLARE
   stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
   relation oid;
+  called text;
 BEGIN
+  {{return_if_unobserved}}
   PERFORM multimaster.note_owners();
   -- A statement that commits internally, such as CREATE INDEX CONCURRENTLY, loses the stack at that commit. It always
   -- runs at top level, so no outer statement's entry is lost.
   IF stack = '' THEN RETURN; END IF;
   PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), left(stack, -1));
   IF tg_tag = 'ALTER TABLE' THEN
+    GET DIAGNOSTICS called = PG_CONTEXT;
     FOR relation IN
       SELECT DISTINCT c.objid FROM pg_event_trigger_ddl_commands() c
       WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table' AND c.schema_name <> 'pg_temp'
     LOOP
-      PERFORM multimaster.check_stored_defaults(relation);
+      PERFORM multimaster.check_stored_defaults(coalesce(multimaster.only_changed_partition(called), relation));
     END LOOP;
   ELSIF tg_tag = 'ALTER TYPE' THEN
-    PERFORM multimaster.check_stored_defaults(typed.oid)
-    FROM pg_event_trigger_ddl_commands() c JOIN pg_class t ON t.oid = c.objid
-    JOIN pg_class typed ON typed.reloftype = t.reltype
+    PERFORM multimaster.check_stored_defaults(typed.objid) FROM pg_event_trigger_ddl_commands() c, LATERAL (
+      SELECT d.objid FROM pg_depend d
+      WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = (SELECT t.reltype FROM pg_class t WHERE t.oid = c.objid)
+        AND d.classid = 'pg_class'::regclass AND d.objsubid = 0
+        AND d.refobjid = (SELECT r.reloftype FROM pg_class r WHERE r.oid = d.objid) OFFSET 0
+    ) typed
     WHERE c.object_type = 'composite type';
   ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
     PERFORM multimaster.check_domain_default(c.objid::regtype) FROM pg_event_trigger_ddl_commands() c
@@ -394,11 +407,14 @@ $function$;
 -- After a schema statement, sets up replication for the tables and sequences that it has created or altered. This
 -- trigger also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 DECLARE
   touched record;
   names jsonb;
+  called text;
+  only_partition oid;
 BEGIN
+  {{return_if_unobserved}}
   -- These statements can rename a schema or type, or add a user's expression to a table. Take a lock that keeps them
   -- from overlapping with a replay that relies on the old state. Do so before the early return below, or any role could
   -- skip the lock by setting multimaster.quiet.
@@ -421,6 +437,10 @@ BEGIN
   THEN
     PERFORM multimaster.refuse_nested(tg_tag);
   END IF;
+  IF tg_tag IN ('ALTER TABLE', 'ALTER INDEX') THEN
+    GET DIAGNOSTICS called = PG_CONTEXT;
+    only_partition := multimaster.only_changed_partition(called);
+  END IF;
   -- On the origin, refuse unsupported objects, and send the other nodes the object names that PostgreSQL has generated.
   -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
@@ -431,13 +451,13 @@ BEGIN
       PERFORM multimaster.refuse_temporary_use();
     END IF;
     IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
-    names := multimaster.names_made();
+    names := multimaster.names_made(only_partition);
     IF names IS NOT NULL THEN
       PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text));
     END IF;
   END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
-    PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c
+    PERFORM multimaster.fix_firing(coalesce(only_partition, c.objid)) FROM pg_event_trigger_ddl_commands() c
     WHERE c.classid = 'pg_class'::regclass;
   END IF;
   -- In PostgreSQL 15, pgoutput keeps using the old name of a renamed schema, because it does not watch pg_namespace. A
@@ -459,7 +479,7 @@ BEGIN
     FROM (
       SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass
       UNION
-      SELECT t.relid FROM pg_event_trigger_ddl_commands() c, pg_partition_tree(c.objid) t
+      SELECT t.relid FROM pg_event_trigger_ddl_commands() c, pg_partition_tree(coalesce(only_partition, c.objid)) t
       WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table' AND t.isleaf
     ) o
   LOOP
@@ -481,7 +501,7 @@ $function$;
 -- Deletes the rows about dropped objects from the proxy's tables. If a table has lost the key or index of its replica
 -- identity, gives it a new replica identity. This trigger also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 DECLARE
   dropped record;
   relation regclass;
@@ -509,10 +529,11 @@ BEGIN
     END IF;
   END LOOP;
   IF tg_tag = 'DROP INDEX' THEN
-    -- The index may have been a table's replica identity. The event does not name the table, so search for tables whose
-    -- replica identity index is missing.
-    PERFORM multimaster.fix_identity(c.oid) FROM pg_class c WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
-      AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident);
+    -- The index may have been a table's replica identity. The event does not name the table, so search the locked
+    -- tables for those whose replica identity index is missing.
+    PERFORM multimaster.fix_identity(c.oid) FROM {{relations_of({{relations_locked_here}})}}
+    WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
+      AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident OFFSET 0);
   END IF;
 END
 $function$;

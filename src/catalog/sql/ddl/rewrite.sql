@@ -29,8 +29,10 @@ $function$;
 -- Whether SQL text has a string literal with a word such as 'now' or 'today', whose value as a date or time depends on
 -- when it is parsed.
 CREATE OR REPLACE FUNCTION multimaster.names_moment(query text) RETURNS boolean
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]'
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]');
+END
 $function$;
 
 -- Whether an expression tree has a date or time constant, also inside an array, range or row. This function is slow, so
@@ -122,7 +124,9 @@ $function$;
 -- constant. With `only_stored`, returns only columns whose value for existing rows is stored in attmissingval.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean)
 RETURNS SETOF pg_attribute
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+BEGIN
+  RETURN QUERY
   SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
     -- The statement may have dropped the default again, leaving only its value in attmissingval. Represent that value
@@ -137,18 +141,23 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
       -- If one statement has both ADD COLUMN and SET DEFAULT, the new default may have replaced the default that filled
       -- the existing rows. So check the text of the statement too.
       OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M'
-        THEN NOT multimaster.text_is_predictable({{running_text}}) END)
+        THEN NOT multimaster.text_is_predictable({{running_text}}) END);
+END
 $function$;
 
 -- Sends the origin's version of each new column default that may contain 'now' or 'today'. These literals become
 -- constants when the default is defined, so each node would otherwise store a different time.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
-  SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}}
+{{catalog_lookups}} AS $function$
+BEGIN
+  IF NOT multimaster.names_moment({{running_text}}) THEN RETURN; END IF;
+  PERFORM multimaster.run_on_others_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-  WHERE d.adrelid = relation AND a.attgenerated = '' AND {{is_own_row(d)}}
-    AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(d.adbin::text) END
+  WHERE d.adrelid = relation AND a.attgenerated = ''
+    AND CASE WHEN {{is_own_row(d)}} THEN multimaster.has_moment(d.adbin::text) END;
+END
 $function$;
 
 -- Sends a domain's default, as the origin stored it, to the other nodes if it may contain 'now' or 'today'. These
@@ -195,8 +204,9 @@ DECLARE
 BEGIN
   FOR leaf IN
     WITH RECURSIVE family (oid) AS (
-      SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
-    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid)
+      SELECT relation::oid
+      UNION SELECT unnest(ARRAY(SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = f.oid)) FROM family f
+    ) SELECT f.oid FROM family f, LATERAL (SELECT * FROM pg_class x WHERE x.oid = f.oid OFFSET 0) c
     WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
   LOOP
     PERFORM multimaster.run_on_others(CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain

@@ -117,11 +117,12 @@ DECLARE
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
 BEGIN
+  {{return_if_unobserved}}
   IF NOT multimaster.is_active() THEN RETURN; END IF;
   PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), '');
   FOR touched IN
     SELECT DISTINCT c.oid::regclass AS relation, c.relkind, c.relpersistence, c.relispopulated, d.command_tag
-    FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
+    FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class x WHERE x.oid = d.objid OFFSET 0) c
     WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'm', 'S') AND c.relpersistence <> 't'
       AND c.relnamespace <> pg_my_temp_schema()
     ORDER BY c.relkind DESC

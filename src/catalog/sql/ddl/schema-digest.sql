@@ -8,11 +8,14 @@
 
 -- Describes an object's owner and privileges. MAINTAIN is omitted, because servers before PostgreSQL 17 lack it.
 CREATE OR REPLACE FUNCTION multimaster.describe_privileges(owner oid, privileges aclitem[], kind "char") RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
-  SELECT concat('owner ', owner::regrole, ': ', string_agg(DISTINCT concat_ws(' ', x.privilege_type, x.grantee::regrole,
-    CASE WHEN x.is_grantable THEN '*' END) COLLATE "C", ', '))
-  FROM aclexplode(coalesce(nullif(privileges, '{}'), CASE WHEN privileges IS NULL THEN acldefault(kind, owner) END)) x
-  WHERE x.privilege_type <> 'MAINTAIN'
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  RETURN concat('owner ', owner::regrole, ': ', (
+    SELECT string_agg(DISTINCT
+      concat_ws(' ', x.privilege_type, x.grantee::regrole, CASE WHEN x.is_grantable THEN '*' END) COLLATE "C", ', ')
+    FROM aclexplode(CASE WHEN privileges IS NULL THEN acldefault(kind, owner) ELSE nullif(privileges, '{}') END) x
+    WHERE x.privilege_type <> 'MAINTAIN'));
+END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.describe_relation(relation oid) RETURNS text
@@ -88,18 +91,23 @@ $function$;
 -- catalog.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off
-SET plan_cache_mode = force_generic_plan AS $function$
+{{catalog_lookups}} AS $function$
 DECLARE
   -- Above READ COMMITTED, the snapshot may miss columns or constraints that other transactions have added since.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
-  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE {{may_have_changed(pg_class)}} AND {{is_own_row(c)}});
-  redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
-    -- Each of these lock modes conflicts with itself, so no other transaction can be changing the relation's
-    -- definition.
-    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384
-      AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
+  locked oid[];
+  redefined oid[];
+  classes oid[];
+  types oid[];
+  functions oid[];
+  schemas oid[];
   swapped regclass;
 BEGIN
+  -- Each of these lock modes conflicts with itself, so no other transaction can be changing the relation's definition.
+  SELECT array_agg(l.relation), array_agg(DISTINCT l.relation) FILTER (
+    WHERE l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'))
+  INTO locked, redefined FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation >= 16384;
+  SELECT * INTO classes, types, functions, schemas FROM multimaster.written_objects(locked);
   -- Detect two relations whose files were swapped, which pg_repack does but no SQL statement can. The sign is that one
   -- relation's relfilenode is the other's OID. After OID wraparound that can be a coincidence, so the two must also
   -- have the same relkind and number of columns.
@@ -133,16 +141,15 @@ BEGIN
     FROM {{relations_of(redefined)}}
     UNION ALL
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
-    WHERE {{may_have_changed(pg_proc)}} AND {{is_own_row(p)}} AND p.oid NOT IN (SELECT t.function
-      FROM multimaster.passing_functions() t)
+    WHERE p.oid = ANY (functions) AND p.oid NOT IN (SELECT t.function FROM multimaster.passing_functions() t)
       -- Skip functions with an argument of a shell type, because they cannot be looked up by signature.
-      AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
+      AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined OFFSET 0)
     UNION ALL
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
-    WHERE {{may_have_changed(pg_type)}} AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND {{is_own_row(t)}}
+    WHERE t.oid = ANY (types) AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined
     UNION ALL
-    SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
-    WHERE {{may_have_changed(pg_namespace)}} AND {{is_own_row(n)}}
+    SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n WHERE n.oid = ANY (schemas)
+    OFFSET 0
   ) o (kind, name, catalog, object, schema)
   WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
@@ -152,7 +159,8 @@ $function$;
 
 -- Sends the digests of the changed objects. If a transaction sends several such messages, only the last is checked.
 CREATE OR REPLACE FUNCTION multimaster.tell_digest() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
+{{catalog_lookups}} AS $function$
 DECLARE
   objects json;
 BEGIN
@@ -196,11 +204,6 @@ $function$;
 -- @grants
 
 GRANT EXECUTE ON FUNCTION multimaster.tell_digest() TO PUBLIC;
-
--- @define may_have_changed(catalog)
--- Whether the transaction may have changed the catalog. As a subquery, the condition becomes a one-time filter, which
--- skips the scan of an unchanged catalog.
-(SELECT {{changedRows('{{catalog}}'::regclass)}} > 0 OR current_setting('track_counts') <> 'on')
 
 -- @define has_changed_part(catalog, column)
 -- Whether the transaction wrote a row of `catalog` that belongs to relation `c`. `column` names the catalog's column

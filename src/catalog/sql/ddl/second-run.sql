@@ -14,8 +14,11 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra
     -- the newest rows first, and stops at the first match.
     SELECT p.inhrelid FROM (
       SELECT x.tableoid, x.ctid, x.xmin, x.inhrelid, x.cmin::text::bigint AS command
-      FROM pg_event_trigger_ddl_commands() d JOIN pg_inherits x
-        ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
+      FROM pg_event_trigger_ddl_commands() d, LATERAL (
+        SELECT tableoid, ctid, xmin, cmin, inhrelid FROM pg_inherits WHERE tag = 'ALTER TABLE' AND inhparent = d.objid
+        UNION ALL
+        SELECT tableoid, ctid, xmin, cmin, inhrelid FROM pg_inherits WHERE tag <> 'ALTER TABLE' AND inhrelid = d.objid
+        OFFSET 0) x
       WHERE d.object_type IN ('table', 'foreign table') ORDER BY command DESC OFFSET 0
     ) p WHERE {{is_own_row(p)}} ORDER BY p.command DESC LIMIT 1)
 $function$;
@@ -40,11 +43,12 @@ $function$;
 -- Refuses a statement that inserted rows during a table rewrite, or that stored 'now' or a similar literal in a
 -- definition. This trigger must fire before users' event triggers, or their inserts would be blamed on the rewrite.
 CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 DECLARE
   inserted text := current_setting('multimaster.inserted', true);
   written text := {{running_text}};
 BEGIN
+  {{return_if_unobserved}}
   IF inserted <> '' THEN
     PERFORM set_config('multimaster.inserted', '', true);
     IF inserted <> {{inserted_rows}} THEN

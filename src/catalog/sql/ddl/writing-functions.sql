@@ -4,11 +4,12 @@
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.on_writing_function() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
 DECLARE
   made record;
   writer text;
 BEGIN
+  {{return_if_unobserved}}
   IF tg_tag NOT IN ('ALTER TABLE', 'CREATE INDEX', 'ALTER DOMAIN') THEN RETURN; END IF;
   FOR made IN
     SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i

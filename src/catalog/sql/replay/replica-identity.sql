@@ -10,7 +10,7 @@
 CREATE OR REPLACE FUNCTION multimaster.set_identity(relation regclass, original "char", clause text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY %s', relation, clause));
+  PERFORM multimaster.execute_keeping_plans(format('ALTER TABLE %s REPLICA IDENTITY %s', relation, clause));
   INSERT INTO multimaster.identity AS known (relation, original) VALUES (set_identity.relation, set_identity.original)
     ON CONFLICT DO NOTHING;
 END
@@ -19,8 +19,9 @@ $function$;
 -- Returns the REPLICA IDENTITY clause for a table without a usable primary key, normally FULL. PostgreSQL 18 cannot
 -- update a table that has both FULL and a virtual generated column, so such a table uses any suitable unique index.
 CREATE OR REPLACE FUNCTION multimaster.full_identity(relation regclass) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT coalesce((
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN coalesce((
     SELECT format('USING INDEX %I', c.relname)
     FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
     WHERE i.indrelid = relation AND i.indisunique AND i.indimmediate AND i.indisvalid
@@ -31,7 +32,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
       )
       AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attgenerated = 'v')
     ORDER BY i.indnkeyatts, c.relname LIMIT 1
-  ), 'FULL')
+  ), 'FULL');
+END
 $function$;
 
 -- Whether a unique index can serve as replica identity. Before PostgreSQL 18 it must have no generated column: such
@@ -80,7 +82,7 @@ BEGIN
   END IF;
   IF has_key THEN
     IF current IN ('f', 'i') AND ours THEN
-      PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY DEFAULT', relation));
+      PERFORM multimaster.execute_keeping_plans(format('ALTER TABLE %s REPLICA IDENTITY DEFAULT', relation));
       DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'd';
     ELSIF current IN ('n', 'i') THEN
       IF current = 'n' THEN

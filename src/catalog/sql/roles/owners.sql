@@ -46,6 +46,7 @@ BEGIN
     SELECT c.oid::regclass AS name, a.attname AS owner FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
     WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.relisshared AND a.attname ~ 'owner$'
       AND c.relname NOT IN ('pg_extension', 'pg_language', 'pg_largeobject_metadata')
+      AND c.oid < 16384 AND a.attrelid < 16384
   LOOP
     FOR one IN EXECUTE format($query$
       SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type,

@@ -55,10 +55,14 @@ $function$;
 -- Returns the tables whose guard trigger must be created or dropped. "only_this" limits the check to one table. Every
 -- schema statement uses that form, so it has a separate query whose cost does not grow with the number of tables.
 CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND {{needs_guard_change}}
-  UNION ALL
-  SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND {{needs_guard_change}}
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF only_this IS NULL THEN
+    RETURN QUERY SELECT c.oid::regclass FROM pg_class c WHERE {{needs_guard_change}};
+  ELSE
+    RETURN QUERY SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND {{needs_guard_change}};
+  END IF;
+END
 $function$;
 
 -- Creates or drops the guard trigger of a table. Returns false if the table is in use. The lock timeout is short,
@@ -98,4 +102,4 @@ c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
   AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace,
     'information_schema'::regnamespace)
   AND EXISTS (SELECT FROM multimaster.guard)
-    <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{is_guard}})
+    <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{is_guard}} OFFSET 0)

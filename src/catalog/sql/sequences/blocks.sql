@@ -534,10 +534,12 @@ $function$;
 -- interleaved: each node takes every n-th value (steps.sql). For a new sequence, all nodes follow the setting
 -- multimaster.sequences of the session that creates it.
 CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
     coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
-    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))
+    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation));
+END
 $function$;
 
 -- @grants

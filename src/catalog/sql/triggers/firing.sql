@@ -77,7 +77,8 @@ BEGIN
   PERFORM multimaster.keep_from_replay(t.oid, {{fires_as_replica}}) FROM {{user_triggers}}
   WHERE ({{fires_as_replica}} OR {{has_replay_condition}}) AND t.tgrelid = ANY (ARRAY(
     WITH RECURSIVE family (member) AS (
-      SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
+      SELECT relation::oid
+      UNION SELECT unnest(ARRAY(SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = member)) FROM family)
     SELECT member FROM family));
   FOR one IN
     SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t

@@ -1,0 +1,118 @@
+-- Finds the rows of pg_class, pg_type, pg_proc and pg_namespace that a transaction has written, for the schema digest.
+--
+-- The candidates are the relations that the transaction has locked, and the objects that its schema statements have
+-- reported. A C function can write other rows, so PostgreSQL's count of written rows must prove that none is missing:
+--
+-- - Either the count is no higher than the number of rows that were found.
+-- - Or all writes were _locked writes_. These are the writes of commands such as ALTER TABLE, which may write a row
+--   several times, but lock each relation that they change, and write no types but row types.
+--
+-- Without such a proof, the whole catalog is read. That also covers RESET ALL and a rollback to a savepoint, which
+-- reset the settings below but not PostgreSQL's counts. A client that forges the settings can leave objects out of its
+-- own digest, so the settings must not decide what is replicated.
+
+-- @install
+
+-- Adds the objects of the current schema statement to the candidates in `multimaster.reported_objects`.
+CREATE OR REPLACE FUNCTION multimaster.record_reported_objects(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+DECLARE
+  objects oid[];
+BEGIN
+  -- Extending a long list after each statement would cost more than one scan at COMMIT.
+  IF length(current_setting('multimaster.reported_objects', true)) > 4000 THEN RETURN; END IF;
+  IF tag IN ('GRANT', 'REVOKE') THEN
+    -- These commands neither lock nor report their objects, so each word of the query counts as a possible name.
+    objects := ARRAY(
+      SELECT o.oid FROM (
+        SELECT DISTINCT coalesce(m[1], lower(m[2]))::name
+        FROM regexp_matches(left(current_query(), 1000), '"([^"]+)"|(\w+)', 'g') m
+      ) w (name), LATERAL (
+        SELECT x.oid FROM pg_class x WHERE x.relname = w.name
+        UNION ALL SELECT x.oid FROM pg_type x WHERE x.typname = w.name
+        UNION ALL SELECT x.oid FROM pg_proc x WHERE x.proname = w.name
+        UNION ALL SELECT x.oid FROM pg_namespace x WHERE x.nspname = w.name OFFSET 0
+      ) o);
+  ELSE
+    objects := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c);
+  END IF;
+  PERFORM set_config('multimaster.reported_objects', ({{reported_objects}} || objects)::text, true);
+END
+$function$;
+
+-- Returns the OIDs of the rows that the transaction has written. `locked` lists the relations that it has locked.
+-- Indexes, TOAST tables, row types and built-in objects may be missing from the result.
+CREATE OR REPLACE FUNCTION multimaster.written_objects(locked oid[],
+  OUT classes oid[], OUT types oid[], OUT functions oid[], OUT schemas oid[])
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+DECLARE
+  is_counted boolean := current_setting('track_counts') = 'on';
+  reported oid[] := {{reported_objects}};
+  locked_writes bigint[] := {{locked_writes}};
+BEGIN
+  {{find_written(classes, pg_class, locked || reported, locked_writes[1], true)}}
+  {{find_written(types, pg_type, ARRAY(
+    SELECT unnest(ARRAY[t.oid, t.typarray]) FROM pg_type t
+    WHERE t.oid = ANY (reported || ARRAY(SELECT c.reltype FROM {{relations_of(classes)}}))
+  ), locked_writes[2], x.oid >= 16384)}}
+  {{find_written(functions, pg_proc, reported, 0, x.oid >= 16384)}}
+  {{find_written(schemas, pg_namespace, reported, 0, true)}}
+END
+$function$;
+
+-- @define find_written(result, catalog, candidates, locked_count, scanned)
+-- PL/pgSQL that assigns the OIDs of the written rows of a catalog to `result`, which stays null if there were no
+-- writes. If the candidates may be incomplete, it reads all rows `x` that meet the condition `scanned`.
+IF {{row_writes({{catalog}})}} > 0 OR NOT is_counted THEN
+  {{result}} := ARRAY(SELECT x.oid FROM {{catalog}} x WHERE x.oid = ANY ({{candidates}}) AND {{is_own_row(x)}});
+  IF (is_counted AND {{row_writes({{catalog}})}} IN (cardinality({{result}}), {{locked_count}})) IS NOT TRUE THEN
+    {{result}} := ARRAY(SELECT x.oid FROM {{catalog}} x WHERE {{scanned}} AND {{is_own_row(x)}});
+  END IF;
+END IF;
+
+-- @define row_writes(catalog)
+(pg_stat_get_xact_tuples_inserted('{{catalog}}'::regclass) + pg_stat_get_xact_tuples_updated('{{catalog}}'::regclass))
+
+-- @define reported_objects
+coalesce(nullif(current_setting('multimaster.reported_objects', true), ''), '{}')::oid[]
+
+-- @define locked_writes
+-- The transaction's counts of locked writes to pg_class and to pg_type.
+coalesce(nullif(current_setting('multimaster.locked_writes', true), ''), '{0,0}')::bigint[]
+
+-- @define begin_locked_writes
+-- PL/pgSQL after which all writes count as locked writes, until end_locked_writes. If another schema statement begins
+-- in between, only the writes of that statement can count.
+PERFORM set_config('multimaster.writes_before', ARRAY[{{row_writes(pg_class)}}, {{row_writes(pg_type)}}]::text, true);
+
+-- @define end_locked_writes
+DECLARE
+  earlier bigint[] := nullif(current_setting('multimaster.writes_before', true), '');
+  sums bigint[] := {{locked_writes}};
+BEGIN
+  IF earlier IS NOT NULL THEN
+    sums := ARRAY[sums[1] + {{row_writes(pg_class)}} - earlier[1], sums[2] + {{row_writes(pg_type)}} - earlier[2]];
+    PERFORM set_config('multimaster.locked_writes', sums::text, true),
+      set_config('multimaster.writes_before', '', true);
+  END IF;
+END;
+
+-- @define track_written_rows
+-- PL/pgSQL for an event trigger that fires at the start and at the end of each schema statement.
+IF tg_tag ~ '^((CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SEQUENCE|VIEW|TRIGGER|RULE)|DROP (TABLE|INDEX))$' THEN
+  IF tg_event = 'ddl_command_start' THEN {{begin_locked_writes}} ELSE {{end_locked_writes}} END IF;
+ELSIF tg_event = 'ddl_command_start' THEN
+  PERFORM set_config('multimaster.writes_before', '', true);
+ELSE
+  PERFORM multimaster.record_reported_objects(tg_tag);
+END IF;
+
+-- @define relations_locked_here
+-- An array of the users' relations on which the transaction holds a lock.
+ARRAY(SELECT DISTINCT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation >= 16384)
+
+-- @define catalog_lookups
+-- SET clauses under which a function and its callees plan each query once, as index lookups. Otherwise a session would
+-- keep the sequential scans that it has planned while the catalogs were small.
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET enable_material = off
