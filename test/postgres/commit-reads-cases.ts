@@ -83,6 +83,31 @@ export const CASES: readonly Case[] = [
   ['ADD COLUMN', 'ALTER TABLE emptied ADD column_# int', 'INSERT INTO child VALUES (#, 1)'],
   ['CREATE INDEX', 'CREATE INDEX ON emptied (id)'],
   ['DROP TABLE', 'CREATE TABLE dropped ()', 'DROP TABLE dropped'],
+  [
+    'a schema with tables',
+    ...block(
+      'CREATE SCHEMA tenant_#',
+      'CREATE TABLE tenant_#.a (id serial PRIMARY KEY, name text UNIQUE, at timestamptz DEFAULT now())',
+      'CREATE TABLE tenant_#.b (id int REFERENCES tenant_#.a)',
+    ),
+  ],
+  [
+    'new partitions',
+    'CREATE TABLE list_# (id int PRIMARY KEY) PARTITION BY LIST (id)',
+    'CREATE TABLE first_# PARTITION OF list_# FOR VALUES IN (1)',
+    'DO $$ BEGIN CREATE TABLE second_# PARTITION OF list_# FOR VALUES IN (2); END $$',
+    'ALTER TABLE list_# DETACH PARTITION first_#',
+    'ALTER TABLE list_# ATTACH PARTITION first_# DEFAULT',
+  ],
+  ['DROP INDEX', 'CREATE INDEX dropped ON plain (n)', 'DROP INDEX dropped'],
+  ['ALTER COLUMN', 'CREATE TABLE retyped_# (n int)', 'ALTER TABLE retyped_# ALTER n TYPE bigint'],
+  ['GRANT', 'GRANT SELECT ON emptied TO PUBLIC'],
+  [
+    'a type, a function and a view',
+    'CREATE TYPE type_# AS ENUM ()',
+    'CREATE FUNCTION function_#() RETURNS int IMMUTABLE RETURN 1',
+    'CREATE VIEW view_# AS SELECT 1',
+  ],
 ];
 
 export const CASES_WITH_CODE: readonly Case[] = [
