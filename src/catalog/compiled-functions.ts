@@ -24,7 +24,8 @@ export const IS_VOLATILE = `(p.provolatile = 'v'
  * library is not in KNOWN_LIBRARIES. The proxy recognizes operators by name alone, so distrusting one type's `=` would
  * slow down nearly every statement.
  */
-const OPERATOR_AND_CAST_FUNCTIONS = `SELECT oprcode::pg_catalog.oid FROM pg_catalog.pg_operator WHERE oid >= 16384
+export const OPERATOR_AND_CAST_FUNCTIONS = `
+  SELECT oprcode::pg_catalog.oid FROM pg_catalog.pg_operator WHERE oid >= 16384
   UNION ALL SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384`;
 
 /**

@@ -1,12 +1,12 @@
-import type { ClientBase } from 'pg';
 import { FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
-import type { Column, Key, LockSchema, Relation, Routine, Uses, ValueKind } from '../sql/scopes/schema.ts';
-import { grouped } from '../sql/scopes/tables.ts';
-import { LOCK_CATALOG } from './lock-schema-query.ts';
-import type { LockCatalog } from './lock-schema-query.ts';
+import type { Column, GeneralSchema, Key, Relation, Routine, Trigger, Uses, ValueKind } from '../sql/scopes/schema.ts';
+import type { Expression } from './model/expression.ts';
+import type { Definitions, FunctionDefinition } from './model/objects.ts';
+import { FIRST_USER_OID } from './model/query.ts';
+import type { ColumnDefinition, KeyDefinition, RelationDefinition, TriggerDefinition } from './model/relations.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
-const BUILTIN_TYPES: LockSchema['types'] = [
+const BUILTIN_TYPES: GeneralSchema['types'] = [
   [16, 'bool', 'boolean'],
   [20, 'int8', 'integer'],
   [21, 'int2', 'integer'],
@@ -27,170 +27,202 @@ const LOCKS_NO_ROW = new RegExp(
 /** Casts and concatenation. A default such as nextval() remains unique when these functions are applied to it. */
 const PRESERVES_UNIQUENESS = /^(?:int[248]|numeric|text|varchar|regclass|textcat|textanycat|anytextcat)$/;
 
-const FUNCTIONS = /:(?:funcid|opfuncid|aggfnoid|winfnoid) ([1-9]\d*)/g;
+/** The symbols of the trigger functions that do nothing but assign the column in their first argument, if any. */
+const ONLY_ASSIGNS =
+  /^(?:moddatetime|insert_username|suppress_redundant_updates_trigger|tsvector_update_trigger(?:_byid|_bycolumn))$/;
 
-const numbersIn = (tree: string, field: RegExp): number[] =>
-  tree === '' ? [] : [...new Set(Array.from(tree.matchAll(field), (match) => Number(match[1])))];
+type Expressions = readonly (Partial<Expression> | undefined)[];
 
-type Row<Part extends Exclude<keyof LockCatalog, 'builtins'>> = LockCatalog[Part][number];
+const functionsIn = (expressions: Expressions): number[] => expressions.flatMap((one) => one?.functions ?? []);
 
-function byRelation<One extends { readonly relation: number }>(rows: readonly One[]): (oid: number) => One[] {
-  const groups = grouped(rows, ({ relation }) => relation);
-  return (oid) => groups.get(oid) ?? [];
+const expressionsOf = ({ body, defaults, support }: FunctionDefinition): Expressions => [
+  body,
+  defaults,
+  { functions: support },
+];
+
+/** Returns the OIDs of the other objects from which `LockSchemaBuilder.routine` computes its result. */
+export const inputsOfRoutine = (routine: FunctionDefinition): number[] =>
+  functionsIn(expressionsOf(routine)).filter((oid) => oid >= FIRST_USER_OID);
+
+/** Returns the OIDs of the other objects from which `LockSchemaBuilder.relation` directly computes its result. */
+export function inputsOfRelation(relation: RelationDefinition): number[] {
+  const { schema, columns, triggers, foreignKeys, onRead, onWrite, partitionKey } = relation;
+  const used = [
+    ...columns.map(({ type }) => type),
+    ...foreignKeys.map(({ parent }) => parent),
+    ...triggers.map((trigger) => trigger.function),
+    ...functionsIn([onRead, onWrite, partitionKey, ...[...columns, ...triggers].map(({ expression }) => expression)]),
+  ];
+  return [schema, ...used.filter((oid) => oid >= FIRST_USER_OID)];
 }
 
-/**
- * Loads the description of the schema from which the scopes of statements are derived. The query reads only catalogs,
- * waits for no table lock and runs no user code. `client` must be one of the proxy's connections, which have JIT off.
- */
-export async function loadLockSchema(client: ClientBase): Promise<LockSchema> {
-  const { rows } = await client.query<LockCatalog>({ name: 'lock schema', text: LOCK_CATALOG });
-  return new SchemaBuilder(rows[0]).build();
+const namesOf = (relation: RelationDefinition | undefined, numbers: readonly number[]): string[] =>
+  numbers.flatMap((number) => relation?.columns.find((column) => column.number === number)?.name ?? []);
+
+/** Returns the columns that an expression reads. */
+const columnsIn = (relation: RelationDefinition, { columns = [] }: Partial<Expression> = {}): string[] =>
+  columns.includes(0) ? relation.columns.map(({ name }) => name) : namesOf(relation, columns);
+
+function keyOf(relation: RelationDefinition, key: KeyDefinition): Key {
+  const { name, numbers, equal, expression, isUnique, isValid, nullsAreEqual, isDeferrable } = key;
+  const isReferable = isUnique && expression === undefined;
+  return {
+    name,
+    columns: namesOf(relation, equal),
+    inputs: [...new Set([...namesOf(relation, numbers), ...columnsIn(relation, expression)])],
+    isExact: isReferable && isValid && equal.length === numbers.length,
+    isReferable,
+    nullsAreEqual,
+    isDeferrable,
+  };
 }
 
-class SchemaBuilder {
-  readonly #catalog: LockCatalog;
-  readonly #harmless = new Map<number, string>();
-  readonly #types: ReadonlyMap<number, Row<'types'>>;
-  readonly #columnsOf: (relation: number) => Row<'columns'>[];
+/** Computes the parts of the lock schema, from which the scopes of statements are derived. */
+export class LockSchemaBuilder {
+  readonly #definitions: Definitions;
 
-  constructor(catalog: LockCatalog) {
-    this.#catalog = catalog;
-    this.#types = new Map(catalog.types.map((type) => [type.oid, type]));
-    this.#columnsOf = byRelation(catalog.columns);
-    for (const [oid, name] of Object.entries(catalog.builtins))
-      if (isUnsafeBuiltin(name) ? LOCKS_NO_ROW.test(name) : !name.includes('_to_xml'))
-        this.#harmless.set(Number(oid), name);
-    for (const { oid, schema, name, isHarmless } of catalog.functions)
-      if (isHarmless || (schema === 'pg_catalog' && LOCKS_NO_ROW.test(name))) this.#harmless.set(oid, name);
+  constructor(definitions: Definitions) {
+    this.#definitions = definitions;
   }
 
-  build(): LockSchema {
-    const { functions, operators, types, expressions } = this.#catalog;
-    const castable = types.flatMap(({ oid, name }) => {
+  general(): GeneralSchema {
+    const { functions, builtIns, types, roles, implicitCalls } = this.#definitions;
+    const castable = [...types].flatMap(([oid, { name }]) => {
       const kind = this.#kindOf(oid, true);
       return kind === undefined ? [] : [[oid, name, kind] as const];
     });
+    const harmless = [...builtIns.functions.keys(), ...functions.keys()].flatMap(
+      (oid) => this.#harmlessName(oid) ?? [],
+    );
+    const casts = implicitCalls.casts.map((cast) => cast.function).filter((oid) => oid >= FIRST_USER_OID);
     return {
-      relations: this.#relations(),
-      roles: this.#catalog.roles,
-      routines: functions.filter(({ oid }) => !this.#harmless.has(oid)).map((row) => this.#routine(row)),
-      harmlessFunctions: [...new Set(this.#harmless.values())],
-      operators: operators.filter((row) => !this.#harmless.has(row.function)).map((row) => [row.name, row.function]),
+      roles,
+      harmlessFunctions: [...new Set(harmless)],
+      operators: implicitCalls.operators
+        .filter((operator) => this.#harmlessName(operator.function) === undefined)
+        .map((operator) => [operator.name, operator.function]),
       types: [...BUILTIN_TYPES, ...castable],
-      typeUses: this.#uses(expressions.filter(({ relation }) => relation === 0)),
+      typeUses: this.#uses([...Array.from(types.values(), ({ checks }) => checks), { functions: casts }]),
     };
   }
 
-  #relations(): Relation[] {
-    const catalog = this.#catalog;
-    const parents = byRelation(catalog.parents);
-    const keys = byRelation(catalog.keys);
-    const foreignKeys = byRelation(catalog.foreignKeys);
-    const triggers = byRelation(catalog.triggers);
-    const expressions = byRelation(catalog.expressions);
-    return catalog.relations.map((relation) => {
-      const { oid } = relation;
-      const trees = (use: string): Row<'expressions'>[] => expressions(oid).filter((row) => row.use === use);
-      return {
-        ...relation,
-        kind: trees('rule').length > 0 ? 'opaque' : (RELATION_KINDS[relation.kind] ?? 'opaque'),
-        parents: parents(oid).map(({ parent }) => parent),
-        columns: this.#columnsOf(oid).map((row) => this.#column(row)),
-        partitionedBy: trees('partition').flatMap(({ tree }) => this.#inputs(oid, tree)),
-        keys: keys(oid).map((row) => this.#key(row)),
-        foreignKeys: foreignKeys(oid).map(({ relation: child, numbers, parentNumbers, ...rest }) => ({
-          ...rest,
-          columns: this.#names(child, numbers),
-          parentColumns: this.#names(rest.parent, parentNumbers),
-        })),
-        triggers: triggers(oid).map((row) => ({
-          function: row.function,
-          type: row.type,
-          transitionTables: row.transitionTables,
-          columns: this.#names(oid, row.numbers),
-          onlyAssigns: row.assigned === null ? undefined : [row.assigned],
-          isDeferrable: row.isDeferrable,
-        })),
-        readUses: this.#uses(trees('read')),
-        writeUses: this.#uses([...trees('write'), ...trees('partition'), ...triggers(oid)]),
-      };
-    });
-  }
-
-  #column(row: Row<'columns'>): Column {
-    const { name } = row;
-    const kind = row.isDeterministic ? this.#kindOf(row.type, false) : undefined;
-    if (row.isIdentity) return { name, kind, default: 'fresh' };
-    const tree = row.tree ?? this.#types.get(row.type)?.tree ?? null;
-    if (tree === null) return { name, kind };
-    const called = numbersIn(tree, FUNCTIONS)
-      .map((oid) => this.#harmless.get(oid) ?? '')
-      .filter((one) => !PRESERVES_UNIQUENESS.test(one));
-    const isFresh = called.length === 1 && FRESH_FUNCTIONS.test(called[0]) && !/\{(?:CASE|COALESCE|MINMAX)/.test(tree);
-    return {
-      name,
-      kind,
-      default: isFresh ? 'fresh' : 'unknown',
-      defaultUses: isFresh ? undefined : this.#uses([{ tree }]),
-      generatedFrom: row.isGenerated ? this.#inputs(row.relation, tree) : undefined,
-    };
-  }
-
-  #key({ relation, name, numbers, equal, tree, isUnique, isValid, nullsAreEqual, isDeferrable }: Row<'keys'>): Key {
-    const isReferable = isUnique && tree === '';
-    return {
-      name,
-      columns: this.#names(relation, equal),
-      inputs: [...new Set([...this.#names(relation, numbers), ...this.#inputs(relation, tree)])],
-      isExact: isReferable && isValid && equal.length === numbers.length,
-      isReferable,
-      nullsAreEqual,
-      isDeferrable,
-    };
-  }
-
-  #routine(row: Row<'functions'>): Routine {
-    const { oid, schema, name, body, takesRow } = row;
-    if (body.length > MAX_PARSED) return { oid, schema, name, takesRow, language: '', body: '' };
+  /** Returns null if the relation does not exist. */
+  relation(oid: number): Relation | null {
+    const { relations, schemas, functions } = this.#definitions;
+    const relation = relations.get(oid);
+    const schema = relation && schemas.get(relation.schema)?.name;
+    if (relation === undefined || schema === undefined) return null;
+    const { name, hasRowSecurity, lockers, inserters, parents, partitionKey } = relation;
+    const triggers = relation.triggers.filter(
+      (trigger) => !trigger.isInherited && functions.get(trigger.function)?.schema !== 'multimaster',
+    );
+    const foreignKeys = relation.foreignKeys
+      .filter(({ isInherited }) => !isInherited)
+      .map(({ numbers, parent, parentNumbers, onUpdate, onDelete, isDeferrable }) => ({
+        columns: namesOf(relation, numbers),
+        parent,
+        parentColumns: namesOf(relations.get(parent), parentNumbers),
+        onUpdate,
+        onDelete,
+        isDeferrable,
+      }));
+    // During a refresh, the model may have a foreign key before it has the columns that the key references.
+    const resolved = foreignKeys.filter(({ columns, parentColumns }) => columns.length === parentColumns.length);
+    const isOpaque = relation.rules !== undefined || resolved.length < foreignKeys.length;
     return {
       oid,
       schema,
       name,
-      takesRow,
-      language: row.isAggregate ? 'sql' : row.language,
-      body,
-      uses: this.#uses([row]),
+      kind: isOpaque ? 'opaque' : (RELATION_KINDS[relation.kind] ?? 'opaque'),
+      hasRowSecurity,
+      lockers,
+      inserters,
+      parents,
+      columns: relation.columns.map((column) => this.#column(relation, column)),
+      partitionedBy: columnsIn(relation, partitionKey),
+      keys: relation.keys.map((key) => keyOf(relation, key)),
+      foreignKeys: resolved,
+      triggers: triggers.map((trigger) => this.#trigger(relation, trigger)),
+      readUses: relation.kind === 'm' ? undefined : this.#uses([relation.onRead]),
+      writeUses: this.#uses([relation.onWrite, partitionKey, ...triggers.map(({ expression }) => expression)]),
+    };
+  }
+
+  /** Returns null if the function does not exist, or is known to lock no row. */
+  routine(oid: number): Routine | null {
+    const routine = this.#definitions.functions.get(oid);
+    if (routine === undefined || this.#harmlessName(oid) !== undefined) return null;
+    const { schema, name, takesRow } = routine;
+    const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
+    if (body.length > MAX_PARSED) return { oid, schema, name, takesRow, language: '', body: '' };
+    const language = routine.support.length > 0 ? 'sql' : routine.language;
+    return { oid, schema, name, takesRow, language, body, uses: this.#uses(expressionsOf(routine)) };
+  }
+
+  /** Returns the name of a function if it is known to lock no row. The name is empty for the proxy's own functions. */
+  #harmlessName(oid: number): string | undefined {
+    const builtIn = this.#definitions.builtIns.functions.get(oid)?.name;
+    if (builtIn !== undefined)
+      return (isUnsafeBuiltin(builtIn) ? LOCKS_NO_ROW.test(builtIn) : !builtIn.includes('_to_xml'))
+        ? builtIn
+        : undefined;
+    const routine = this.#definitions.functions.get(oid);
+    if (routine === undefined) return undefined;
+    const { schema, name, isCompiled, support, returnsTrigger, isVolatile, isInHarmlessLibrary } = routine;
+    if (schema === 'multimaster') return '';
+    const isHarmless = isCompiled && support.length === 0 && !returnsTrigger && (!isVolatile || isInHarmlessLibrary);
+    return isHarmless || (schema === 'pg_catalog' && LOCKS_NO_ROW.test(name)) ? name : undefined;
+  }
+
+  #column(relation: RelationDefinition, column: ColumnDefinition): Column {
+    const { name } = column;
+    const kind = column.isDeterministic ? this.#kindOf(column.type, false) : undefined;
+    if (column.isIdentity) return { name, kind, default: 'fresh' };
+    const expression = column.expression ?? this.#definitions.types.get(column.type)?.default;
+    if (expression === undefined) return { name, kind };
+    const called = expression.functions
+      .map((oid) => this.#harmlessName(oid) ?? '')
+      .filter((one) => !PRESERVES_UNIQUENESS.test(one));
+    const isFresh = called.length === 1 && FRESH_FUNCTIONS.test(called[0]) && !expression.isConditional;
+    return {
+      name,
+      kind,
+      default: isFresh ? 'fresh' : 'unknown',
+      defaultUses: isFresh ? undefined : this.#uses([expression]),
+      generatedFrom: column.isGenerated ? columnsIn(relation, expression) : undefined,
+    };
+  }
+
+  #trigger(relation: RelationDefinition, trigger: TriggerDefinition): Trigger {
+    const { functions, builtIns } = this.#definitions;
+    const symbol = (functions.get(trigger.function) ?? builtIns.functions.get(trigger.function))?.source ?? '';
+    return {
+      function: trigger.function,
+      type: trigger.type,
+      transitionTables: trigger.transitionTables,
+      columns: namesOf(relation, trigger.numbers),
+      onlyAssigns: ONLY_ASSIGNS.test(symbol) ? [trigger.firstArgument] : undefined,
+      isDeferrable: trigger.isDeferrable,
     };
   }
 
   #kindOf(oid: number, isCast: boolean): ValueKind | undefined {
-    const type = this.#types.get(oid);
+    const type = this.#definitions.types.get(oid);
     if (type === undefined) return BUILTIN_TYPES.find((builtin) => builtin[0] === oid)?.[2];
     if (isCast && type.altersValues) return undefined;
     return type.isEnum ? 'text' : this.#kindOf(type.base, isCast);
   }
 
-  #names(relation: number, numbers: readonly number[]): string[] {
-    return numbers.flatMap((number) => this.#columnsOf(relation).find((row) => row.number === number)?.name ?? []);
-  }
-
-  /** Returns the columns that an expression reads. Attribute number 0 is a whole-row reference. */
-  #inputs(relation: number, tree: string): string[] {
-    const numbers = numbersIn(tree, /:varattno (\d+)/g);
-    return numbers.includes(0) ? this.#columnsOf(relation).map(({ name }) => name) : this.#names(relation, numbers);
-  }
-
-  #uses(rows: readonly { readonly tree: string | null }[]): Uses | undefined {
-    const tree = rows.map((row) => row.tree ?? '').join(' ');
-    const functions = numbersIn(tree, FUNCTIONS).filter((oid) => !this.#harmless.has(oid));
-    const relations = numbersIn(tree, /:relid ([1-9]\d*)/g);
+  #uses(expressions: Expressions): Uses | undefined {
+    const functions = [...new Set(functionsIn(expressions))].filter((oid) => this.#harmlessName(oid) === undefined);
+    const relations = [...new Set(expressions.flatMap((one) => one?.relations ?? []))];
     if (functions.length + relations.length === 0) return undefined;
     return {
       functions,
       relations,
-      locksRows: tree.includes(':rowMarks ('),
-      writes: /:resultRelation [1-9]/.test(tree),
+      locksRows: expressions.some((one) => one?.locksRows),
+      writes: expressions.some((one) => one?.writes),
     };
   }
 }

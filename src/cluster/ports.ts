@@ -10,7 +10,7 @@ import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { UnpreparedTransaction } from '../ports/commits.ts';
 import type { NodeCore } from './core/node-core.ts';
 import type { NodeEvent } from './core/types.ts';
-import type { LockSchema } from '../sql/scopes/schema.ts';
+import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { LockList } from './core/lease/long-transactions.ts';
 import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, PeerMessage } from './messages.ts';
 
@@ -46,7 +46,7 @@ export interface Replica {
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
   /** Starts tracking the locks of a backend's transaction. Must be called before the transaction writes. */
   openLocks(database: string, backend: number): OpenLocks;
-  lockSchema(database: string): Promise<LockSchema>;
+  lockSchema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges>;
   resolveLocks(migration: Migration): Promise<ResolvedLocks>;
   /** Returns this proxy's clients whose locks conflict with `locks`. */
   tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;

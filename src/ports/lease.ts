@@ -1,7 +1,7 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Scope } from '../sql/core/scopes.ts';
-import type { LockSchema } from '../sql/scopes/schema.ts';
+import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { Migrations } from './migrations.ts';
 
 export interface LeaseRequest {
@@ -62,8 +62,8 @@ export interface ClaimHandle {
 
 /** The interface through which sessions request scopes of the write lease. */
 export interface Claims {
-  /** Returns the catalog data from which scopes are computed, or undefined if it cannot be read. Never rejects. */
-  schema(database: string): Promise<LockSchema | undefined>;
+  /** Returns the next changes to the lock schema, or undefined if they cannot be read. Never rejects. */
+  schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined>;
   /** Opens a transaction's claim. `listener` may be called synchronously from `ClaimHandle.step`. */
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
 }

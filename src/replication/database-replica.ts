@@ -1,5 +1,7 @@
 import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
 import { clearTemplateRecords, installCatalog } from '../catalog/install.ts';
+import { lockedRelations } from '../catalog/model/locked-relations.ts';
+import { SchemaModel } from '../catalog/model/schema-model.ts';
 import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
@@ -32,7 +34,7 @@ import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
 import type { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { APPLICATION_NAME, applyOrigins, terminateWriters, holdOrigin } from './commit/origins.ts';
-import type { LockSchema } from '../sql/scopes/schema.ts';
+import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
 import { subtransactionsOf } from './decode/subtransactions.ts';
@@ -146,7 +148,8 @@ export class DatabaseReplica {
     const isClosed = (): boolean => this.#closed;
     this.#reader = this.#createReader();
     this.#schema = new KnownSchema({
-      control: this.#control,
+      model: new SchemaModel(this.#control),
+      lockedRelations: (gid) => lockedRelations(this.#control, gid),
       received: () => this.received,
       changed: (isChanging) => this.#pool.schemaChanged(isChanging),
       safetyChanged: options.safetyChanged,
@@ -390,6 +393,7 @@ export class DatabaseReplica {
           notifications.forget(gid);
           this.#sequenceAllocations.delete(gid);
         }
+        if (result.type === 'prepared') this.#schema.prepared(gid);
         applied(gid, result);
       },
       onGrowthFailed: (error) =>
@@ -477,8 +481,8 @@ export class DatabaseReplica {
     return this.#options.key;
   }
 
-  lockSchema(): Promise<LockSchema> {
-    return this.#schema.lockSchema();
+  lockSchema(after: SchemaCursor | undefined): Promise<LockSchemaChanges> {
+    return this.#schema.lockSchema(after);
   }
 
   get safety(): SafetyNames {

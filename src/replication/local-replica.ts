@@ -1,5 +1,5 @@
 import { Committer } from '../commit/committer.ts';
-import type { LockSchema } from '../sql/scopes/schema.ts';
+import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
@@ -377,8 +377,8 @@ export class LocalReplica {
     }
   }
 
-  async lockSchema(database: string): Promise<LockSchema> {
-    return await (await this.#connected(database)).lockSchema();
+  async lockSchema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges> {
+    return await (await this.#connected(database)).lockSchema(after);
   }
 
   async resolveLocks(migration: Migration): Promise<ResolvedLocks> {

@@ -1,7 +1,8 @@
 import type { Claims } from '../ports/lease.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Classifier } from '../sql/classifier.ts';
-import { ScopeAnalyzer } from '../sql/scopes/analyzer.ts';
+import type { ScopeAnalyzer } from '../sql/scopes/analyzer.ts';
+import { SchemaCopy } from '../sql/scopes/schema-copy.ts';
 
 /** Milliseconds that sessions wait for a schema reload. After that they compute scopes from the previous schema. */
 const LOAD_TIMEOUT = 2000;
@@ -14,38 +15,37 @@ const MIN_RELOAD_AGE = 10_000;
  */
 const LATEST = new WeakMap<Classifier, Analysis>();
 
-/** Loads one version of a database's schema in the background, and provides the `ScopeAnalyzer` for that version. */
+/** Updates this process's copy of a database's lock schema in the background, and provides its `ScopeAnalyzer`. */
 export class Analysis {
-  /** Undefined if the schema has not been loaded, and there is no previous analyzer to fall back on. */
-  analyzer: ScopeAnalyzer | undefined;
+  readonly #copy: SchemaCopy;
   readonly #readAt = performance.now();
   #edition: object | undefined;
   #waiting: Set<() => void> | undefined = new Set();
 
-  private constructor(edition: object, analyzer: ScopeAnalyzer | undefined) {
+  private constructor(edition: object, copy: SchemaCopy) {
     this.#edition = edition;
-    this.analyzer = analyzer;
+    this.#copy = copy;
+  }
+
+  /** Undefined if the schema has never been loaded. */
+  get analyzer(): ScopeAnalyzer | undefined {
+    return this.#copy.analyzer;
   }
 
   static of(classifier: Classifier, claims: Claims, database: string, log: Logger): Analysis {
     const latest = LATEST.get(classifier);
-    const { edition, changingSince } = classifier;
-    // Reuse the latest analysis if it is for the current version of the schema (`edition`). If `changingSince` is set,
-    // the schema is being changed, and `edition` may not reflect that yet. A finished analysis could have missed the
-    // change, so in that case an analysis is reused only if it is still loading (`#waiting` is set).
-    const isUsable = (candidate: Analysis): boolean =>
-      candidate.#edition === edition && (changingSince === undefined || candidate.#waiting !== undefined);
-    if (latest !== undefined && isUsable(latest)) return latest;
-    const analysis = new Analysis(edition, latest?.analyzer);
+    const { edition } = classifier;
+    if (latest !== undefined && latest.#edition === edition) return latest;
+    const analysis = new Analysis(edition, latest === undefined ? new SchemaCopy() : latest.#copy);
     LATEST.set(classifier, analysis);
     const timer = setTimeout(() => {
       log.info({ database }, 'could not reload the schema in time; lease scopes use the previous schema');
       analysis.#endWait();
     }, LOAD_TIMEOUT).unref();
-    void claims.schema(database).then((schema) => {
+    const updated = analysis.#copy.update((after) => claims.schema(database, after));
+    void updated.then((isCurrent) => {
       clearTimeout(timer);
-      if (schema === undefined) LATEST.delete(classifier);
-      else analysis.analyzer = new ScopeAnalyzer(schema);
+      if (!isCurrent) analysis.#edition = undefined;
       analysis.#endWait();
     });
     return analysis;

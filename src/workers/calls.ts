@@ -15,7 +15,7 @@ import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
-import type { LockSchema } from '../sql/scopes/schema.ts';
+import type { SchemaCursor } from '../sql/scopes/schema.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
@@ -145,7 +145,8 @@ export interface CommitCalls
   /** Requests that this node hold the lease for a transaction. The core replies through `leaseChanged`. */
   requestLease(request: LeaseRequest): void;
   useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void;
-  lockSchema(database: string): Promise<LockSchema | undefined>;
+  /** Returns the result of `Claims.schema` as JSON, which is much faster to transfer than many small objects. */
+  lockSchema(database: string, after: SchemaCursor | undefined): Promise<string | undefined>;
   /**
    * Sends a message about a transaction's claim, and opens the claim if it is new. Replies come through `claimNotice`.
    */

@@ -1,9 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
-import { CatalogQueryCache } from '../../src/catalog/query-cache.ts';
-import { loadSafety } from '../../src/catalog/safety.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
+import { loadModel, loadSafety } from '../support/schema-model.ts';
 
 describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
@@ -125,9 +124,9 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     await other.end();
   });
 
-  it('gives the same result with its query cache, whatever has changed since', async () => {
-    const known = new CatalogQueryCache(client);
-    let before = await loadSafety(client, known);
+  it('gives the same result after a refresh, whatever has changed since', async () => {
+    const known = await loadModel(client);
+    let before = await known.refresh([]);
     for (const change of [
       'ALTER FUNCTION pure VOLATILE',
       'ALTER VIEW v_wild RENAME TO v_renamed',
@@ -145,7 +144,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
       'DROP TABLE guarded',
     ]) {
       await client.query(change);
-      const now = await loadSafety(client, known);
+      const now = await known.refresh(await known.findChanged());
       expect(now, change).toEqual(await loadSafety(client));
       expect(now, change).not.toEqual(before);
       before = now;

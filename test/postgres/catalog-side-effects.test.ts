@@ -1,8 +1,10 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { loadSideEffects } from '../../src/catalog/side-effects.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
+import { loadModel } from '../support/schema-model.ts';
+
+const loadSideEffects = async (client: pg.Client) => await (await loadModel(client)).sideEffects();
 
 const FIRES = 'BEFORE UPDATE ON u FOR EACH ROW EXECUTE FUNCTION fired()';
 const WITH_CHILD = (action: string): string =>

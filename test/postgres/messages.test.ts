@@ -1,9 +1,9 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installCatalog, uninstallCatalog } from '../../src/catalog/install.ts';
-import { loadSafety } from '../../src/catalog/safety.ts';
 import * as prefixes from '../../src/postgres/message-prefixes.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { loadSafety } from '../support/schema-model.ts';
 
 const OPTIONS = { nodeId: 1, stride: 16 };
 const DENIED = { code: '42501' };

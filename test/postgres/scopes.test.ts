@@ -2,17 +2,18 @@ import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
-import { loadLockSchema } from '../../src/catalog/lock-schema.ts';
 import { Classifier } from '../../src/sql/classifier.ts';
 import { Overlap, overlapOfAll } from '../../src/sql/core/scopes.ts';
 import type { Scope } from '../../src/sql/core/scopes.ts';
 import { NOTHING_KNOWN } from '../../src/sql/names.ts';
 import { loadParser } from '../../src/sql/parser.ts';
 import type { LexicalSettings } from '../../src/sql/reading.ts';
-import { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
-import type { LockSchema } from '../../src/sql/scopes/schema.ts';
+import type { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
+import { SchemaCopy } from '../../src/sql/scopes/schema-copy.ts';
+import type { LockSchemaChanges } from '../../src/sql/scopes/schema.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
+import { loadModel, PlainCopy } from '../support/schema-model.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import { CASES, MULTIPLIED, SCHEMA } from './scopes-cases.ts';
 
@@ -107,7 +108,11 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     await client.query(SCHEMA);
     await installCatalog(client, { nodeId: 1, stride: 16 });
     for (const one of [client, other]) await one.query('SET multimaster.proxy = on');
-    analyzer = new ScopeAnalyzer(JSON.parse(JSON.stringify(await loadLockSchema(client))) as LockSchema);
+    const [model, copy] = [await loadModel(client), new SchemaCopy()];
+    await copy.update((after) =>
+      Promise.resolve(JSON.parse(JSON.stringify(model.lockSchema(after))) as LockSchemaChanges),
+    );
+    analyzer = copy.analyzer!;
   });
   afterAll(() => server.stop());
 
@@ -218,14 +223,15 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
   });
 
   it('loads the schema while its tables are locked', async () => {
-    const before = await loadLockSchema(client);
+    const before = new PlainCopy(await loadModel(client));
     await client.query(
-      `BEGIN; LOCK ${before.relations
+      `BEGIN; LOCK ${Object.values(before.relations)
+        .flatMap((relation) => relation ?? [])
         .filter(({ kind }) => kind !== 'opaque')
         .map(({ schema, name }) => `${schema}.${name}`)
         .join()}`,
     );
-    expect(await loadLockSchema(other)).toEqual(before);
+    expect(new PlainCopy(await loadModel(other))).toEqual(before);
     await client.query('ROLLBACK');
   });
 

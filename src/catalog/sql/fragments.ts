@@ -7,7 +7,6 @@ export const DEFERS_TRIGGERS = fragment('defers_triggers');
 export const DEFERRED_TEMPORARY_TRIGGERS = fragment('deferred_temporary_triggers');
 export const CLIENT_PREPARED_GIDS = fragment('client_prepared_gids');
 export const FIRING_ON_REPLAY = fragment('firing_on_replay');
-export const CALLED_NAMES = fragment('called_names');
 export const NOT_BUILT_IN = fragment('not_built_in');
 export const ROW_EXPRESSIONS = fragment('row_expressions');
 export const TAKE_JOB_LOCK_SQL = fragment('take_job_lock');
@@ -18,7 +17,7 @@ export const fullXid = (xid: string, first: string): string => fragment('full_xi
 export const isSuperuser = (role: string): string => fragment('is_superuser', role);
 export const mayAccessAllRows = (role: string, table: string): string => fragment('may_access_all_rows', role, table);
 export const callsUserFunction = (tree: string): string => fragment('calls_user_function', tree);
-export const sessionDependence = (only = 'true'): string => fragment('session_dependence', only);
+export const sessionDependence = (only: string): string => fragment('session_dependence', only);
 export const keysReferencing = (tables: string): string => fragment('keys_referencing', tables);
 export const checksOf = (table: string): string => fragment('checks_of', table);
 export const computedWith = (table: string): string => fragment('computed_with', table);

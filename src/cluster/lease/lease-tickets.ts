@@ -14,7 +14,7 @@ import type {
 } from '../../ports/lease.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import type { LockSchema } from '../../sql/scopes/schema.ts';
+import type { LockSchemaChanges, SchemaCursor } from '../../sql/scopes/schema.ts';
 import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
 import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
@@ -110,9 +110,9 @@ export class LeaseTickets implements Lease, Claims {
     return this.#node.core.leases.tenure.admit(after, this.#node.core.logState.version >= LEASE_MOVES_SINCE);
   }
 
-  async schema(database: string): Promise<LockSchema | undefined> {
+  async schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined> {
     try {
-      return await this.#options.replica.lockSchema(database);
+      return await this.#options.replica.lockSchema(database, after);
     } catch (error) {
       this.#options.log.warn({ err: error, database }, 'could not read the keys of tables, so unrelated writes wait');
       return undefined;

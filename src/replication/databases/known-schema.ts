@@ -1,15 +1,13 @@
-import { loadLockSchema } from '../../catalog/lock-schema.ts';
-import { loadSideEffects } from '../../catalog/side-effects.ts';
-import { CatalogQueryCache } from '../../catalog/query-cache.ts';
-import { loadSafety } from '../../catalog/safety.ts';
+import type { SchemaModel } from '../../catalog/model/schema-model.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { SafetyNames } from '../../sql/names.ts';
-import type { LockSchema } from '../../sql/scopes/schema.ts';
-import type { ControlClient } from '../../postgres/control-client.ts';
+import type { LockSchemaChanges, SchemaCursor } from '../../sql/scopes/schema.ts';
 
 export interface KnownSchemaOptions {
-  readonly control: ControlClient;
+  readonly model: Pick<SchemaModel, keyof SchemaModel>;
+  /** Returns the relations that a transaction has locked, or undefined if it is not prepared. */
+  readonly lockedRelations: (gid: Gid) => Promise<readonly number[] | undefined>;
   /** Returns a position that the WAL has already reached, so that every future write has a higher LSN. */
   readonly received: () => Lsn;
   /** Called before and after a schema change commits. `isChanging` is true while any such commit is in progress. */
@@ -26,34 +24,55 @@ export interface KnownSchemaOptions {
 }
 
 /**
- * The milliseconds for which the schema must be unchanged before side-effect analysis runs. The delay avoids repeating
- * the analysis after each statement of a migration.
+ * The milliseconds for which the schema must be unchanged before all of it is compared with the catalogs, and
+ * side-effect analysis runs. The delay avoids repeating that after each statement of a migration, and grows with the
+ * cost of the comparison.
  */
-const ANALYSIS_DELAY = 500;
+const analysisDelay = (relations: number): number => Math.max(500, relations / 4);
 
-/** Caches information about one database's schema, and tracks the transactions whose commit invalidates it. */
+/** The milliseconds after which `lockSchema` checks for roles that were changed from an uncoordinated database. */
+const MAX_ROLES_AGE = 5000;
+
+/** The OIDs of the relations that may have changed, or undefined if they are unknown. Never rejects. */
+type Candidates = Promise<readonly number[] | undefined>;
+
+const UNKNOWN: Candidates = Promise.resolve(undefined);
+
+/**
+ * Keeps the model of one database's schema current (docs/internals/schema-model.md), and tracks the transactions whose
+ * commit changes it.
+ */
 export class KnownSchema {
   readonly #options: KnownSchemaOptions;
-  readonly #answers: CatalogQueryCache;
   /** The transactions that change the schema and are not yet committed locally. */
-  readonly #ddl = new Set<Gid>();
+  readonly #ddl = new Map<Gid, Candidates>();
   readonly #committingDdl = new Set<Gid>();
   readonly #roleChanges = new Set<Gid>();
+  /** The committed changes that no refresh of the model has begun to read. */
+  #pending = new Set<Candidates>();
   /** The number of committed schema changes. */
   #changes = 0;
-  #reloading: Promise<void> | undefined;
+  /** Whether the model has all relations, and not only those that safety depends on. */
+  #isComplete = false;
+  /** Resolves when all queued calls of the model have ended. */
+  #queue: Promise<unknown> = Promise.resolve();
+  /** The refresh that was queued last. */
+  #lastRefresh: Promise<void> = Promise.resolve();
+  #isRefreshQueued = false;
+  #refreshedAt = -Infinity;
+  /** The result of the model's last refresh. */
+  #found: SafetyNames | undefined;
   #safety!: SafetyNames;
-  #lockSchema: Promise<LockSchema> | undefined;
   #analysisTimer: NodeJS.Timeout | undefined;
 
   constructor(options: KnownSchemaOptions) {
     this.#options = options;
-    this.#answers = new CatalogQueryCache(options.control);
   }
 
   /** Loads the initial state. Must be called once, before anything is committed. */
   async read(): Promise<void> {
-    this.#setSafety(await loadSafety(this.#options.control, this.#answers));
+    this.#found = await this.#options.model.open();
+    this.#setSafety(this.#found);
   }
 
   get safety(): SafetyNames {
@@ -61,29 +80,46 @@ export class KnownSchema {
   }
 
   /**
-   * Loads the schema information needed to predict a statement's locks. It is loaded on demand, to avoid a reload after
-   * every schema change.
+   * Returns the next page of changes for a copy of the lock schema. Waits until the model has the changes that are
+   * committed by now.
    */
-  lockSchema(): Promise<LockSchema> {
-    // Concurrent callers share one query. The result is not cached here, because the core and each worker cache it.
-    return (this.#lockSchema ??= loadLockSchema(this.#options.control).finally(() => (this.#lockSchema = undefined)));
+  async lockSchema(after: SchemaCursor | undefined): Promise<LockSchemaChanges> {
+    if (!this.#isComplete) await this.#queue;
+    if (!this.#isComplete) this.#pending.add(UNKNOWN);
+    const isStale = this.#pending.size > 0 || performance.now() - this.#refreshedAt > MAX_ROLES_AGE;
+    await (isStale ? this.#refresh() : this.#lastRefresh);
+    return this.#options.model.lockSchema(after);
   }
 
   /** Registers a transaction that may change the schema. */
   add(gid: Gid): void {
-    this.#ddl.add(gid);
+    this.#ddl.set(gid, UNKNOWN);
   }
 
+  /** Registers a transaction that may change roles, or relations that it does not lock. */
   addRoleChange(gid: Gid): void {
     this.#roleChanges.add(gid);
   }
 
   /**
-   * Invalidates the sessions' cached results of `lockSchema` after a role change. Sessions discard that cache when
-   * `safety` becomes a different object, so this method replaces `safety` with a copy.
+   * Called when a transaction is prepared on this server. If it changes the schema, its locks show which relations it
+   * can affect. The commit does not wait until they are read.
+   */
+  prepared(gid: Gid): void {
+    if (!this.#ddl.has(gid) || this.#roleChanges.has(gid)) return;
+    const locked = this.#options.lockedRelations(gid).catch((error: unknown) => {
+      this.#warn(error, 'could not read the locks of a schema change, so all tables are checked for changes');
+      return undefined;
+    });
+    this.#ddl.set(gid, locked);
+  }
+
+  /**
+   * Makes the sessions update their copies of the lock schema after a role change. They do so when `safety` becomes a
+   * different object, so this method replaces `safety` with a copy.
    */
   forgetRoles(): void {
-    this.#lockSchema = undefined;
+    this.#refreshedAt = -Infinity;
     this.#setSafety({ ...this.#safety });
   }
 
@@ -101,65 +137,118 @@ export class KnownSchema {
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;
     this.#committingDdl.add(gid);
-    this.#setSafety({ changingSince: this.#options.received(), ...this.#safety });
+    this.#markStale();
     this.#options.changed(true);
   }
 
   /**
-   * Called when the transaction and all earlier ones are committed locally. Reloads the cache if the transaction
+   * Called when the transaction and all earlier ones are committed locally. Refreshes the model if the transaction
    * changed the schema.
    */
   async committed(gid: Gid): Promise<void> {
-    if (this.#roleChanges.delete(gid)) this.#options.rolesChanged();
-    if (!this.#ddl.delete(gid)) return;
+    if (this.#roleChanges.delete(gid)) {
+      this.#pending.add(UNKNOWN);
+      this.#options.rolesChanged();
+    }
+    const candidates = this.#ddl.get(gid);
+    if (candidates === undefined) return;
+    this.#ddl.delete(gid);
     this.#committingDdl.delete(gid);
-    await this.changed();
+    await this.changed(candidates);
   }
 
-  /** Reloads the cache after a transaction or a job has changed the schema. */
-  async changed(): Promise<void> {
+  /** Refreshes the model after a transaction or a job has changed the schema. */
+  async changed(candidates: Candidates = UNKNOWN): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
-    this.#lockSchema = undefined;
-    this.#reloading ??= this.#reload().finally(() => {
-      this.#reloading = undefined;
-    });
-    await this.#reloading;
+    this.#pending.add(candidates);
+    this.#markStale();
+    await this.#refresh();
+  }
+
+  #markStale(): void {
+    this.#setSafety({ changingSince: this.#options.received(), ...this.#safety, sideEffects: undefined });
   }
 
   #setSafety(safety: SafetyNames): void {
     this.#safety = safety;
     this.#options.safetyChanged?.();
-    clearTimeout(this.#analysisTimer);
-    if (safety.changingSince === undefined && !('sideEffects' in safety))
-      this.#analysisTimer = setTimeout(() => void this.#addSideEffects(safety), ANALYSIS_DELAY).unref();
+    // The timer also runs while the model is stale, so that a failed refresh is repeated.
+    if (safety.changingSince === undefined && 'sideEffects' in safety) clearTimeout(this.#analysisTimer);
+    else this.#scheduleAnalysis();
   }
 
-  /** Runs the side-effect analysis and caches it. A failure is only logged: commits then cannot use the fast path. */
-  async #addSideEffects(safety: SafetyNames): Promise<void> {
-    const { control, isClosed, log } = this.#options;
-    if (isClosed()) return;
-    try {
-      const sideEffects = await loadSideEffects(control);
-      if (this.#safety === safety) this.#setSafety({ ...safety, sideEffects });
-    } catch (error) {
-      if (!isClosed())
-        log.warn({ err: error }, 'could not analyze the side effects of tables and functions, so commits take longer');
-    }
+  #scheduleAnalysis(): void {
+    clearTimeout(this.#analysisTimer);
+    const delay = analysisDelay(this.#options.model.relationCount);
+    this.#analysisTimer = setTimeout(() => void this.#analyze(), delay).unref();
   }
 
   /**
-   * Reloads the cached catalog facts, and repeats that if the schema has changed meanwhile. One repetition covers all
-   * such changes, so a migration of hundreds of statements does not queue up hundreds of reloads.
+   * Compares the whole model with the catalogs, and then runs side-effect analysis. The fast path therefore does not
+   * rely on the locks of schema changes. Sessions do not wait for the comparison.
    */
-  async #reload(): Promise<void> {
-    const { control, isClosed } = this.#options;
-    let seen: number;
-    do {
-      seen = this.#changes;
-      const found = await loadSafety(control, this.#answers);
-      const isSettled = seen === this.#changes && this.#committingDdl.size === 0;
-      this.#setSafety(isSettled ? found : { ...found, changingSince: this.#safety.changingSince });
-    } while (seen !== this.#changes && !isClosed());
+  async #analyze(): Promise<void> {
+    const { model, isClosed } = this.#options;
+    const seen = this.#changes;
+    await this.#queue;
+    if (isClosed() || !this.#isUnchangedSince(seen)) return;
+    try {
+      const candidates = this.#isComplete ? Promise.resolve(await model.findChanged()) : UNKNOWN;
+      this.#pending.add(candidates);
+      await this.#refresh();
+      await this.#enqueue(async () => {
+        if (!this.#isUnchangedSince(seen)) return;
+        const sideEffects = await model.sideEffects();
+        if (this.#isUnchangedSince(seen)) this.#setSafety({ ...this.#safety, sideEffects });
+      });
+    } catch (error) {
+      this.#warn(error, 'could not analyze the side effects of tables and functions, so commits take longer');
+      this.#scheduleAnalysis();
+    }
+  }
+
+  #isUnchangedSince(changes: number): boolean {
+    return changes === this.#changes && this.#committingDdl.size === 0;
+  }
+
+  /**
+   * Queues a refresh, unless one is queued that has not begun. That refresh covers all changes until it begins, so a
+   * migration of hundreds of statements does not queue up hundreds of refreshes.
+   */
+  #refresh(): Promise<void> {
+    if (!this.#isRefreshQueued) this.#lastRefresh = this.#enqueue(() => this.#readPending());
+    this.#isRefreshQueued = true;
+    return this.#lastRefresh;
+  }
+
+  async #readPending(): Promise<void> {
+    const { model } = this.#options;
+    const [pending, seen, before] = [this.#pending, this.#changes, this.#found];
+    this.#pending = new Set();
+    this.#isRefreshQueued = false;
+    this.#refreshedAt = performance.now();
+    try {
+      const lists = await Promise.all(pending);
+      const isUnknown = lists.includes(undefined);
+      this.#found = await model.refresh(isUnknown ? await model.findChanged() : lists.flatMap((oids) => oids ?? []));
+      this.#isComplete ||= isUnknown;
+    } catch (error) {
+      this.#pending.add(UNKNOWN);
+      throw error;
+    }
+    const { changingSince } = this.#safety;
+    if (!this.#isUnchangedSince(seen)) this.#setSafety({ ...this.#found, changingSince });
+    else if (changingSince !== undefined || this.#found !== before) this.#setSafety({ ...this.#found });
+  }
+
+  #enqueue(work: () => Promise<void>): Promise<void> {
+    const done = this.#queue.then(work);
+    this.#queue = Promise.allSettled([done]);
+    return done;
+  }
+
+  #warn(error: unknown, message: string): void {
+    if (!this.#options.isClosed()) this.#options.log.warn({ err: error }, message);
   }
 }

@@ -101,6 +101,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         for (const message of messages) notifications.add(gid, message);
       },
       prepared: (gid, checksum, xid, to, held) => {
+        schema.prepared(gid);
         // Report an unsupported feature here. Normally a peer gets the error when it reads the spool, but there is no
         // such peer if this node is the only member.
         const failure = spool.failureOf(gid);

@@ -12,7 +12,7 @@ import { lookupOf, type Lookup } from './lookup.ts';
 import type { Plan, StatementScope, TableNames } from './plan.ts';
 import { Privileges } from './privileges.ts';
 import { Routines } from './routines.ts';
-import type { LockSchema, ValueKind } from './schema.ts';
+import type { LockSchemaChanges, ValueKind } from './schema.ts';
 import { MAX_SCANNED, shapeOf, type Shape } from './shape.ts';
 import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
@@ -35,28 +35,39 @@ const LARGE_PLAN = 16 * 1024;
 const MAX_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
 
-/** Computes the scopes that statements may lock, for one version of a database's schema (docs/internals/scopes.md). */
+/** Computes the scopes that statements may lock, from a copy of a database's lock schema (docs/internals/scopes.md). */
 export class ScopeAnalyzer {
-  readonly privileges: Privileges;
-  readonly #database: Database;
-  readonly #kinds: ReadonlyMap<number, ValueKind>;
+  #database: Database = {
+    tables: new Tables(),
+    routines: new Routines(),
+    kindOf: () => undefined,
+    typeUses: undefined,
+  };
+  #privileges = new Privileges(this.#database.tables, []);
+  #kinds: ReadonlyMap<number, ValueKind> = new Map();
   readonly #plans = lruCache<Plan>(MAX_SHAPES);
   readonly #largePlans = lruCache<Plan>(MAX_LARGE_PLANS);
   /** Caches `shapeOf` for long texts. The key is the message's buffer, so an entry is freed with its message. */
   readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
 
-  constructor(schema: LockSchema) {
+  get privileges(): Privileges {
+    return this.#privileges;
+  }
+
+  update(changes: LockSchemaChanges): void {
+    const { relations, routines, general } = changes;
+    if (relations.length + routines.length === 0 && general === undefined) return;
+    this.#plans.clear();
+    this.#largePlans.clear();
+    this.#database.tables.update(relations);
+    this.#database.routines.update(changes);
+    if (general === undefined) return;
     const named = new Map<string, ValueKind | undefined>();
-    for (const [, name, kind] of schema.types)
+    for (const [, name, kind] of general.types)
       named.set(name, named.has(name) && named.get(name) !== kind ? undefined : kind);
-    this.#kinds = new Map(schema.types.map(([oid, , kind]) => [oid, kind]));
-    this.#database = {
-      tables: new Tables(schema.relations),
-      routines: new Routines(schema),
-      kindOf: (name) => named.get(name),
-      typeUses: schema.typeUses,
-    };
-    this.privileges = new Privileges(this.#database.tables, schema.roles);
+    this.#kinds = new Map(general.types.map(([oid, , kind]) => [oid, kind]));
+    this.#database = { ...this.#database, kindOf: (name) => named.get(name), typeUses: general.typeUses };
+    this.#privileges = new Privileges(this.#database.tables, general.roles);
   }
 
   /** Returns the scopes of a text, which are empty if it neither writes nor locks. The parser must be loaded. */

@@ -19,7 +19,7 @@ export class Privileges {
   readonly #tables: Tables;
   readonly #roles: ReadonlyMap<number, Role>;
   readonly #memberships = new Map<string, ReadonlySet<number> | 'all'>();
-  readonly #writers = new Map<Relation, string>();
+  readonly #writers = new WeakMap<Relation, string>();
 
   constructor(tables: Tables, roles: readonly Role[]) {
     this.#tables = tables;

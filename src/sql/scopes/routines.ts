@@ -1,10 +1,11 @@
+import { Multimap } from '../../runtime/multimap.ts';
 import { parse } from '../parser.ts';
 import type { RawStatement } from '../parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
 import type { Budget } from './budget.ts';
 import { extractSql } from './extract-sql.ts';
 import type { ExtractedSql } from './extract-sql.ts';
-import type { LockSchema, Routine } from './schema.ts';
+import type { GeneralSchema, LockSchemaChanges, Routine } from './schema.ts';
 import { grouped } from './tables.ts';
 
 const NODES_PER_WORD = 8;
@@ -27,18 +28,29 @@ export function parseBody(language: string, text: string, budget: Budget): Body 
 
 /** Finds the functions and procedures of a database, and parses each body when it is first needed. */
 export class Routines {
-  readonly #byOid: ReadonlyMap<number, Routine>;
-  readonly #byName: ReadonlyMap<string, Routine[]>;
-  readonly #operators: ReadonlyMap<string, LockSchema['operators']>;
-  readonly #harmless: ReadonlySet<string>;
+  readonly #byOid = new Map<number, Routine>();
+  readonly #byName = new Multimap<string, Routine>();
+  #operators: ReadonlyMap<string, GeneralSchema['operators']> = new Map();
+  #harmless: ReadonlySet<string> = new Set();
   readonly #bodies = new Map<string, Body | undefined>();
   readonly #bodiesByOid = new Map<number, Body | undefined>();
 
-  constructor({ routines, operators, harmlessFunctions }: LockSchema) {
-    this.#byOid = new Map(routines.map((routine) => [routine.oid, routine]));
-    this.#byName = grouped(routines, ({ name }) => name);
-    this.#operators = grouped(operators, ([name]) => name);
-    this.#harmless = new Set(harmlessFunctions);
+  update({ routines, general }: LockSchemaChanges): void {
+    for (const [oid, now] of routines) {
+      const before = this.#byOid.get(oid);
+      if (before !== undefined) {
+        this.#byName.delete(before.name, before);
+        this.#bodies.delete(`${before.language} ${before.body}`);
+      }
+      this.#byOid.delete(oid);
+      this.#bodiesByOid.delete(oid);
+      if (now === null) continue;
+      this.#byOid.set(oid, now);
+      this.#byName.add(now.name, now);
+    }
+    if (general === undefined) return;
+    this.#operators = grouped(general.operators, ([name]) => name);
+    this.#harmless = new Set(general.harmlessFunctions);
   }
 
   get(oid: number): Routine | undefined {
@@ -47,7 +59,7 @@ export class Routines {
 
   /** Returns the overloads of a name, except those known to lock no row. Returns undefined if the name is unknown. */
   named(name: string, schema = ''): Routine[] | undefined {
-    const found = this.#byName.get(name)?.filter((routine) => schema === '' || routine.schema === schema) ?? [];
+    const found = this.#byName.get(name).filter((routine) => schema === '' || routine.schema === schema);
     const isHarmless = schema === 'multimaster' || (schema !== 'pg_temp' && this.#harmless.has(name));
     return found.length > 0 || isHarmless ? found : undefined;
   }

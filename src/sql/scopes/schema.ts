@@ -9,7 +9,7 @@ export const MAX_PARSED = 16 * 1024;
 
 /** The functions and relations that a stored expression or query refers to, by OID. */
 export interface Uses {
-  /** The called functions that may lock rows. A function that is missing from `LockSchema.routines` may do anything. */
+  /** The called functions that may lock rows. A function that is missing from the lock schema may do anything. */
   readonly functions: readonly number[];
   readonly relations: readonly number[];
   readonly locksRows: boolean;
@@ -107,13 +107,9 @@ export interface Role {
   readonly memberOf: readonly number[];
 }
 
-/**
- * The parts of a database's schema that decide what statements lock. It is plain data, so that workers can receive it.
- */
-export interface LockSchema {
-  readonly relations: readonly Relation[];
+/** The part of the lock schema that belongs to no single relation or routine. */
+export interface GeneralSchema {
   readonly roles: readonly Role[];
-  readonly routines: readonly Routine[];
   /** The names of compiled functions that lock no row. */
   readonly harmlessFunctions: readonly string[];
   readonly operators: readonly (readonly [name: string, routine: number])[];
@@ -124,4 +120,24 @@ export interface LockSchema {
   readonly types: readonly (readonly [oid: number, name: string, kind: ValueKind])[];
   /** The objects used by casts and domain constraints. */
   readonly typeUses?: Uses;
+}
+
+/** A position in a log of changes to the lock schema. Each log begins with the whole schema. */
+export interface SchemaCursor {
+  readonly log: string;
+  readonly position: number;
+}
+
+/**
+ * A page of changes to the lock schema: the facts about a database that decide what statements lock. It is plain data,
+ * so that workers can receive it. Null stands for a dropped object.
+ */
+export interface LockSchemaChanges {
+  /** The position after this page. If it is in a different log than was asked for, the old copy must be discarded. */
+  readonly cursor: SchemaCursor;
+  readonly hasMore: boolean;
+  readonly relations: readonly (readonly [oid: number, relation: Relation | null])[];
+  readonly routines: readonly (readonly [oid: number, routine: Routine | null])[];
+  /** Absent if unchanged. */
+  readonly general?: GeneralSchema;
 }

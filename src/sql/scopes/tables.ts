@@ -1,4 +1,5 @@
-import type { Column, ForeignKey, Key, Relation, Trigger } from './schema.ts';
+import { Multimap } from '../../runtime/multimap.ts';
+import type { Column, ForeignKey, Key, LockSchemaChanges, Relation, Trigger } from './schema.ts';
 
 /** A relation with all keys and triggers that apply to its rows, including those of its parent and child tables. */
 export interface Table {
@@ -34,28 +35,36 @@ function reachable(start: Relation, next: (relation: Relation) => readonly Relat
 
 /** Finds the tables of a database by name or OID. */
 export class Tables {
-  readonly #byOid: ReadonlyMap<number, Relation>;
-  readonly #byName: ReadonlyMap<string, Relation[]>;
-  readonly #children: ReadonlyMap<number, { readonly child: Relation }[]>;
-  readonly #references: ReadonlyMap<number, Reference[]>;
-  readonly #transitionTables: ReadonlySet<string>;
+  readonly #byOid = new Map<number, Relation>();
+  readonly #byName = new Multimap<string, Relation>();
+  readonly #children = new Multimap<number, Relation>();
+  readonly #referencing = new Multimap<number, Relation>();
+  readonly #transitionTables = new Multimap<string, Relation>();
   readonly #tables = new Map<Relation, Table>();
 
-  constructor(relations: readonly Relation[]) {
-    this.#byOid = new Map(relations.map((relation) => [relation.oid, relation]));
-    this.#byName = grouped(relations, ({ name }) => name);
-    this.#transitionTables = new Set(
-      relations.flatMap(({ triggers }) => triggers.flatMap((one) => one.transitionTables)),
-    );
-    const links = relations.flatMap((child) => child.parents.map((parent) => ({ parent, child })));
-    this.#children = grouped(links, ({ parent }) => parent);
-    const references = relations.flatMap(({ oid, foreignKeys }) => foreignKeys.map((key) => ({ ...key, child: oid })));
-    this.#references = grouped(references, ({ parent }) => parent);
+  update(relations: LockSchemaChanges['relations']): void {
+    for (const [oid, now] of relations) {
+      const before = this.#byOid.get(oid);
+      if (before !== undefined) this.#index('delete', before);
+      this.#byOid.delete(oid);
+      if (now === null) continue;
+      this.#byOid.set(oid, now);
+      this.#index('add', now);
+    }
+    this.#tables.clear();
+  }
+
+  #index(action: 'add' | 'delete', relation: Relation): void {
+    this.#byName[action](relation.name, relation);
+    for (const parent of relation.parents) this.#children[action](parent, relation);
+    for (const { parent } of relation.foreignKeys) this.#referencing[action](parent, relation);
+    for (const { transitionTables } of relation.triggers)
+      for (const name of transitionTables) this.#transitionTables[action](name, relation);
   }
 
   /** Returns all tables that a name may refer to. `schema` is empty for an unqualified name. */
   named(schema: string, name: string): Table[] {
-    const relations = this.#byName.get(name) ?? [];
+    const relations = this.#byName.get(name);
     return relations.filter((one) => schema === '' || one.schema === schema).map((one) => this.#table(one));
   }
 
@@ -66,30 +75,41 @@ export class Tables {
   }
 
   isTransitionTable(name: string): boolean {
-    return this.#transitionTables.has(name);
+    return this.#transitionTables.count(name) > 0;
+  }
+
+  #referencesTo(oid: number): Reference[] {
+    return this.#referencing
+      .get(oid)
+      .flatMap((child) =>
+        child.foreignKeys.filter(({ parent }) => parent === oid).map((key) => ({ ...key, child: child.oid })),
+      );
   }
 
   #table(relation: Relation): Table {
     const known = this.#tables.get(relation);
     if (known !== undefined) return known;
     const up = ({ parents }: Relation): Relation[] => parents.flatMap((oid) => this.#byOid.get(oid) ?? []);
-    const down = ({ oid }: Relation): Relation[] => this.#children.get(oid)?.map(({ child }) => child) ?? [];
-    // Multiple inheritance can give several roots. Choose by name, because OIDs differ between nodes.
-    const root = reachable(relation, (one) => [...up(one), ...down(one)])
-      .filter((one) => up(one).length === 0)
-      .reduce((one, other) => (`${one.name}.${one.schema}` < `${other.name}.${other.schema}` ? one : other));
+    const down = ({ oid }: Relation): Relation[] => this.#children.get(oid);
+    const family = reachable(relation, (one) => [...up(one), ...down(one)]);
+    const roots = family.filter((one) => up(one).length === 0);
+    // Multiple inheritance can give several roots. Choose by name, because OIDs differ between nodes. There may be no
+    // root while a change that swaps parent and child has arrived only in part.
+    const root = (roots.length > 0 ? roots : family).reduce((one, other) =>
+      `${one.name}.${one.schema}` < `${other.name}.${other.schema}` ? one : other,
+    );
     const lineage = [...reachable(relation, up), ...reachable(relation, down).slice(1)];
     const spansTree = (owner: Relation): boolean =>
       owner === root && (root === relation || root.kind === 'partitioned');
     const table: Table = {
       relation,
       root,
-      hasNamesake: this.#byName.get(root.name)?.length !== 1,
+      hasNamesake: this.#byName.count(root.name) !== 1,
       lineage,
       columns: new Map(relation.columns.map((column) => [column.name, column])),
       keys: lineage.flatMap((owner) => owner.keys.map((key) => (spansTree(owner) ? key : { ...key, isExact: false }))),
       foreignKeys: lineage.flatMap(({ foreignKeys }) => foreignKeys),
-      referencedBy: lineage.flatMap(({ oid }) => this.#references.get(oid) ?? []),
+      referencedBy: lineage.flatMap(({ oid }) => this.#referencesTo(oid)),
       triggers: lineage.flatMap(({ triggers }) => triggers),
     };
     this.#tables.set(relation, table);

@@ -2,6 +2,7 @@ import type { ClaimNotice, Claims, Lease, LeaseRequest, LeaseTicket, TicketState
 import type { Migrations } from '../../ports/migrations.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import type { LockSchemaChanges } from '../../sql/scopes/schema.ts';
 import type { ToCore } from '../calls.ts';
 import { toMachineTime } from '../machine-clock.ts';
 import type { Mirror } from './mirror.ts';
@@ -10,7 +11,10 @@ function remoteClaims(core: ToCore): Claims {
   const listeners = new Map<Gid, (notice: ClaimNotice) => void>();
   core.serve({ claimNotice: (gid, notice) => listeners.get(gid)?.(notice) });
   return {
-    schema: (database) => core.request('lockSchema', database),
+    schema: async (database, after) => {
+      const json = await core.request('lockSchema', database, after);
+      return json === undefined ? undefined : (JSON.parse(json) as LockSchemaChanges);
+    },
     open: (transaction, listener) => {
       listeners.set(transaction.gid, listener);
       return {

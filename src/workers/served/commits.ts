@@ -41,7 +41,10 @@ export class ServedCommits {
       admitSerializable: (after) => commits.lease.admit(toOwnTime(after)),
       requestLease: (request) => this.#requestLease(request),
       useTicket: (gid, action) => this.#useTicket(gid, action),
-      lockSchema: (database) => commits.lease.claims!.schema(database),
+      lockSchema: async (database, after) => {
+        const changes = await commits.lease.claims!.schema(database, after);
+        return changes && JSON.stringify(changes);
+      },
       stepClaim: (transaction, step) => (this.#claims.get(transaction.gid) ?? this.#openClaim(transaction)).step(step),
       endClaim: (gid) => {
         this.#claims.get(gid)?.end();

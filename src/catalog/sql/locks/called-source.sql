@@ -52,7 +52,7 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_releasing(name[]) TO PUBLIC;
 -- @export not_built_in
 n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')
 
--- @export called_names
+-- @define called_names
 -- The names of the functions that the SQL-standard body of function `p` calls, read from the stored tree. Deparsing the
 -- body would lock every relation in it, and could deadlock with a client that is changing the schema.
 (SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,

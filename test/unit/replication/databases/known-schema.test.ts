@@ -1,22 +1,33 @@
 import { pino } from 'pino';
-import { afterEach, expect, it, vi } from 'vitest';
-import type { ControlClient } from '../../../../src/postgres/control-client.ts';
-import { KnownSchema } from '../../../../src/replication/databases/known-schema.ts';
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import type { SchemaModel } from '../../../../src/catalog/model/schema-model.ts';
+import type { FunctionSafety } from '../../../../src/catalog/safety.ts';
+import { KnownSchema, type KnownSchemaOptions } from '../../../../src/replication/databases/known-schema.ts';
 import { lsn } from '../../../../src/runtime/ids.ts';
 import type { Gid } from '../../../../src/runtime/ids.ts';
+import { NOTHING_KNOWN } from '../../../../src/sql/names.ts';
 
+beforeEach(() => void vi.useFakeTimers());
 afterEach(() => vi.useRealTimers());
 
-/** Creates a KnownSchema on a fake connection, which calls `onQuery` for each query. */
-async function knownSchema(onQuery: (sql: string, schema: KnownSchema) => void): Promise<KnownSchema> {
-  const query = (asked: string | { text: string }) => {
-    const sql = typeof asked === 'string' ? asked : asked.text;
-    onQuery(sql, schema);
-    const row = { hides: false, names: null, versions: [], functions: '', unbounded: [], sequences: [] };
-    return Promise.resolve({ rows: /AS (hides|names|callers|versions|unbounded)/.test(sql) ? [row] : [] });
+const GID = 'change' as Gid;
+const [LOCKED, COMPARED] = [[1], [2]];
+
+/** Creates a KnownSchema on a fake model. */
+async function knownSchema() {
+  const found = () => Promise.resolve(NOTHING_KNOWN as FunctionSafety);
+  const model = {
+    relationCount: 0,
+    open: found,
+    refresh: vi.fn<SchemaModel['refresh']>(found),
+    findChanged: vi.fn(() => Promise.resolve(COMPARED)),
+    sideEffects: vi.fn(() => Promise.resolve({ unbounded: [], sequences: [] })),
+    lockSchema: vi.fn<SchemaModel['lockSchema']>(),
   };
-  const schema: KnownSchema = new KnownSchema({
-    control: { query } as unknown as ControlClient,
+  const lockedRelations = vi.fn<KnownSchemaOptions['lockedRelations']>(() => Promise.resolve(LOCKED));
+  const schema = new KnownSchema({
+    model,
+    lockedRelations,
     received: () => lsn(0n),
     changed: () => undefined,
     rolesChanged: () => undefined,
@@ -24,30 +35,77 @@ async function knownSchema(onQuery: (sql: string, schema: KnownSchema) => void):
     log: pino({ level: 'silent' }),
   });
   await schema.read();
-  return schema;
+  const commit = (gid = GID): Promise<void> => {
+    schema.add(gid);
+    schema.prepared(gid);
+    schema.committing(gid);
+    return schema.committed(gid);
+  };
+  return { schema, model, lockedRelations, commit };
 }
 
 it('reads the schema once for all changes made during the previous read', async () => {
-  let schemaReads = 0;
-  const schema = await knownSchema((sql) => (schemaReads += Number(sql.includes('AS callers'))));
-  const changes = Array.from({ length: 300 }, (_, i) => `change ${i}` as Gid);
-  for (const gid of changes) schema.add(gid);
-  await Promise.all(changes.map((gid) => schema.committed(gid)));
-  expect(schemaReads).toBe(3);
+  const { model, commit } = await knownSchema();
+  let later: Promise<void>[] = [];
+  model.refresh.mockImplementationOnce(() => {
+    later = Array.from({ length: 300 }, (_, i) => commit(`change ${i}` as Gid));
+    return model.open();
+  });
+  await commit();
+  await Promise.all(later);
+  expect(model.refresh).toHaveBeenCalledTimes(2);
 });
 
-it('does not go by a reach that was read while the schema changed, and reads it once more', async () => {
-  vi.useFakeTimers();
-  const gid = 'change' as Gid;
-  let schemaReads = 0;
-  const schema = await knownSchema((sql, its) => {
-    if (!sql.includes('AS unbounded') || ++schemaReads > 1) return;
-    its.add(gid);
-    its.committing(gid);
+it('discards side effects that were analyzed while the schema changed, and analyzes them again', async () => {
+  const { schema, model } = await knownSchema();
+  const { calls } = model.sideEffects.mock;
+  model.sideEffects.mockImplementationOnce(() => {
+    schema.add(GID);
+    schema.committing(GID);
+    return Promise.resolve({ unbounded: [], sequences: [] });
   });
   await vi.runAllTimersAsync();
-  expect([schemaReads, schema.safety.sideEffects, schema.safety.changingSince]).toEqual([1, undefined, 0n]);
-  await schema.committed(gid);
+  expect([calls.length, schema.safety.sideEffects, schema.safety.changingSince]).toEqual([1, undefined, 0n]);
+  await schema.committed(GID);
   await vi.runAllTimersAsync();
-  expect([schemaReads, schema.safety.sideEffects?.sequences]).toEqual([2, []]);
+  expect([calls.length, schema.safety.sideEffects?.sequences]).toEqual([2, []]);
+});
+
+it('checks only the locked relations, but all of them before it allows the fast path', async () => {
+  const { schema, model, commit } = await knownSchema();
+  await vi.runAllTimersAsync();
+  await commit();
+  expect([model.refresh.mock.lastCall, schema.safety]).toEqual([[LOCKED], NOTHING_KNOWN]);
+  await vi.runAllTimersAsync();
+  expect([model.refresh.mock.lastCall, schema.safety.sideEffects?.sequences]).toEqual([[COMPARED], []]);
+});
+
+it('checks all relations if the locks are unknown or may not show the change', async () => {
+  const { schema, model, lockedRelations, commit } = await knownSchema();
+  lockedRelations.mockResolvedValueOnce(undefined).mockRejectedValueOnce(new Error('injected'));
+  await commit();
+  await commit();
+  schema.addRoleChange(GID);
+  await commit();
+  await schema.changed();
+  expect(model.refresh.mock.calls).toEqual(Array(4).fill([COMPARED]));
+});
+
+it('stays stale after a failed refresh, until it has repeated the refresh', async () => {
+  const { schema, model, commit } = await knownSchema();
+  model.refresh.mockRejectedValueOnce(new Error('injected')).mockRejectedValueOnce(new Error('injected'));
+  await expect(commit()).rejects.toThrow('injected');
+  expect(schema.safety.changingSince).toBe(0n);
+  await vi.runAllTimersAsync();
+  expect([model.refresh.mock.lastCall, schema.safety.changingSince]).toEqual([[COMPARED], undefined]);
+});
+
+it('serves scopes and schema changes during the comparison of all relations', async () => {
+  const { schema, model, commit } = await knownSchema();
+  await schema.lockSchema(undefined);
+  model.findChanged.mockReturnValueOnce(new Promise(() => undefined));
+  await vi.runAllTimersAsync();
+  await commit();
+  await schema.lockSchema(undefined);
+  expect([model.findChanged.mock.calls.length, schema.safety.changingSince]).toEqual([2, undefined]);
 });

@@ -1,0 +1,46 @@
+/** The facts that the model keeps of a stored expression or query (pg_node_tree), whose text can be very long. */
+export interface Expression {
+  /** The OIDs of all called functions, including aggregates and the functions of operators. */
+  readonly functions: readonly number[];
+  /** The functions in plain calls and casts, except nextval() with a constant argument. */
+  readonly calls: readonly number[];
+  readonly operators: readonly number[];
+  readonly relations: readonly number[];
+  /** The numbers of the columns that are read. 0 is a whole-row reference. */
+  readonly columns: readonly number[];
+  /** Whether there is a locking clause. The locks of foreign key checks do not count. */
+  readonly locksRows: boolean;
+  readonly writes: boolean;
+  /** Whether the expression chooses among values, as CASE, COALESCE and GREATEST do. */
+  readonly isConditional: boolean;
+}
+
+export const NEXTVAL = 1574;
+
+/** Matches a call of nextval() with a regclass constant (OID 2205). pg_depend has the sequence of such a call. */
+const KNOWN_NEXTVAL = new RegExp(String.raw`:funcid ${NEXTVAL} [^{]*\{CONST :consttype 2205 `, 'g');
+
+const NONE: readonly number[] = [];
+
+function numbersIn(tree: string, field: RegExp): readonly number[] {
+  const numbers = new Set(Array.from(tree.matchAll(field), (match) => Number(match[1])));
+  return numbers.size === 0 ? NONE : [...numbers];
+}
+
+/** Searches the text of stored trees. Deparsing them instead would lock their tables. */
+export function readExpression(tree: string | null): Expression | undefined {
+  if (tree === null || tree === '') return undefined;
+  return {
+    functions: numbersIn(tree, /:(?:funcid|opfuncid|aggfnoid|winfnoid) ([1-9]\d*)/g),
+    calls: numbersIn(tree.replace(KNOWN_NEXTVAL, ''), /:funcid ([1-9]\d*)/g),
+    operators: numbersIn(tree, /:opno ([1-9]\d*)/g),
+    relations: numbersIn(tree, /:relid ([1-9]\d*)/g),
+    columns: numbersIn(tree, /:varattno (\d+)/g),
+    locksRows: tree.includes(':rowMarks ('),
+    writes: /:resultRelation [1-9]/.test(tree),
+    isConditional: /\{(?:CASE|COALESCE|MINMAX)/.test(tree),
+  };
+}
+
+/** A row as its query returns it, in which the fields `Trees` are still text. */
+export type WithTrees<Row, Trees extends keyof Row> = Omit<Row, Trees> & Readonly<Record<Trees, string | null>>;

@@ -1,0 +1,152 @@
+import type { ClientBase } from 'pg';
+import type { LockSchemaChanges, Role, SchemaCursor } from '../../sql/scopes/schema.ts';
+import type { SideEffects } from '../../sql/side-effects.ts';
+import { affectsSafety, analyzeSafety, listSafetyRelations, withImplicitLocks } from '../safety.ts';
+import type { FunctionSafety } from '../safety.ts';
+import { analyzeSideEffects } from '../side-effects.ts';
+import { ChangeLog } from './change-log.ts';
+import { ObjectCache } from './object-cache.ts';
+import { BUILT_INS, FUNCTIONS, IMPLICIT_CALLS, ROLES, SCHEMAS, TYPES, WHOLE_LIST } from './objects.ts';
+import type { BuiltIns, Definitions, FunctionDefinition, ImplicitCalls } from './objects.ts';
+import type { SchemaDefinition, TypeDefinition } from './objects.ts';
+import { OidQuery } from './query.ts';
+import { RELATIONS, type RelationDefinition } from './relations.ts';
+import { SessionDependenceCache } from './session-dependence.ts';
+
+/** This query ignores its parameter. It is an OidQuery so that it is planned like the others. */
+const FINGERPRINTS = new OidQuery<Record<'schemas' | 'functions' | 'types' | 'roles' | 'calls', string>>(
+  'fingerprints',
+  `SELECT ${SCHEMAS.fingerprint} AS schemas, ${FUNCTIONS.fingerprint} AS functions, ${TYPES.fingerprint} AS types,
+    ${ROLES.fingerprint} AS roles, ${IMPLICIT_CALLS.fingerprint} AS calls`,
+);
+
+/**
+ * The proxy's copy of one database's schema, from which safety, side effects and scopes are computed
+ * (docs/internals/schema-model.md). Its queries read only catalogs, wait for no table lock and run no user code.
+ *
+ * Calls of `open`, `refresh` and `sideEffects` must not overlap. A failed call can be repeated.
+ */
+export class SchemaModel {
+  readonly #client: ClientBase;
+  readonly #log = new ChangeLog();
+  readonly #dependence = new SessionDependenceCache();
+  readonly #relations: ObjectCache<RelationDefinition>;
+  readonly #functions: ObjectCache<FunctionDefinition>;
+  readonly #types: ObjectCache<TypeDefinition>;
+  readonly #schemas: ObjectCache<SchemaDefinition>;
+  readonly #roles: ObjectCache<readonly Role[]>;
+  readonly #implicitCalls: ObjectCache<ImplicitCalls>;
+  readonly #builtIns: ObjectCache<BuiltIns>;
+  /** The table of each unique or exclusion index. A rename locks only the index, but changes its table's keys. */
+  readonly #tablesOfKeys = new Map<number, number>();
+  /** The last result of `analyzeSafety`, until an object that it depends on changes. */
+  #analyzed: FunctionSafety | undefined;
+  /** The last result of `refresh`, until any object other than a role changes. */
+  #safety: FunctionSafety | undefined;
+
+  /** `client` must be a superuser's connection. */
+  constructor(client: ClientBase) {
+    this.#client = client;
+    const log = this.#log;
+    const invalidateSafety = (): void => {
+      this.#safety = this.#analyzed = undefined;
+    };
+    this.#relations = new ObjectCache(client, RELATIONS, (oid, before, now) => {
+      for (const key of before?.keys ?? []) this.#tablesOfKeys.delete(key.oid);
+      for (const key of now?.keys ?? []) this.#tablesOfKeys.set(key.oid, oid);
+      log.relationChanged(oid, before, now);
+      this.#dependence.relationChanged(oid, before?.rowExpressions, now?.rowExpressions);
+      this.#safety = undefined;
+      if ([before, now].some((relation) => relation !== undefined && affectsSafety(relation))) invalidateSafety();
+    });
+    this.#functions = new ObjectCache(client, FUNCTIONS, (oid, before, now) => {
+      log.functionChanged(oid, before, now);
+      this.#dependence.invalidate();
+      invalidateSafety();
+    });
+    this.#types = new ObjectCache(client, TYPES, (oid, before, now) => {
+      log.typeChanged(oid, before, now);
+      if ((before?.checks ?? now?.checks) !== undefined) this.#dependence.invalidate();
+      invalidateSafety();
+    });
+    this.#schemas = new ObjectCache(client, SCHEMAS, (oid, before, now) => {
+      if (before?.name !== now?.name) log.inputChanged(oid);
+      invalidateSafety();
+    });
+    this.#roles = new ObjectCache(client, ROLES, () => log.generalChanged());
+    this.#implicitCalls = new ObjectCache(client, IMPLICIT_CALLS, () => {
+      log.generalChanged();
+      invalidateSafety();
+    });
+    this.#builtIns = new ObjectCache(client, BUILT_INS, () => {
+      log.restart();
+      // Whether a function in language `internal` may write depends on the built-in function with the same symbol.
+      this.#functions.invalidate();
+      this.#dependence.invalidate();
+      invalidateSafety();
+    });
+  }
+
+  get relationCount(): number {
+    return this.#relations.byOid.size;
+  }
+
+  /**
+   * Loads only the objects that safety depends on, so that a large database opens quickly. Side effects and scopes are
+   * incomplete until the result of `findChanged` has been passed to `refresh`.
+   */
+  async open(): Promise<FunctionSafety> {
+    return await this.refresh([WHOLE_LIST, ...(await listSafetyRelations(this.#client))]);
+  }
+
+  /**
+   * Compares every relation and the built-in objects with the catalogs, and returns the argument for `refresh` that
+   * makes the model current. May run beside any other call.
+   */
+  async findChanged(): Promise<number[]> {
+    return [...(await this.#builtIns.findChanged()), ...(await this.#relations.findChanged())];
+  }
+
+  /**
+   * Reloads the changed relations among `oids`, and all changed objects of other kinds. Returns the same object as
+   * before if nothing but roles has changed. The built-in objects are compared only if `oids` includes WHOLE_LIST.
+   */
+  async refresh(oids: readonly number[]): Promise<FunctionSafety> {
+    const client = this.#client;
+    if (oids.includes(WHOLE_LIST)) await this.#builtIns.refresh([WHOLE_LIST]);
+    const [{ schemas, functions, types, roles, calls }] = await FINGERPRINTS.run(client, [WHOLE_LIST]);
+    await this.#schemas.refreshAll(schemas);
+    await this.#functions.refreshAll(functions);
+    await this.#types.refreshAll(types);
+    await this.#roles.refreshAll(roles);
+    await this.#implicitCalls.refreshAll(calls);
+    await this.#relations.refresh(new Set(oids.flatMap((oid) => [oid, this.#tablesOfKeys.get(oid) ?? oid])));
+    this.#analyzed ??= await analyzeSafety(client, this.#definitions);
+    this.#analyzed = await withImplicitLocks(client, this.#definitions, this.#analyzed);
+    if (this.#safety?.hiddenAdvisory !== this.#analyzed.hiddenAdvisory)
+      this.#safety = { ...this.#analyzed, dependsOnSession: await this.#dependence.read(client) };
+    return this.#safety;
+  }
+
+  /** Runs side-effect analysis. Returns undefined if no statement in this database can use the fast path. */
+  sideEffects(): Promise<SideEffects | undefined> {
+    return analyzeSideEffects(this.#definitions);
+  }
+
+  /** Returns the next page of changes for a copy of the lock schema. */
+  lockSchema(after: SchemaCursor | undefined): LockSchemaChanges {
+    return this.#log.read(this.#definitions, after);
+  }
+
+  get #definitions(): Definitions {
+    return {
+      relations: this.#relations.byOid,
+      functions: this.#functions.byOid,
+      types: this.#types.byOid,
+      schemas: this.#schemas.byOid,
+      roles: this.#roles.byOid.get(WHOLE_LIST)!,
+      implicitCalls: this.#implicitCalls.byOid.get(WHOLE_LIST)!,
+      builtIns: this.#builtIns.byOid.get(WHOLE_LIST)!,
+    };
+  }
+}
