@@ -46,10 +46,14 @@ export async function analyzeSideEffects(definitions: Definitions): Promise<Side
 
 function mayWrite({ functions, builtIns }: Definitions, oid: number): boolean {
   const builtIn = builtIns.functions.get(oid);
+  const own = functions.get(oid);
+  // Advisory locks and notifications change no data. The proxy's pg_notify() only writes a logical message.
+  const { schema, name = '' } = builtIn ?? own ?? {};
+  const isAdvisory = builtIn !== undefined && /^pg_(?:try_)?advisory_/.test(name);
+  if (schema === 'pg_catalog' && (name === 'pg_notify' || isAdvisory)) return false;
   // The XML export functions are declared stable, but they read views, which can call any function.
   if (builtIn !== undefined)
     return (builtIn.isVolatile || builtIn.name.includes('_to_xml')) && !HARMLESS.test(builtIn.name);
-  const own = functions.get(oid);
   // A function that the model lacks, such as a temporary function, may do anything. OID 0 is no function.
   if (own === undefined) return oid !== 0;
   // Regardless of its declared volatility, a user-defined function may call a function that writes.
