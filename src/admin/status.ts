@@ -11,6 +11,7 @@ import type { ComparisonStatus } from '../comparison/comparison.ts';
 import type { RecloneStatus } from '../reclone/recloner.ts';
 import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
+import type { LargeTransaction } from '../replication/large-transactions.ts';
 import type { Drift } from '../postgres/server-profile.ts';
 
 /**
@@ -47,6 +48,8 @@ export interface ClusterStatus {
    */
   readonly insecurePeers?: readonly number[];
   readonly inDoubt: readonly InDoubt[];
+  /** The progress of large transactions on this node. Witnesses and older proxies omit this field. */
+  readonly largeTransactions?: readonly LargeTransaction[];
   /** The state of the write lease. Witnesses and older proxies omit this field. */
   readonly lease?: LeaseStatus;
   /**

@@ -37,7 +37,7 @@ export class Donor {
   async #changes(to: NodeId, { gid, offset, limit }: Extract<Request, { t: 'fetch' }>): Promise<void> {
     const { self, replica, sendBulk } = this.#options;
     try {
-      const { bytes, last } = await replica.readChanges(gid, offset, limit);
+      const { bytes, last } = await replica.readChanges(gid, offset, limit, to);
       await sendBulk(to, { gid, offset, bytes, last });
     } catch (error) {
       const reason = `node ${self} does not have the changes of "${gid}": ${(error as Error).message}`;

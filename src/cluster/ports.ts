@@ -55,6 +55,8 @@ export interface Replica {
    * `outcome` resolves when its commit has succeeded or failed.
    */
   expectWrite(database: string, outcome?: Promise<unknown>): void;
+  /** Implements `Commits.beforePrepare`. */
+  beforePrepare(database: string, pid: number): Promise<void>;
   notificationsOf(database: string): Pick<Notifications, 'deferDelivery' | 'release' | 'delivery'>;
   /** Registers an unprepared transaction, which its session keeps open until the outcome is known. */
   registerUnprepared(gid: Gid, database: string, unprepared: UnpreparedTransaction): void;
@@ -70,7 +72,7 @@ export interface Replica {
   /** Discards the spooled changes of a local transaction. */
   release(gid: Gid): void;
   /** Reads a piece of a local transaction's changes. */
-  readChanges(gid: Gid, offset: number, limit: number): Promise<Pick<Chunk, 'bytes' | 'last'>>;
+  readChanges(gid: Gid, offset: number, limit: number, reader: NodeId): Promise<Pick<Chunk, 'bytes' | 'last'>>;
   /**
    * Reads the transactions committed after an index, for a node that catches up. Rejects if this node cannot supply
    * them.

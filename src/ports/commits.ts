@@ -83,6 +83,11 @@ export interface Commits {
   /** Nodes, conflicts and events, as plain data (catalog/sql/monitoring/cluster-views.sql). */
   overview(): object;
   /**
+   * Resolves when the backend's transaction should be passed to `begin`, and never rejects. Only a large transaction is
+   * delayed, so that small ones can pass it. Omitting the call affects only their speed.
+   */
+  beforePrepare?(database: string, pid: number): Promise<void>;
+  /**
    * Hands a transaction to the coordinator, which alone decides its outcome from then on. Must be called just before
    * PREPARE TRANSACTION is sent; see also `PendingCommit.known`.
    *

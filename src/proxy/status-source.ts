@@ -144,6 +144,7 @@ export class NodeStatusSource implements StatusSource {
       voicelessPeers: node.withoutVotingRight,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
       inDoubt: this.#parts.commits.inDoubt(),
+      largeTransactions: replica.largeTransactions,
       lease: this.#parts.commits.lease.status,
       conflicts: this.#parts.conflicts.list,
       jobs: this.#parts.jobs.status,

@@ -1,5 +1,5 @@
 import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
-import { clearTemplateRecords, installCatalog } from '../catalog/install.ts';
+import { clearTemplateRecords, installCatalog, PUBLICATION } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
 import { SchemaModel } from '../catalog/model/schema-model.ts';
 import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
@@ -37,7 +37,11 @@ import { APPLICATION_NAME, applyOrigins, terminateWriters, holdOrigin } from './
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
+import type { Streamed } from './decode/streamed-transactions.ts';
 import { subtransactionsOf } from './decode/subtransactions.ts';
+import { Backlog } from './decode/backlog.ts';
+import { backlogQueries } from './decode/backlog-queries.ts';
+import { ExpressReader } from './decode/express-reader.ts';
 import { LiveReader } from './decode/live-reader.ts';
 import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './databases/open-jobs.ts';
@@ -130,6 +134,7 @@ export class DatabaseReplica {
   #oid = '';
   #pool!: ApplyPool;
   readonly #reader: LiveReader;
+  readonly #backlog: Backlog;
   #slots!: DatabaseSlots;
   #lockQueries!: LockQueries;
   #history!: DatabaseHistory;
@@ -147,6 +152,7 @@ export class DatabaseReplica {
     this.#jobs = new OpenJobs(this.#control);
     const isClosed = (): boolean => this.#closed;
     this.#reader = this.#createReader();
+    this.#backlog = this.#createBacklog();
     this.#schema = new KnownSchema({
       model: new SchemaModel(this.#control),
       lockedRelations: (gid) => lockedRelations(this.#control, gid),
@@ -447,6 +453,7 @@ export class DatabaseReplica {
           maySleep: () => this.#reader.maySleep,
           unprepared: this.#options.unprepared,
           secret: this.#options.secret,
+          onLargeStream: () => this.#backlog.watch(),
           subtransactions: subtransactionsOf(this.#watch),
           control: this.#control,
           schema: this.#schema,
@@ -454,6 +461,38 @@ export class DatabaseReplica {
         }),
       closed: (error) => this.#onClosed(error),
     });
+  }
+
+  #createBacklog(): Backlog {
+    const { server, database, own, log } = this.#options;
+    const connection = { ...server, database, applicationName: `${APPLICATION_NAME} express reader` };
+    const slot = (): string => this.#slots.live;
+    return new Backlog({
+      database,
+      slot,
+      log,
+      decoder: () => this.#reader.decoder,
+      isAwaited: (gid) => own.isAwaited(gid),
+      express: (from, handlers) =>
+        new ExpressReader({ connection, slot: slot(), publication: PUBLICATION, from, handlers }),
+      queries: backlogQueries(this.#watch),
+    });
+  }
+
+  /** Resolves when a client's backend should send PREPARE TRANSACTION; see Backlog. */
+  beforePrepare(pid: number): Promise<void> {
+    return this.#backlog.beforePrepare(pid);
+  }
+
+  /** Resolves when a large replay should take its next piece. It is delayed only for the sake of local writers. */
+  async beforePiece(): Promise<void> {
+    if (this.#reader.hasRecentWrites) await this.#backlog.beforePiece();
+  }
+
+  /** The large local transactions that the decoder is reading, and the bytes of WAL that it has yet to read. */
+  get decoding(): { readonly streams: readonly Streamed[]; readonly unreadWal: number } {
+    const streams = this.#reader.decoder?.large.filter(({ records }) => records.length > 0) ?? [];
+    return { streams, unreadWal: this.#backlog.unread };
   }
 
   /** Whether decoding is suspended because the database is not being written to. */
@@ -475,6 +514,10 @@ export class DatabaseReplica {
   /** The LSN up to which the decoder has read the WAL. All future writes come after it. */
   get received(): Lsn {
     return this.#reader.received;
+  }
+
+  get name(): string {
+    return this.#options.database;
   }
 
   get key(): string {
@@ -603,6 +646,7 @@ export class DatabaseReplica {
     this.surveys.end();
     slots?.close();
     this.#reader.stop();
+    this.#backlog.stop();
     for (const connection of this.#connections) connection.end();
     for (const client of [this.#control, this.#watch, this.#keeper]) {
       client.end().catch((error: unknown) => {

@@ -15,6 +15,7 @@ import { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
+import { LargeTransactions, type LargeTransaction } from './large-transactions.ts';
 import { Notifications } from './notifications.ts';
 import { OpenRequests, type ServerCommitState } from './commit/open-requests.ts';
 import { OwnTransactions } from './decode/own-transactions.ts';
@@ -47,6 +48,7 @@ export class LocalReplica {
   });
   readonly #requests = new OpenRequests();
   readonly #own: OwnTransactions;
+  readonly #large: LargeTransactions;
   readonly #unprepared = new UnpreparedTransactions();
   readonly #walIndex = new SharedWalIndex();
   readonly #recovery: Recovery;
@@ -117,6 +119,12 @@ export class LocalReplica {
       replays: this.#replays,
       events: options.events,
       protocolVersion: options.database.protocolVersion,
+    });
+    this.#large = new LargeTransactions({
+      databases: this.#databases,
+      spool: options.spool,
+      own: this.#own,
+      replays: this.#requests.replays,
     });
     this.#rollbacks = new Rollbacks({
       rollBack: (gid, database) => this.#rollBack(gid, database),
@@ -340,7 +348,8 @@ export class LocalReplica {
     this.#committer.commit(entry);
   }
 
-  apply(gid: Gid, database: string, source: RecordSource): void {
+  apply(gid: Gid, database: string, changes: RecordSource): void {
+    const source = this.#large.followReplay(database, changes);
     this.#requests.replays.set(gid, { database, source, since: performance.now(), isCancelled: false });
     if (this.#connector.reconnectWindow === undefined) this.#replays.begin(gid);
   }
@@ -413,6 +422,14 @@ export class LocalReplica {
     this.#databases.get(database)?.expectWrite(outcome);
   }
 
+  async beforePrepare(database: string, pid: number): Promise<void> {
+    await this.#databases.get(database)?.beforePrepare(pid);
+  }
+
+  get largeTransactions(): LargeTransaction[] {
+    return this.#large.list();
+  }
+
   registerUnprepared(gid: Gid, database: string, held: UnpreparedTransaction): void {
     this.#unprepared.register(gid, database, held);
   }
@@ -445,13 +462,14 @@ export class LocalReplica {
 
   release(gid: Gid): void {
     this.#options.spool.release(gid);
+    this.#large.release(gid);
     this.#replays.release(gid);
     const database = this.#own.release(gid);
     if (database !== undefined) this.#connector.release(gid, database);
   }
 
-  readChanges(gid: Gid, offset: number, limit: number): Promise<{ bytes: Buffer; last: boolean }> {
-    return this.#options.spool.read(gid, offset, limit);
+  readChanges(gid: Gid, offset: number, limit: number, reader: NodeId): Promise<{ bytes: Buffer; last: boolean }> {
+    return this.#large.read(gid, offset, limit, reader);
   }
 
   async readHistory(

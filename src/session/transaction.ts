@@ -60,6 +60,7 @@ export class Transaction {
   #marks: Set<Mark> | undefined;
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;
+  #startedAt: number | undefined;
   #hasRun = false;
   #hasTableLockPriority = false;
   #clientPrepared: ClientPrepared | undefined;
@@ -73,6 +74,11 @@ export class Transaction {
   /** The WAL position before the first statement. */
   get startLsn(): Lsn | undefined {
     return this.#startLsn;
+  }
+
+  /** The milliseconds since the first statement was sent. */
+  get age(): number {
+    return this.#startedAt === undefined ? 0 : performance.now() - this.#startedAt;
   }
 
   /** True after a statement other than SET: the transaction may have written, and may have a snapshot. */
@@ -115,6 +121,7 @@ export class Transaction {
 
   startsAt(position: Lsn): void {
     this.#startLsn ??= position;
+    this.#startedAt ??= performance.now();
   }
 
   /** Records that a statement other than SET is about to be sent. */

@@ -245,7 +245,7 @@ function* onServer<T>({ activity }: Context, statements: Coroutine<T>): Coroutin
 }
 
 /** Waits for a condition, or until the milliseconds have passed. */
-function* within(context: Context, milliseconds: number, isOver: () => boolean): Coroutine {
+export function* within(context: Context, milliseconds: number, isOver: () => boolean): Coroutine {
   const end = performance.now() + milliseconds;
   for (let left = milliseconds; left > 0 && !isOver(); left = end - performance.now()) {
     const timer = setTimeout(context.wake, Math.min(Math.ceil(left), MAX_TIMER_DELAY)).unref();

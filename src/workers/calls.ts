@@ -135,7 +135,7 @@ export interface ClientCalls {
 export interface CommitCalls
   extends
     Pick<Commits, 'refusal' | 'readRefusal' | 'reveal' | 'withdraw' | 'outcome' | 'inDoubt' | 'overview'>,
-    Required<Pick<Commits, 'holdNotifications' | 'releaseNotifications'>>,
+    Required<Pick<Commits, 'beforePrepare' | 'holdNotifications' | 'releaseNotifications'>>,
     Pick<Reads, 'token' | 'parseToken'>,
     Pick<LockCarrier, 'carry'> {
   /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */

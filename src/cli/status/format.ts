@@ -30,6 +30,7 @@ export function formatStatus(status: ClusterStatus): string[] {
       ...nodes.map((one) => ['', ...describeNode(one), ...describeReport(one)]),
     ]),
     ...(status.jobs ?? []).map(describeJob),
+    ...(status.largeTransactions ?? []).map(describeLarge),
     ...describeAllInDoubt(inDoubt.filter(({ ageMs }) => ageMs >= IN_DOUBT_AFTER_MS)),
     ...advise(status).map((line) => `  to do          ${line}`),
   ];
@@ -88,6 +89,16 @@ function describeJob({ database, statement, goal, nodes }: NonNullable<ClusterSt
   const verb = goal === 'undo' ? 'being undone' : 'running on every node';
   const state = [verb, ...(done.length === 0 ? [] : [`done on node ${done.join(', ')}`]), ...failed].join('; ');
   return `  job            ${state} (database ${database}): ${statement.replaceAll(/\s+/g, ' ').slice(0, 200)}`;
+}
+
+function describeLarge(transaction: NonNullable<ClusterStatus['largeTransactions']>[number]): string {
+  const { gid, xid, database, state, bytes, unreadWal, fetched } = transaction;
+  const progress = [
+    `${state}, ${megabytes(bytes)} MB`,
+    ...(unreadWal === null ? [] : [`${megabytes(unreadWal)} MB of WAL to read`]),
+    ...fetched.map((one) => `node ${one.node} has ${megabytes(one.bytes)} MB`),
+  ];
+  return `  large          transaction ${gid ?? xid} (database ${database}): ${progress.join('; ')}`;
 }
 
 const megabytes = (bytes: number): string => (bytes / 1e6).toFixed(0);

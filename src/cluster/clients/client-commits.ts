@@ -50,6 +50,7 @@ export interface ClientCommitsOptions {
     | 'problem'
     | 'lockWaits'
     | 'expectWrite'
+    | 'beforePrepare'
     | 'registerUnprepared'
     | 'flushUnprepared'
     | 'confirmUnprepared'
@@ -350,6 +351,10 @@ export class ClientCommits implements Commits {
 
   releaseNotifications(database: string, gid: Gid): Promise<void> {
     return this.#options.replica.notificationsOf(database).release(gid);
+  }
+
+  beforePrepare(database: string, pid: number): Promise<void> {
+    return this.#options.replica.beforePrepare(database, pid);
   }
 
   canCommitUnprepared(): boolean {

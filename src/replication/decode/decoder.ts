@@ -1,6 +1,6 @@
 import { decodeUnprepared } from '../../catalog/unprepared-message.ts';
 import type { Checksum } from '../../commit/checksum.ts';
-import { DDL_PREFIX, UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
+import { UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { hasEscapes } from '../../postgres/encoding/codec.ts';
@@ -17,9 +17,16 @@ import {
   readStreamPrepare,
   readStreamXid,
 } from '../pgoutput/messages.ts';
-import { stableLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
+import { ExpressDeliveries, type ExpressTransaction } from './express-deliveries.ts';
+import {
+  isLargeStream,
+  stableLength,
+  StreamedTransactions,
+  type Streamed,
+  type StreamStore,
+} from './streamed-transactions.ts';
 import type { Subtransactions } from './subtransactions.ts';
-import { TransactionRecords } from './transaction-records.ts';
+import { isDdl, TransactionRecords } from './transaction-records.ts';
 import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
 import { Walsender, type WalsenderOptions } from './walsender.ts';
 
@@ -87,6 +94,8 @@ export interface DecoderOptions extends WalsenderOptions {
   readonly needsReplacement: (relations: number, received: Lsn) => boolean;
   /** Whether the walsender may sleep between status updates, because no commit waits for it. */
   readonly maySleep?: () => boolean;
+  /** Called repeatedly while the changes of a transaction in `Decoder.large` arrive. */
+  readonly onLargeStream?: () => void;
 }
 
 /** The number of decoded bytes between two calls of `handlers.decoding`. */
@@ -113,6 +122,7 @@ export class Decoder {
   readonly #walsender: Walsender;
   readonly #outstanding: Outstanding[] = [];
   readonly #finished = new Set<Gid>();
+  readonly #delivered = new ExpressDeliveries();
   /** The LSN up to which the WAL has been received and processed. */
   #received: Lsn = ZERO_LSN;
   #gid: Gid | undefined;
@@ -146,7 +156,7 @@ export class Decoder {
       message: (bytes, at, end) => this.#onMessage(bytes, at, end),
       keepalive: (position) => this.#onKeepalive(position),
       closed: (error) => this.#onError(error),
-      confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
+      confirmed: () => this.#confirmable(),
       maySleep: () => options.maySleep?.() === true && this.isIdle,
       received: () => this.#received,
       isInTransaction: () => this.#current !== undefined,
@@ -177,6 +187,44 @@ export class Decoder {
   /** Connects and starts streaming. Rejects with the server's error, which is 55006 if the slot is in use. */
   start(): Promise<void> {
     return this.#walsender.start();
+  }
+
+  /** Returns the LSN up to which the slot may advance. */
+  #confirmable(): Lsn {
+    this.#delivered.forgetUpTo(this.#received);
+    return this.#delivered.confirmable(this.#outstanding.at(0)?.before ?? this.#received);
+  }
+
+  /** Confirms the slot's position now, ahead of the next periodic report. */
+  confirm(): void {
+    this.#walsender.sendStatus();
+  }
+
+  /** The large transactions that are being streamed. */
+  get large(): readonly Streamed[] {
+    return this.#streamed.large;
+  }
+
+  /**
+   * Passes a transaction from the express reader to the handlers, unless this decoder has reached it first. All of it
+   * is passed within this call, so the handlers never get parts of one transaction from two streams.
+   */
+  deliver(transaction: ExpressTransaction): void {
+    const { gid, xid, end, records } = transaction;
+    const { handlers, streams } = this.#options;
+    const isReached = end <= this.#received || gid === this.#gid || this.#streamed.isOffered(xid);
+    if (this.#walsender.isStopped || isReached || !this.#wants(gid)) return;
+    this.#delivered.add(transaction);
+    streams.begin(gid);
+    for (const chunk of transaction.chunks) handlers.changes(gid, chunk);
+    if (transaction.hasEscapes) handlers.escapes(gid);
+    this.#reportDdl(gid, transaction);
+    this.#reportFeatures(gid, records);
+    handlers.prepared(gid, records.checksum, xid, end, false);
+  }
+
+  #wants(gid: Gid): boolean {
+    return !this.#delivered.has(gid) && this.#options.handlers.wants(gid);
   }
 
   #onKeepalive(position: Lsn): void {
@@ -228,6 +276,7 @@ export class Decoder {
 
   /** Lets the slot advance past a transaction whose changes are no longer needed. */
   finished(gid: Gid): void {
+    if (this.#delivered.finish(gid)) return;
     this.#finished.add(gid);
     while (this.#outstanding.length > 0 && this.#finished.delete(this.#outstanding[0].gid)) this.#outstanding.shift();
     if (this.#outstanding.length === 0) this.#finished.clear();
@@ -238,7 +287,7 @@ export class Decoder {
    * sends the gid only at the end. Returns false if the transaction is not wanted, or is no longer being streamed.
    */
   offer(xid: number, gid: Gid): boolean {
-    return this.#streamed.offer(xid, gid, (name) => this.#options.handlers.wants(name));
+    return this.#streamed.offer(xid, gid, (name) => this.#wants(name));
   }
 
   /** Makes a sleeping walsender continue; see `maySleep`. */
@@ -262,7 +311,8 @@ export class Decoder {
    */
   get isIdle(): boolean {
     const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#externalGid !== undefined;
-    return !isWithin && this.#outstanding.length + this.#externalPrepared.size === 0 && this.#streamed.isEmpty;
+    if (isWithin || !this.#delivered.areFinished) return false;
+    return this.#outstanding.length + this.#externalPrepared.size === 0 && this.#streamed.isEmpty;
   }
 
   stop(): void {
@@ -330,6 +380,7 @@ export class Decoder {
   }
 
   #onStreamedMessage(streamed: Streamed, bytes: Buffer, at: number, end: number): void {
+    if (isLargeStream(streamed)) this.#options.onLargeStream?.();
     if (bytes[at] === Message.streamStop) return this.#streamed.stop();
     if (bytes[at] === Message.origin) {
       streamed.hasOrigin = true;
@@ -403,14 +454,13 @@ export class Decoder {
     const { handlers, streams } = this.#options;
     const changed = streamed.records.end();
     this.#records.copyRelationsFrom(streamed.records);
-    if (!handlers.wants(gid)) {
+    if (!this.#wants(gid)) {
       streams.release(streamed.name);
       if (!isOurs(gid) && !streamed.hasOrigin && changed.size > 0) this.#externalPrepared.set(gid, changed);
       return;
     }
     streams.rename(streamed.name, gid);
-    if (streamed.hasDdl) handlers.ddl(gid);
-    if (streamed.hasNestedDdl) handlers.nestedDdl(gid);
+    this.#reportDdl(gid, streamed);
     this.#reportFeatures(gid, streamed.records);
     this.#outstanding.push({ gid, before: lsn(at.from - 1n) });
     handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
@@ -439,7 +489,7 @@ export class Decoder {
     this.#bytes = 0;
     this.#plain = undefined;
     this.#current = { xid, end: endLsn };
-    const wanted = this.#options.handlers.wants(gid as Gid);
+    const wanted = this.#wants(gid as Gid);
     this.#records.begin(wanted);
     this.#externalGid = wanted || isOurs(gid) ? undefined : gid;
     if (!wanted) return;
@@ -461,6 +511,11 @@ export class Decoder {
     }
     if (this.#externalGid !== undefined && changed.size > 0) this.#externalPrepared.set(this.#externalGid, changed);
     this.#externalGid = undefined;
+  }
+
+  #reportDdl(gid: Gid, { hasDdl, hasNestedDdl }: Pick<Streamed, 'hasDdl' | 'hasNestedDdl'>): void {
+    if (hasDdl) this.#options.handlers.ddl(gid);
+    if (hasNestedDdl) this.#options.handlers.nestedDdl(gid);
   }
 
   #reportFeatures(
@@ -493,13 +548,4 @@ export class Decoder {
     if (this.#gid !== undefined && isDdl(bytes, at, end)) this.#options.handlers.ddl(this.#gid);
     this.#records.add(bytes, at, end);
   }
-}
-
-/**
- * Whether a logical message announces a schema statement. The proxy's updates of the job queue use the same prefix but
- * change no schema; their JSON has `"own":true`. That string cannot come from a statement's text, where JSON would
- * escape the quotes.
- */
-function isDdl(bytes: Buffer, at: number, end: number): boolean {
-  return hasPrefix(bytes, at, DDL_PREFIX) && !bytes.subarray(at, end).includes('"own":true');
 }

@@ -98,6 +98,15 @@ export class LiveReader {
     if (this.#options.maySuspend && !this.#closed) this.#timer ??= setInterval(() => this.#poll(), POLL_INTERVAL);
   }
 
+  get decoder(): Decoder | undefined {
+    return this.#decoder;
+  }
+
+  /** Whether a local transaction has written to the database within the last few seconds. */
+  get hasRecentWrites(): boolean {
+    return this.#isNeeded;
+  }
+
   get isSuspended(): boolean {
     return this.#timer !== undefined && this.#decoder === undefined;
   }

@@ -35,6 +35,11 @@ export class OwnTransactions {
     return this.#possibleLocks.get(gid);
   }
 
+  /** Whether this proxy began the transaction, and no decoder has found it since its last `release`. */
+  isAwaited(gid: Gid): boolean {
+    return this.#options.isOwn(gid) && !this.#databaseOf.has(gid);
+  }
+
   /** Called by a decoder that has found a transaction. True if its changes are needed. */
   wants(gid: Gid, database: string): boolean {
     if (!this.#options.isOwn(gid) || this.#decoded.has(gid)) return false;
@@ -48,6 +53,11 @@ export class OwnTransactions {
     this.#decoded.add(gid);
     if (data !== undefined) replays.ownDecoded(gid, database, data);
     events.decoded(gid, database, data, data === undefined || isUngroupable(data, protocolVersion()));
+  }
+
+  /** The fully decoded transactions, each with the key of its database. */
+  get decoded(): [Gid, string][] {
+    return [...this.#databaseOf].filter(([gid]) => this.#decoded.has(gid));
   }
 
   /** Whether the changes of any transaction in this database are still needed. */

@@ -100,7 +100,7 @@ export class ReplicationStream {
    * because the same socket read may also contain the end of the stream.
    */
   #begin(statusInterval: number): void {
-    this.#timer = setInterval(() => this.#sendStatus(), statusInterval);
+    this.#timer = setInterval(() => this.sendStatus(), statusInterval);
     this.#server.onClose((error) => {
       clearInterval(this.#timer);
       this.#handlers.closed(error);
@@ -169,18 +169,18 @@ export class ReplicationStream {
   /** Makes a sleeping walsender continue. */
   wake(): void {
     this.#keepalives = 0;
-    if (this.#isAsleep) this.#sendStatus();
+    if (this.#isAsleep) this.sendStatus();
   }
 
   stop(): void {
     this.#stopped = true;
     clearInterval(this.#timer);
-    if (this.#server.closed === undefined) this.#sendStatus();
+    if (this.#server.closed === undefined) this.sendStatus();
     this.#server.end();
   }
 
   /** Sends a "Standby status update" that reports the confirmed position as written, flushed and applied. */
-  #sendStatus(): void {
+  sendStatus(): void {
     const confirmed = this.#handlers.confirmed();
     const requestsReply = this.#handlers.requestsReply === true && !this.#stopped;
     if (confirmed === ZERO_LSN && !requestsReply && !this.#isAsleep) return;
@@ -209,7 +209,7 @@ export class ReplicationStream {
     }
     if (bytes[at] !== 0x6b) return;
     this.#handlers.keepalive(readLsn(bytes, at + 1));
-    if (bytes[at + 17] === 1) this.#sendStatus();
+    if (bytes[at + 17] === 1) this.sendStatus();
     else this.#countKeepalive();
   }
 

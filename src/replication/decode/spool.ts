@@ -218,6 +218,11 @@ export class TransactionSpool {
     this.#wake(t);
   }
 
+  /** Returns the bytes of a transaction's changes so far, or 0 if the transaction is not stored. */
+  lengthOf(gid: Gid): number {
+    return this.#transactions.get(gid)?.length ?? 0;
+  }
+
   failureOf(gid: Gid): PgError | undefined {
     return this.#transactions.get(gid)?.failure;
   }

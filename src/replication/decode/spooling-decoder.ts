@@ -37,6 +37,7 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
   readonly unprepared: UnpreparedTransactions;
   readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass'>;
   readonly maySleep: () => boolean;
+  readonly onLargeStream: () => void;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
 }
@@ -72,6 +73,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),
     secret: options.secret,
+    onLargeStream: options.onLargeStream,
     handlers: {
       wants: (gid) => own.wants(gid, key),
       changes: (gid, records) => {

@@ -1,3 +1,4 @@
+import { STREAMING_THRESHOLD } from '../../catalog/unprepared-message.ts';
 import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import { hasPrefix, Message, readAbortedXid, readLsn, readStreamXid } from '../pgoutput/messages.ts';
@@ -58,7 +59,16 @@ export interface Streamed {
   hasDdl: boolean;
   hasNestedDdl: boolean;
   hasOrigin: boolean;
+  /** The number of blocks that PostgreSQL has streamed. */
+  blocks: number;
 }
+
+/** The size in bytes from which a transaction delays others noticeably, and is shown in the status. */
+export const LARGE_TRANSACTION = 4 * 1024 * 1024;
+
+/** Whether a transaction is large. Blocks count too, because narrow or replayed rows add little to the records. */
+export const isLargeStream = ({ blocks, records }: Streamed): boolean =>
+  Math.max(blocks * STREAMING_THRESHOLD, records.length) >= LARGE_TRANSACTION;
 
 /**
  * Returns the number of leading bytes that no rollback to a savepoint can undo. When the top-level transaction writes,
@@ -98,6 +108,7 @@ export class StreamedTransactions {
     this.#isKnown = bytes[at + 5] === 1 || this.#streamed.has(xid);
     this.#current = this.#streamed.get(xid) ?? this.#begin(xid);
     this.#current.isChecked = false;
+    this.#current.blocks += 1;
   }
 
   stop(): void {
@@ -126,6 +137,7 @@ export class StreamedTransactions {
       hasDdl: false,
       hasNestedDdl: false,
       hasOrigin: false,
+      blocks: 0,
     };
     this.#streamed.set(xid, streamed);
     return streamed;
@@ -247,6 +259,15 @@ export class StreamedTransactions {
     const streamed = this.#streamed.get(xid);
     this.#streamed.delete(xid);
     return streamed;
+  }
+
+  get large(): Streamed[] {
+    return [...this.#streamed.values()].filter(isLargeStream);
+  }
+
+  /** Whether `offer` has made the transaction readable under its gid. */
+  isOffered(xid: number): boolean {
+    return this.#streamed.get(xid)?.hasGid === true;
   }
 
   get isEmpty(): boolean {

@@ -333,3 +333,12 @@ export class TransactionRecords {
     this.#emit(records);
   }
 }
+
+/**
+ * Whether a logical message announces a schema statement. The proxy's updates of the job queue use the same prefix but
+ * change no schema; their JSON has `"own":true`. That string cannot come from a statement's text, where JSON would
+ * escape the quotes.
+ */
+export function isDdl(bytes: Buffer, at: number, end: number): boolean {
+  return hasPrefix(bytes, at, DDL_PREFIX) && !bytes.subarray(at, end).includes('"own":true');
+}

@@ -42,6 +42,24 @@ const STREAMING_CHECK = 100;
 const WALSENDER_EXITING = new Set(['55006', '53300']);
 const RESTART = { attempts: 100, delay: 20 };
 
+/** Returns the options for reading the live slot, or a copy of it. */
+export function pgoutputOptions(
+  { serverVersion }: ServerConnection,
+  publication: string,
+  isStreaming: boolean,
+): Record<string, string> {
+  const since16 = serverVersion >= 160_000;
+  return {
+    proto_version: since16 ? '4' : '3',
+    publication_names: publication,
+    two_phase: 'on',
+    messages: 'true',
+    streaming: isStreaming ? 'on' : 'off',
+    // The server then omits the rows of apply sessions, which have a replication origin.
+    ...(since16 && { origin: 'none' }),
+  };
+}
+
 /** Starts the walsender of a live slot, and replaces it on request. */
 export class Walsender {
   readonly #options: WalsenderOptions;
@@ -67,7 +85,7 @@ export class Walsender {
   }
 
   async start(): Promise<void> {
-    const { connection, slot, statusInterval } = this.#options;
+    const { connection, slot, publication, statusInterval } = this.#options;
     const server = await ServerConnection.connect({
       ...connection,
       replication: true,
@@ -93,7 +111,8 @@ export class Walsender {
     });
     this.#stream = stream;
     try {
-      await stream.start(slot, this.#pgoutputOptions(server), statusInterval, this.#reader.received());
+      const options = pgoutputOptions(server, publication, this.#isStreaming);
+      await stream.start(slot, options, statusInterval, this.#reader.received());
     } catch (error) {
       this.#stream = undefined;
       server.destroy();
@@ -118,6 +137,10 @@ export class Walsender {
     this.restart();
   }
 
+  sendStatus(): void {
+    if (!this.#isStopped && this.#stream?.hasBegun === true) this.#stream.sendStatus();
+  }
+
   pause(): void {
     this.#stream?.pause();
   }
@@ -133,19 +156,6 @@ export class Walsender {
   stop(): void {
     this.#isStopped = true;
     this.#stream?.stop();
-  }
-
-  #pgoutputOptions({ serverVersion }: ServerConnection): Record<string, string> {
-    const since16 = serverVersion >= 160_000;
-    return {
-      proto_version: since16 ? '4' : '3',
-      publication_names: this.#options.publication,
-      two_phase: 'on',
-      messages: 'true',
-      streaming: this.#isStreaming ? 'on' : 'off',
-      // The server then omits the rows of apply sessions, which have a replication origin.
-      ...(since16 && { origin: 'none' }),
-    };
   }
 
   async #startWithRetries(): Promise<void> {

@@ -19,6 +19,7 @@ import { renewBlocks, completeAllocations } from '../features/sequences.ts';
 import { admitSerializable } from '../features/serializable.ts';
 import { sendSharedObjects } from '../features/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary-tables.ts';
+import { awaitDecoder, mayBeLarge } from './decoder-backlog.ts';
 import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
@@ -42,6 +43,8 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   if (result.type === 'written') {
     context.modes.writeProbed(result);
     if (result.isFastPath) context.hooks.count('confined');
+    const error = mayBeLarge(context) ? yield* awaitDecoder(context, style) : undefined;
+    if (error !== undefined) return yield* abortWith(context, style, error);
   }
   let refusal = result.advisoryLocks && (yield* confirmLocks(context, style, result.advisoryLocks));
   if (result.type === 'written') refusal ??= writeRefusal(context, result);

@@ -104,6 +104,10 @@ export class RemoteCommits implements Commits {
     return this.#core.request('releaseNotifications', database, gid);
   }
 
+  beforePrepare(database: string, pid: number): Promise<void> {
+    return this.#core.request('beforePrepare', database, pid);
+  }
+
   canCommitUnprepared(): boolean {
     return this.#mirror.state.canCommitUnprepared;
   }

@@ -74,6 +74,7 @@ export class ServedCommits {
       interrupt: (gid, error, after) => this.#transactions.get(gid)?.interrupt(error, after),
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
       stillOpen: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
+      beforePrepare: (database, pid) => commits.beforePrepare(database, pid),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
       releaseNotifications: (database, gid) => commits.releaseNotifications(database, gid),
       twoPhaseRefusal: () => twoPhase.refusal(),

@@ -13,7 +13,9 @@ export interface CorePorts extends Pick<
   'databases' | 'accessCheck' | 'closed' | 'locks' | 'registry'
 > {
   readonly commits: Commits &
-    Required<Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'holdNotifications' | 'releaseNotifications'>> &
+    Required<
+      Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'beforePrepare' | 'holdNotifications' | 'releaseNotifications'>
+    > &
     GidSource;
   readonly ddl: Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
   /**

@@ -57,3 +57,15 @@ it('names a node whose older proxy has security gaps', () => {
     expect.stringContaining('to do          Upgrade pgmm on node 2.'),
   ]);
 });
+
+it('shows the progress of large transactions', () => {
+  const common = { database: 'app', bytes: 50e6, gid: null, xid: null, unreadWal: null, fetched: [] };
+  const largeTransactions = [
+    { ...common, state: 'decoding', xid: 750, unreadWal: 9e6 },
+    { ...common, state: 'sending', gid: 'g', fetched: [{ node: 2, bytes: 20e6 }] },
+  ] as const;
+  expect(formatStatus({ ...STATUS, largeTransactions }).filter((line) => line.includes('large'))).toEqual([
+    '  large          transaction 750 (database app): decoding, 50 MB; 9 MB of WAL to read',
+    '  large          transaction g (database app): sending, 50 MB; node 2 has 20 MB',
+  ]);
+});

@@ -37,6 +37,7 @@ function setUp({ isBulkUp = true } = {}) {
     standIns: { hold: unused, drop: unused, gidOf: unused },
     readChanges: unused,
     expectWrite: unused,
+    beforePrepare: unused,
     registerUnprepared: unused,
     flushUnprepared: unused,
     unregisterUnprepared: unused,

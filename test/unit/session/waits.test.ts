@@ -6,6 +6,7 @@ import type { ClusterJobs } from '../../../src/ports/schema.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { Activity } from '../../../src/session/activity.ts';
 import { CANCELLED } from '../../../src/session/context.ts';
+import { Transaction } from '../../../src/session/transaction.ts';
 import type { WaitReason } from '../../../src/session/wait-reasons.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
 import { send } from '../../postgres/session-raw.ts';
@@ -180,6 +181,15 @@ const CASES: Record<WaitReason, Case> = {
       server.rows.set('ready_to_park', ['61', '61', 't', '16384']);
       Object.assign(options.commits, { twoPhase: { refusal: nothing, known: () => [] } });
       Object.assign(options.ddl, { sequences: { allocateUsed: never } });
+    },
+  },
+  'decoder backlog': {
+    endsBy: ['cancel'],
+    queries: [INSERT],
+    arrange: ({ options, server }) => {
+      vi.spyOn(Transaction.prototype, 'age', 'get').mockReturnValue(1000);
+      server.rows.set('waiting for logical decoding', ['0']);
+      options.commits.beforePrepare = never;
     },
   },
   'commit protocol': { endsBy: [], queries: [INSERT], arrange: (bench) => (bench.later = never()) },

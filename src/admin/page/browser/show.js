@@ -48,7 +48,7 @@ function nodeRow(status, node) {
 }
 
 /** @type {(status: Status) => Generator<Item>} */
-function* workItems({ catchUp, reclone, jobs = [] }) {
+function* workItems({ catchUp, reclone, jobs = [], largeTransactions = [] }) {
   if (catchUp) {
     const left = catchUp.secondsLeft === null ? 'no estimate yet' : `about ${age(catchUp.secondsLeft * 1000)} left`;
     yield {
@@ -61,6 +61,14 @@ function* workItems({ catchUp, reclone, jobs = [] }) {
     yield {
       text: `Copy of another node's data: ${reclone.state}`,
       detail: withReason(`${megabytes(reclone.bytes)} of about ${megabytes(reclone.total)}${donor}`, reclone.problem),
+    };
+  }
+  for (const { gid, xid, database, state, bytes, unreadWal, fetched } of largeTransactions.slice(0, MAX_ITEMS)) {
+    const unread = unreadWal === null ? [] : [`${megabytes(unreadWal)} of WAL to read`];
+    const peers = fetched.map((one) => `node ${one.node} has ${megabytes(one.bytes)}`);
+    yield {
+      text: `Large transaction ${gid ?? String(xid)}`,
+      detail: [`${state}, ${megabytes(bytes)}, database ${database}`, ...unread, ...peers].join('; '),
     };
   }
   for (const { statement, goal, database, nodes } of jobs.slice(0, MAX_ITEMS)) {
