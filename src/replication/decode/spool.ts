@@ -265,8 +265,12 @@ export class TransactionSpool {
 
   #changed(t: Spooled): Promise<void> {
     return new Promise((resolve) => {
-      t.readers.push(resolve);
-      if (t.offered !== undefined) setTimeout(() => this.#wake(t), EMPTY_PIECE_DELAY);
+      const timer = t.offered === undefined ? undefined : setTimeout(() => this.#wake(t), EMPTY_PIECE_DELAY);
+      t.readers.push(() => {
+        // A timer that is left would wake all readers, and each would set another timer.
+        clearTimeout(timer);
+        resolve();
+      });
     });
   }
 

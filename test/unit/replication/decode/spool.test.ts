@@ -1,5 +1,5 @@
 import { readdirSync, writeFileSync } from 'node:fs';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { TransactionSpool } from '../../../../src/replication/decode/spool.ts';
 import { PgError } from '../../../../src/runtime/errors.ts';
 import type { Gid } from '../../../../src/runtime/ids.ts';
@@ -27,6 +27,23 @@ describe('TransactionSpool', () => {
       if (last) return Buffer.concat(pieces);
     }
   }
+
+  it('keeps one timer for each reader that waits for the decoder', async ({ onTestFinished }) => {
+    const spool = await open();
+    spool.begin(GID);
+    spool.offer(GID, 0);
+    await spool.settled(GID);
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const reads = [spool.read(GID, 0, 100), spool.read(GID, 0, 100)];
+    for (let block = 0; block < 10; block++) {
+      spool.offer(GID, 0);
+      await vi.advanceTimersByTimeAsync(1);
+    }
+    expect(vi.getTimerCount()).toBe(2);
+    await Promise.all([...reads, vi.advanceTimersByTimeAsync(100)]);
+    spool.release(GID);
+  });
 
   it('gives a small transaction as one piece, without a file', async () => {
     const spool = await open();
