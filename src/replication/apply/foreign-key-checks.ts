@@ -172,7 +172,8 @@ export class ForeignKeyChecks {
     // The length prefix keeps the map key unambiguous if a value contains the separator.
     const parts = values.map((value) => (value === null ? 'null' : `${value.length}:${value.toString('latin1')}`));
     const key = `${table.name} ${placed.foreignKey.name} ${parts.join(',')}`;
-    const known = this.#checks.get(key) ?? check;
+    // Copy the values. Each is a view into a piece of the changes, and would keep that whole piece in memory.
+    const known = this.#checks.get(key) ?? { ...check, values: values.map((value) => value && Buffer.from(value)) };
     known.isNew ||= check.isNew;
     this.#checks.set(key, known);
     return known;
