@@ -2,8 +2,9 @@ import { STREAMING_THRESHOLD } from '../../catalog/unprepared-message.ts';
 import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import { hasPrefix, Message, readAbortedXid, readLsn, readStreamXid } from '../pgoutput/messages.ts';
+import { Spans, type Writer } from './spans.ts';
 import type { Subtransactions } from './subtransactions.ts';
-import { TransactionRecords, type RecordsMark } from './transaction-records.ts';
+import { TransactionRecords } from './transaction-records.ts';
 
 /**
  * Stores the changes of transactions, under a provisional name while the gid is unknown. TransactionSpool implements
@@ -23,23 +24,10 @@ export interface StreamStore {
 }
 
 /**
- * A part of a streamed transaction: consecutive changes by the same transaction or subtransaction, or a single logical
- * message. `mark` is the position at which the part begins in the transaction's stored changes.
- */
-interface Span {
-  readonly mark: RecordsMark;
-  /**
-   * The ID of the transaction or subtransaction that wrote these changes. For a logical message, pgoutput sends only
-   * the top-level ID, so this field holds the message's LSN until the writer has been looked up in the WAL.
-   */
-  writer: number | Lsn;
-}
-
-/**
  * Whether these changes are known to come from a transaction or subtransaction that began before subtransaction `xid`,
  * and so has a lower ID. The comparison allows for wraparound.
  */
-const isBefore = ({ writer }: Span, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
+const isBefore = (writer: Writer, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
 /** The maximum number of subtransaction IDs that one query checks for a rollback. */
 const MAX_CHECKED = 4096;
@@ -53,7 +41,7 @@ export interface Streamed {
   /** The value that `stableLength` had just before the last entry of `spans` was added. */
   stable: number;
   readonly records: TransactionRecords;
-  readonly spans: Span[];
+  readonly spans: Spans;
   /** Whether the check for rolled-back subtransactions has run since the transaction's last STREAM START. */
   isChecked: boolean;
   hasDdl: boolean;
@@ -75,7 +63,7 @@ export const isLargeStream = ({ blocks, records }: Streamed): boolean =>
  * no savepoint is open, so all changes up to that write are final.
  */
 export function stableLength({ xid, spans, records, stable }: Streamed): number {
-  return spans.at(-1)?.writer === xid ? records.length : stable;
+  return spans.lastWriter === xid ? records.length : stable;
 }
 
 /**
@@ -131,7 +119,7 @@ export class StreamedTransactions {
       name: this.#store.beginUnnamed(),
       hasGid: false,
       records,
-      spans: [],
+      spans: new Spans(),
       isChecked: false,
       stable: 0,
       hasDdl: false,
@@ -168,9 +156,9 @@ export class StreamedTransactions {
     // Finding the subtransaction that wrote a logical message costs a query. Avoid that for the gid message, which
     // every transaction has and which changes nothing: count it as part of the preceding changes.
     const joinsSpan = type === Message.message && streamed.spans.length > 0 && hasPrefix(bytes, at + 4, GID_PREFIX);
-    if (!joinsSpan && streamed.spans.at(-1)?.writer !== writer) {
+    if (!joinsSpan && streamed.spans.lastWriter !== writer) {
       streamed.stable = stableLength(streamed);
-      streamed.spans.push({ writer, mark: streamed.records.mark });
+      streamed.spans.push(writer, streamed.records.mark);
     }
     bytes[at + 4] = type;
     return at + 4;
@@ -189,12 +177,17 @@ export class StreamedTransactions {
       return undefined;
     }
     const { spans } = streamed;
-    const earlier = (): number => spans.findLastIndex((span) => isBefore(span, xid)) + 1;
-    const later = spans.slice(earlier());
-    const firstKnown = later.findIndex(({ writer }) => typeof writer === 'number');
-    const doubtful = firstKnown === -1 ? later : later.slice(0, firstKnown);
-    if (doubtful.length > 0) return this.#findWriters(doubtful).then(() => this.#keepSpans(streamed, earlier()));
-    this.#keepSpans(streamed, earlier());
+    const earlier = (): number => {
+      let count = spans.length;
+      while (count > 0 && !isBefore(spans.writerAt(count - 1), xid)) count--;
+      return count;
+    };
+    // The logical messages that directly follow the earlier spans may lie on either side of the savepoint.
+    const first = earlier();
+    let end = first;
+    while (end < spans.length && typeof spans.writerAt(end) !== 'number') end++;
+    if (end > first) return this.#findWriters(spans, first, end).then(() => this.#keepSpans(streamed, earlier()));
+    this.#keepSpans(streamed, first);
     return undefined;
   }
 
@@ -220,7 +213,7 @@ export class StreamedTransactions {
     let kept = spans.length;
     for (let count = 1; kept > 0; count = Math.min(2 * count, MAX_CHECKED)) {
       const first = Math.max(kept - count, 0);
-      const writers = await this.#findWriters(spans.slice(first, kept));
+      const writers = await this.#findWriters(spans, first, kept);
       const aborted = await this.#subtransactions.abortedAmong(writers);
       // Keep the top-level transaction's changes even if it has aborted, because peers may already have read them.
       kept = first + writers.findLastIndex((xid) => xid === streamed.xid || !aborted.has(xid)) + 1;
@@ -230,23 +223,24 @@ export class StreamedTransactions {
   }
 
   /**
-   * Returns the ID of the transaction or subtransaction that wrote each of `spans`. The ID for a logical message is
-   * queried from the server, and cached in `writer`.
+   * Returns the ID of the transaction or subtransaction that wrote each span in `[first, end)`. The ID for a logical
+   * message is queried from the server, and stored in its span.
    */
-  async #findWriters(spans: readonly Span[]): Promise<number[]> {
-    const messages = spans.filter(({ writer }) => typeof writer !== 'number');
+  async #findWriters(spans: Spans, first: number, end: number): Promise<number[]> {
+    const indexes = Array.from({ length: end - first }, (_, i) => first + i);
+    const messages = indexes.filter((index) => typeof spans.writerAt(index) !== 'number');
     if (messages.length > 0) {
-      const writers = await this.#subtransactions.writersOf(messages.map(({ writer }) => writer as Lsn));
-      messages.forEach((span, i) => (span.writer = writers[i]));
+      const writers = await this.#subtransactions.writersOf(messages.map((index) => spans.writerAt(index) as Lsn));
+      messages.forEach((index, i) => spans.setWriter(index, writers[i]));
     }
-    return spans.map(({ writer }) => writer as number);
+    return indexes.map((index) => spans.writerAt(index) as number);
   }
 
   /** Drops the changes that follow the first `count` spans, unless the decoder was closed meanwhile. */
   #keepSpans({ xid, name, spans, records }: Streamed, count: number): void {
-    const undone = spans.splice(count).at(0);
-    if (this.#streamed.has(xid) && undone !== undefined && undone.mark.checksum.bytes < records.length)
-      this.#store.truncate(name, records.rewindTo(undone.mark));
+    const undone = spans.truncate(count);
+    if (this.#streamed.has(xid) && undone !== undefined && undone.checksum.bytes < records.length)
+      this.#store.truncate(name, records.rewindTo(undone));
   }
 
   #forget({ xid, name }: Streamed): void {
