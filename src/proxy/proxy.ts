@@ -515,7 +515,7 @@ export class Proxy {
           findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
       },
       locks: {
-        position: (database) => this.#replica.lastKnown(database)?.received ?? ZERO_LSN,
+        position: (database) => this.#replica.lastKnown(database)?.walPosition ?? ZERO_LSN,
         carry: (gid, possible) => this.#replica.carryLocks(gid, possible),
       },
       registry,

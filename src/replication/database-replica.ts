@@ -516,6 +516,12 @@ export class DatabaseReplica {
     return this.#reader.received;
   }
 
+  /** An LSN that precedes all future writes. Unlike `received`, it does not lag behind a large transaction. */
+  get walPosition(): Lsn {
+    const { flushed } = this.#backlog;
+    return flushed > this.received ? flushed : this.received;
+  }
+
   get name(): string {
     return this.#options.database;
   }

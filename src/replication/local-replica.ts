@@ -204,7 +204,7 @@ export class LocalReplica {
   }
 
   /** Returns a database's cached state, which is available even while the database is being reconnected. */
-  lastKnown(key: string): Pick<DatabaseReplica, 'received' | 'safety'> | undefined {
+  lastKnown(key: string): Pick<DatabaseReplica, 'walPosition' | 'safety'> | undefined {
     return this.#databases.lastKnown(key);
   }
 
@@ -407,7 +407,7 @@ export class LocalReplica {
   }
 
   openLocks(database: string, backend: number): OpenTransactionLocks {
-    const from = this.lastKnown(database)?.received ?? ZERO_LSN;
+    const from = this.lastKnown(database)?.walPosition ?? ZERO_LSN;
     return new OpenTransactionLocks(() => this.#databases.get(database)?.surveys, backend, from);
   }
 
