@@ -18,7 +18,7 @@ $function$;
 
 -- Refuses a schema statement that has changed one of the proxy's objects.
 CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF current_setting('multimaster.quiet', true) = 'on' THEN RETURN; END IF;
   IF to_regnamespace('multimaster') IS NULL THEN

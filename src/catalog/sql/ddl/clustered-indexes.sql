@@ -5,7 +5,7 @@
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.send_clustered_indexes() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
   PERFORM multimaster.run_on_others(format('DO %L', format(

@@ -102,7 +102,7 @@ $function$;
 -- Returns the tables that this transaction created without firing an event trigger. They are recognized by their lack
 -- of a usable replica identity, which the event triggers would have set.
 CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   -- Every new table has a row type, and is locked until the transaction ends.
   IF pg_stat_get_xact_tuples_inserted('pg_type'::regclass) = 0 AND current_setting('track_counts') = 'on' THEN

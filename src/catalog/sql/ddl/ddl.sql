@@ -241,7 +241,7 @@ $function$;
 -- before users' event triggers: those may run statements that depend on this one, and must be replayed after it.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C'
-{{catalog_lookups}} AS $function$
+{{plan_once}} AS $function$
 DECLARE
   state text;
   called text;
@@ -325,7 +325,7 @@ $function$;
 -- Pops the finished statement from `multimaster.ddl_stack`. Also sends the origin's value of each column or domain
 -- default that the other nodes could evaluate differently.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
   relation oid;
@@ -407,7 +407,7 @@ $function$;
 -- After a schema statement, sets up replication for the tables and sequences that it has created or altered. This
 -- trigger also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   touched record;
   names jsonb;
@@ -501,7 +501,7 @@ $function$;
 -- Deletes the rows about dropped objects from the proxy's tables. If a table has lost the key or index of its replica
 -- identity, gives it a new replica identity. This trigger also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   dropped record;
   relation regclass;

@@ -124,7 +124,7 @@ $function$;
 -- constant. With `only_stored`, returns only columns whose value for existing rows is stored in attmissingval.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean)
 RETURNS SETOF pg_attribute
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   RETURN QUERY
   SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
@@ -149,7 +149,7 @@ $function$;
 -- constants when the default is defined, so each node would otherwise store a different time.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}}
-{{catalog_lookups}} AS $function$
+{{plan_once}} AS $function$
 BEGIN
   IF NOT multimaster.names_moment({{running_text}}) THEN RETURN; END IF;
   PERFORM multimaster.run_on_others_as(multimaster.owner_of(relation),

@@ -91,7 +91,7 @@ $function$;
 -- catalog.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off
-{{catalog_lookups}} AS $function$
+{{plan_once}} AS $function$
 DECLARE
   -- Above READ COMMITTED, the snapshot may miss columns or constraints that other transactions have added since.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
@@ -160,7 +160,7 @@ $function$;
 -- Sends the digests of the changed objects. If a transaction sends several such messages, only the last is checked.
 CREATE OR REPLACE FUNCTION multimaster.tell_digest() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
-{{catalog_lookups}} AS $function$
+{{plan_once}} AS $function$
 DECLARE
   objects json;
 BEGIN

@@ -43,7 +43,7 @@ $function$;
 -- Refuses a statement that inserted rows during a table rewrite, or that stored 'now' or a similar literal in a
 -- definition. This trigger must fire before users' event triggers, or their inserts would be blamed on the rewrite.
 CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   inserted text := current_setting('multimaster.inserted', true);
   written text := {{running_text}};

@@ -4,7 +4,7 @@
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.on_writing_function() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   made record;
   writer text;

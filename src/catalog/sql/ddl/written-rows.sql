@@ -15,7 +15,7 @@
 
 -- Adds the objects of the current schema statement to the candidates in `multimaster.reported_objects`.
 CREATE OR REPLACE FUNCTION multimaster.record_reported_objects(tag text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   objects oid[];
 BEGIN
@@ -44,7 +44,7 @@ $function$;
 -- Indexes, TOAST tables, row types and built-in objects may be missing from the result.
 CREATE OR REPLACE FUNCTION multimaster.written_objects(locked oid[],
   OUT classes oid[], OUT types oid[], OUT functions oid[], OUT schemas oid[])
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{catalog_lookups}} AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   is_counted boolean := current_setting('track_counts') = 'on';
   reported oid[] := {{reported_objects}};
@@ -111,8 +111,6 @@ END IF;
 -- An array of the users' relations on which the transaction holds a lock.
 ARRAY(SELECT DISTINCT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation >= 16384)
 
--- @define catalog_lookups
--- SET clauses under which a function and its callees plan each query once, as index lookups. Otherwise a session would
--- keep the sequential scans that it has planned while the catalogs were small.
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET enable_material = off
+-- @define plan_once
+-- SET clauses like `plan_by_key`, under which a function and its callees also plan each query only once.
+{{plan_by_key}} SET enable_material = off SET plan_cache_mode = force_generic_plan

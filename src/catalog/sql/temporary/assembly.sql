@@ -10,7 +10,7 @@
 -- Gives a table without columns its name and owner, and moves it into the session's temporary schema, which ALTER TABLE
 -- refuses to do. The rows are updated by ctid, so that a cached plan locks no index for writing.
 CREATE OR REPLACE FUNCTION multimaster.move_empty_table(relation oid, new_name name, new_owner oid) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{by_index}} SET enable_tidscan = on AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} SET enable_tidscan = on AS $function$
 DECLARE
   next_type oid;
   type_name name;
@@ -31,7 +31,8 @@ $function$;
 
 -- Creates an emulated temporary table without columns, which the session's role owns.
 CREATE OR REPLACE FUNCTION multimaster.create_empty_temporary(new_name name, at_commit text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' {{by_index}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C'
+{{plan_once}} AS $function$
 DECLARE
   caller name := {{session_role}};
   new_owner oid := (pg_get_object_address('role', ARRAY[caller::text], '{}')).objid;

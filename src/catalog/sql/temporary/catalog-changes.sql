@@ -6,7 +6,7 @@
 -- Whether the transaction has changed the definition of no permanent object. The caller must know that the session has
 -- announced no schema statement. Raises the errors of refuse_catalog_writes().
 CREATE OR REPLACE FUNCTION multimaster.defines_only_temporary() RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF current_setting('track_counts') <> 'on' OR multimaster.owners_changed() THEN RETURN false; END IF;
   PERFORM multimaster.refuse_catalog_writes();

@@ -8,7 +8,7 @@
 -- Fails if the transaction has made a permanent object depend on a temporary one. A function that depends on a
 -- temporary table is allowed, but is not replicated; see passing_functions().
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   use record;
 BEGIN

@@ -68,7 +68,7 @@ $function$;
 -- The session then calls the function again after the commit.
 CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning
-{{by_index}} AS $function$
+{{plan_once}} AS $function$
 DECLARE
   dropped regclass[] := {{on_commit_tables(drop)}};
   emptied regclass[] := {{on_commit_tables(empty)}};

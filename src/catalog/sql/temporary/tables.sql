@@ -68,7 +68,7 @@ $function$;
 -- one, a permanent child would be dropped with the session on this node only, and a permanent parent would show the
 -- temporary rows to all sessions.
 CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF EXISTS (
     SELECT FROM (
@@ -308,7 +308,7 @@ $function$;
 
 -- Whether deferred triggers may fire at COMMIT. Only users' triggers and the constraints of temporary tables count.
 CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   RETURN EXISTS (
     SELECT FROM pg_trigger t
@@ -328,7 +328,7 @@ $function$;
 -- pg_table_is_visible() identifies dropped relations by returning null. Unlike a query of pg_class, it does not depend
 -- on the transaction's snapshot.
 CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF NOT {{has_had_temporary}} THEN RETURN false; END IF;
   RETURN {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
@@ -383,11 +383,6 @@ GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
 (SELECT s.classid, s.objid FROM pg_depend s
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema() OFFSET 0) member,
 LATERAL (SELECT r.* FROM pg_class r WHERE member.classid = 'pg_class'::regclass AND r.oid = member.objid OFFSET 0) c
-
--- @define by_index
--- SET clauses for a function that looks up a few catalog rows. Its queries are planned once, and use indexes even if
--- the catalogs' statistics date from a smaller schema.
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 
 -- @define refuse_entered_schema
 -- A PL/pgSQL statement for the probe at COMMIT, which works under any search_path. It fails if the temporary schema
