@@ -26,8 +26,14 @@ const ROLLBACK = 13;
 /** The COMMIT of a group has its own kind, so that a version without groups fails instead of misreading it. */
 const COMMIT_GROUP = 20;
 
+/**
+ * Encodes a value that stays in memory. msgpackr returns a view into a buffer that all its encoders share. While peers
+ * fetch a large transaction, each such view would keep megabytes of that transaction from being freed.
+ */
+const packCopy = (value: unknown): Buffer => Buffer.from(packr.pack(value));
+
 export function encodeCommand(command: LogCommand): Uint8Array {
-  return packr.pack(toArray(command));
+  return packCopy(toArray(command));
 }
 
 function toArray(command: LogCommand): unknown[] {
@@ -177,7 +183,7 @@ function readFields(payload: Uint8Array): unknown[] {
 }
 
 export function encodeSnapshot(snapshot: LogSnapshot): Uint8Array {
-  return packr.pack(snapshot);
+  return packCopy(snapshot);
 }
 
 export function decodeSnapshot(state: Uint8Array): LogSnapshot {
