@@ -11,6 +11,7 @@ const ROWS_READ = `SELECT sum(pg_stat_get_xact_tuples_returned(r))::int AS n
   FROM unnest('{pg_sequence,pg_trigger,pg_depend,multimaster.sequence_run,multimaster.sequence_block}'::regclass[]) t,
     LATERAL (SELECT t::oid AS r UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = t) i`;
 const CLAIM = `SELECT multimaster.claim_values('{1,2}', '{}')`;
+const UNCLAIMED = 'SELECT multimaster.has_unclaimed_values(NULL)';
 
 describe.each(BOTH_VERSIONS)('among many sequences on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
@@ -63,8 +64,10 @@ describe.each(BOTH_VERSIONS)('among many sequences on $name', ({ postgresBin: bi
     ['a first value', 'INSERT INTO ours DEFAULT VALUES', CLAIM, 'ours_id_seq'],
     ['a cached value', `SELECT nextval('cached')`, CLAIM, 'cached'],
     ['a value from before a rollback', `SAVEPOINT s; SELECT nextval('s1'); ROLLBACK TO s`, CLAIM, 'public.s1'],
-    ['a value without a write', `SELECT nextval('s2')`, 'SELECT multimaster.has_unclaimed_values(NULL)', 'true'],
-    ['no value', '', 'SELECT multimaster.has_unclaimed_values(NULL)', 'false'],
+    ['a value without a write', `SELECT nextval('s2')`, UNCLAIMED, 'true'],
+    ['a cached value without a write', `SELECT nextval('cached')`, UNCLAIMED, 'true'],
+    ['an uncounted value without a write', `SET LOCAL track_counts = off; SELECT nextval('s5')`, UNCLAIMED, 'true'],
+    ['no value', '', UNCLAIMED, 'false'],
   ])('a commit reads few rows to find %s', async (_what, before, sql, expected) => {
     expect(await cheaply(client, before, sql)).toContain(expected);
   });
