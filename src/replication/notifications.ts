@@ -70,6 +70,8 @@ export class Notifications {
   /** The last element of `#due` for each gid. */
   readonly #lastDue = new Map<Gid, TransactionNotifications>();
   readonly #deferred = new Map<Gid, Signal>();
+  /** The batch whose COMMIT has had no reply, with the ID of the transaction that delivers it. */
+  #inDoubt: { readonly xid: string; readonly batch: readonly TransactionNotifications[] } | undefined;
   #delivering = false;
 
   constructor(log: Logger) {
@@ -153,13 +155,14 @@ export class Notifications {
 
   /**
    * Sends the due notifications to PostgreSQL. Delivery is at least once: if the connection is lost during a query, the
-   * next connection repeats it.
+   * next connection can repeat the notifications of one transaction.
    */
   async deliver(connected: Promise<Deliverer>): Promise<void> {
     if (this.#delivering) return;
     this.#delivering = true;
     try {
       const connection = await connected;
+      await this.#resolveDoubt(connection);
       // A Set iterator visits the elements that are added during the loop, and skips those that are deleted.
       for (const first of this.#due) {
         await this.#deferred.get(first.gid)?.wait();
@@ -196,13 +199,46 @@ export class Notifications {
     const messages = batch.flatMap(withSender);
     if (batch[0].sender !== undefined) messages.push(`${SENDER_CHANNEL}\0`);
     try {
-      await connection.query(notify(messages));
+      if (batch.length > 1) await this.#sendTogether(connection, batch, notify(messages));
+      else await connection.query(notify(messages));
     } catch (error) {
       if (connection.closed !== undefined) throw error;
       // An error in one transaction's notifications must not discard those of the others.
-      if (batch.length > 1) for (const pending of batch) await this.#send(connection, [pending]);
-      else this.#log.error({ err: error }, 'could not deliver the notifications of a transaction on this node');
+      if (batch.length > 1) {
+        await connection.query('ROLLBACK');
+        for (const pending of batch) await this.#send(connection, [pending]);
+      } else this.#log.error({ err: error }, 'could not deliver the notifications of a transaction on this node');
     }
+    this.#delivered(batch);
+  }
+
+  /**
+   * Delivers the notifications of several transactions, so that another connection can learn the outcome. If they were
+   * repeated, listeners would receive an earlier transaction's notifications after those of a later one.
+   */
+  async #sendTogether(connection: Deliverer, batch: readonly TransactionNotifications[], sql: string): Promise<void> {
+    const [[xid]] = await connection.query(`BEGIN; SELECT pg_catalog.pg_current_xact_id(); ${sql}`);
+    this.#inDoubt = { xid: String(xid), batch };
+    await connection.query('COMMIT');
+    this.#inDoubt = undefined;
+  }
+
+  /**
+   * Drops the batch in doubt if PostgreSQL has committed it. After a crash of the server, its transaction ID can be
+   * unassigned or reused. The result then does not matter, because the listeners have lost their sessions.
+   */
+  async #resolveDoubt(connection: Deliverer): Promise<void> {
+    if (this.#inDoubt === undefined) return;
+    const { xid, batch } = this.#inDoubt;
+    const [[status]] = await connection.query(
+      `SELECT CASE WHEN ${literal(xid)} OPERATOR(pg_catalog.<) pg_catalog.pg_current_xact_id()
+         THEN pg_catalog.pg_xact_status(${literal(xid)}) END`,
+    );
+    this.#inDoubt = undefined;
+    if (status === 'committed') this.#delivered(batch);
+  }
+
+  #delivered(batch: readonly TransactionNotifications[]): void {
     for (const pending of batch) {
       this.#due.delete(pending);
       if (this.#lastDue.get(pending.gid) === pending) this.#lastDue.delete(pending.gid);

@@ -9,10 +9,10 @@ const [GROUP, A, B] = ['g', 'a', 'b'] as Gid[];
 /** Returns the payloads of each successful query of a delivery. A query with the payload "bad" fails. */
 async function delivered(notifications: Notifications): Promise<string[]> {
   const queries: string[] = [];
-  const query = (sql: string): Promise<never[]> => {
+  const query = (sql: string): Promise<string[][]> => {
     if (sql.includes('bad')) return Promise.reject(new Error('refused'));
-    queries.push([...sql.matchAll(/'(\w*)'\)/g)].map((match) => match[1]).join());
-    return Promise.resolve([]);
+    if (sql.includes('pg_notify')) queries.push([...sql.matchAll(/'(\w*)'\)/g)].map((match) => match[1]).join());
+    return Promise.resolve([['1']]);
   };
   await notifications.deliver(Promise.resolve({ query, closed: undefined }));
   return queries;
