@@ -104,6 +104,20 @@ describe('fast-path transactions', () => {
     expect(await objectsOnPeer()).toBe(before + 1);
   });
 
+  it('replicate only the changes that no rollback to a savepoint has undone', async () => {
+    const update = (n: number): string => `UPDATE other SET n = n + ${n}`;
+    const block = `BEGIN; UPDATE other SET n = 0; SAVEPOINT s; ${update(1)}; ROLLBACK TO s; ${update(2)};
+      SAVEPOINT t; ${update(4)}; ROLLBACK TO t; COMMIT`;
+    expect(await fastPathCountDuring(1, () => run(block)), TIMING).toBe(1);
+    expect((await nodes[1].query('SELECT n FROM other')).rows).toEqual([{ n: '2' }]);
+  });
+
+  it('exclude a savepoint with a hidden cursor WITH HOLD, which could write at COMMIT', async () => {
+    const declare = `DO $$ BEGIN EXECUTE 'DECLARE c CURSOR WITH ' || 'HOLD FOR SELECT lo_create(0)'; END $$`;
+    await run('BEGIN', 'SAVEPOINT s', declare);
+    await expect(run('COMMIT')).rejects.toMatchObject({ code: '0A000' });
+  });
+
   it('exclude a statement that was prepared before a trigger was created', async () => {
     const remove = (id: number) =>
       nodes[0].query({ name: 'remove', text: 'DELETE FROM plain WHERE id = $1', values: [id] });
