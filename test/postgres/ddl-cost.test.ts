@@ -28,6 +28,14 @@ const FOUND_BY_SCAN = [
   'CREATE TYPE span AS RANGE (subtype = int)',
   'CREATE DOMAIN d AS int; RESET ALL; CREATE TABLE t ()',
   'SAVEPOINT s; CREATE TABLE t (); ROLLBACK TO s; GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO PUBLIC',
+  `CREATE TABLE t (); GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO PUBLIC;
+   SELECT set_config('multimaster.locked_writes', ARRAY[n_tup_ins + n_tup_upd, 0]::text, true)
+   FROM pg_stat_xact_sys_tables WHERE relname = 'pg_class'`,
+  // PostgreSQL reverts the settings that a function has changed during an index build.
+  `CREATE FUNCTION grants() RETURNS int LANGUAGE plpgsql
+     AS 'BEGIN GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO PUBLIC; RETURN 1; END';
+   CREATE FUNCTION indexed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.grants(); END';
+   INSERT INTO other VALUES (1); CREATE INDEX ON other (indexed(id))`,
 ];
 
 const CHANGED_OBJECTS = `SELECT array_agg(kind || ' ' || name ORDER BY kind, name) FROM multimaster.changed_objects()`;

@@ -144,12 +144,11 @@ BEGIN
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   {{await_moves}}
   IF NOT {{is_client}} THEN RETURN; END IF;
-  {{track_written_rows}}
-  IF tg_event = 'ddl_command_end' THEN
-    PERFORM multimaster.note_catalog_locks();
-    RETURN;
+  IF tg_event = 'ddl_command_start' THEN
+    {{begin_statement}}
   END IF;
-  {{begin_statement}}
+  {{track_written_rows}}
+  IF tg_event = 'ddl_command_end' THEN PERFORM multimaster.note_catalog_locks(); END IF;
 END
 $function$;
 

@@ -8,8 +8,8 @@
 --   several times, but lock each relation that they change, and write no types but row types.
 --
 -- Without such a proof, the whole catalog is read. That also covers RESET ALL and a rollback to a savepoint, which
--- reset the settings below but not PostgreSQL's counts. A client that forges the settings can leave objects out of its
--- own digest, so the settings must not decide what is replicated.
+-- reset the settings below but not PostgreSQL's counts. The counts of locked writes are sealed, and an earlier value
+-- of them is only lower. The candidates need no seal, because each is checked.
 
 -- @install
 
@@ -78,22 +78,28 @@ coalesce(nullif(current_setting('multimaster.reported_objects', true), ''), '{}'
 
 -- @define locked_writes
 -- The transaction's counts of locked writes to pg_class and to pg_type.
-coalesce(nullif(current_setting('multimaster.locked_writes', true), ''), '{0,0}')::bigint[]
+coalesce(nullif(multimaster.get_sealed('locked_writes', transaction_timestamp()), ''), '{0,0}')::bigint[]
 
 -- @define begin_locked_writes
--- PL/pgSQL after which all writes count as locked writes, until end_locked_writes. If another schema statement begins
--- in between, only the writes of that statement can count.
-PERFORM set_config('multimaster.writes_before', ARRAY[{{row_writes(pg_class)}}, {{row_writes(pg_type)}}]::text, true);
+-- PL/pgSQL after which all writes count as locked writes, until end_locked_writes. It must follow begin_statement. If
+-- another schema statement begins in between, only the writes of that statement can count.
+--
+-- The setting holds the counts of all other writes so far. It also holds the statement's number, because a user's
+-- function can restore an earlier value, and PostgreSQL does so after an index build.
+DECLARE
+  sums bigint[] := {{locked_writes}};
+BEGIN
+  PERFORM multimaster.set_sealed('other_writes', transaction_timestamp(),
+    ARRAY[{{row_writes(pg_class)}} - sums[1], {{row_writes(pg_type)}} - sums[2], {{statements_begun}}::bigint]::text);
+END;
 
 -- @define end_locked_writes
 DECLARE
-  earlier bigint[] := nullif(current_setting('multimaster.writes_before', true), '');
-  sums bigint[] := {{locked_writes}};
+  other bigint[] := nullif(multimaster.get_sealed('other_writes', transaction_timestamp()), '');
 BEGIN
-  IF earlier IS NOT NULL THEN
-    sums := ARRAY[sums[1] + {{row_writes(pg_class)}} - earlier[1], sums[2] + {{row_writes(pg_type)}} - earlier[2]];
-    PERFORM set_config('multimaster.locked_writes', sums::text, true),
-      set_config('multimaster.writes_before', '', true);
+  IF other[3]::text = {{statements_begun}} THEN
+    PERFORM set_config('multimaster.other_writes', '', true), multimaster.set_sealed('locked_writes',
+      transaction_timestamp(), ARRAY[{{row_writes(pg_class)}} - other[1], {{row_writes(pg_type)}} - other[2]]::text);
   END IF;
 END;
 
@@ -101,9 +107,7 @@ END;
 -- PL/pgSQL for an event trigger that fires at the start and at the end of each schema statement.
 IF tg_tag ~ '^((CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SEQUENCE|VIEW|TRIGGER|RULE)|DROP (TABLE|INDEX))$' THEN
   IF tg_event = 'ddl_command_start' THEN {{begin_locked_writes}} ELSE {{end_locked_writes}} END IF;
-ELSIF tg_event = 'ddl_command_start' THEN
-  PERFORM set_config('multimaster.writes_before', '', true);
-ELSE
+ELSIF tg_event = 'ddl_command_end' THEN
   PERFORM multimaster.record_reported_objects(tg_tag);
 END IF;
 
