@@ -125,6 +125,17 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     expect((await emitted()).filter(([prefix]) => prefix === 'pgmm:session')).toHaveLength(count);
   });
 
+  it('describe the session after a deferred trigger that is newer than the snapshot', async () => {
+    await app.query(`BEGIN ISOLATION LEVEL REPEATABLE READ; SET app.late = 'DELETE FROM t WHERE id = 30'; SELECT`);
+    await locally(
+      'CREATE CONSTRAINT TRIGGER newer AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rename()',
+    );
+    await app.query(`INSERT INTO t VALUES (30);
+      SELECT multimaster.tell_session('{}', false, '{}'), multimaster.look_last(false); COMMIT`);
+    await locally('DROP TRIGGER newer ON t');
+    expect((await emitted()).filter(([prefix]) => prefix === 'pgmm:session')).toHaveLength(2);
+  });
+
   it('make a view a write', async () => {
     await locally(`CREATE VIEW emits AS SELECT pg_logical_emit_message(true, 'outbox', 'a')`);
     expect([...(await loadSafety(admin)).taintedRelations]).toEqual(['emits']);

@@ -44,7 +44,8 @@ DECLARE
   look multimaster.last_look;
 BEGIN
   IF current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
-  IF NOT is_known THEN
+  -- Above READ COMMITTED, the snapshot may not show a trigger that is pending.
+  IF NOT is_known AND current_setting('transaction_isolation') = 'read committed' THEN
     IF NOT {{may_have_deferred_events}} THEN RETURN NULL; END IF;
   END IF;
   SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
