@@ -4,6 +4,7 @@ import { ServerConnection, type ConnectionOptions } from '../../postgres/connect
 import { asPgError, errorCode } from '../../postgres/errors.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Lsn } from '../../runtime/ids.ts';
+import { Message } from '../pgoutput/messages.ts';
 import { ReplicationStream, type StreamHandlers } from './replication-stream.ts';
 import { CHANGE_TOO_LONG, MAX_CHANGE_BYTES } from './undecodable.ts';
 
@@ -99,7 +100,8 @@ export class Walsender {
     const stream = new ReplicationStream(server, {
       ...this.#reader,
       message: (bytes, at, end) => {
-        if (end - at <= MAX_CHANGE_BYTES) return this.#reader.message(bytes, at, end);
+        // A logical message can arrive outside any transaction, where the reader could not skip it.
+        if (end - at <= MAX_CHANGE_BYTES || bytes[at] === Message.message) return this.#reader.message(bytes, at, end);
         this.#stream?.stop();
         this.#stream = undefined;
         this.#reader.closed(CHANGE_TOO_LONG);
