@@ -58,7 +58,8 @@ export class ExtentBuilder {
   readonly #start: bigint;
   readonly #base: number;
   readonly #firstOffset: number;
-  readonly #seen = new Set<number>();
+  /** The transactions whose later records cannot name a top-level transaction. */
+  readonly #identified = new Set<number>();
   readonly #xids = new Set<number>();
   readonly #kept: (RecordPlace & { readonly owner: number })[] = [];
   #length = 0;
@@ -74,18 +75,16 @@ export class ExtentBuilder {
     const { bytes, at, length, offset } = place;
     const xid = bytes.readUInt32LE(at + 4);
     if (xid === 0 || offset < this.#firstOffset || this.#repeatsInsert(place, xid)) return;
-    let topXid: number | undefined;
-    // Only the first record of a subtransaction names the top-level transaction. That record can be of any kind.
-    if (!this.#seen.has(xid)) {
-      this.#seen.add(xid);
-      topXid = readWalRecord(bytes.subarray(at, at + length)).topXid;
-    }
+    // Only the first record that a backend writes for a subtransaction names the top-level transaction. That record can
+    // be of any kind. Records of parallel workers can precede it, but workers neither write nor lock rows.
+    const topXid = this.#identified.has(xid) ? undefined : readWalRecord(bytes.subarray(at, at + length)).topXid;
     const info = bytes[at + 16];
     const resourceManager = bytes[at + 17];
     if (isAbort(resourceManager, info)) {
       for (const aborted of abortedBy(readWalRecord(bytes.subarray(at, at + length)))) this.#xids.add(aborted);
       this.#append(place, ANY_OWNER);
     } else if (topXid !== undefined || isRowRecord(resourceManager, info)) {
+      this.#identified.add(xid);
       this.#xids.add(topXid ?? xid);
       this.#append(place, topXid ?? xid);
     }
