@@ -94,7 +94,7 @@ let preparedReaders = 0;
  * (replication/apply/access-checks.ts), each read first locks the table and confirms its description. The read fails
  * if the lock is not free, or if the description is out of date.
  */
-export class PreparedKeyReader implements KeyReader {
+export class PreparedKeyReader {
   readonly table: LockedTable;
   readonly #connection: ServerConnection;
   readonly #name = `keys_${++preparedReaders}`;
@@ -117,25 +117,31 @@ export class PreparedKeyReader implements KeyReader {
       `PREPARE ${this.#name}_check AS
         SELECT CASE WHEN ${facts.join(' AND ')} THEN true ELSE multimaster.raise_changed(${name}) END;`,
       `PREPARE ${this.#name} (pg_catalog.tid[]) AS
-        SELECT ${table.columns.map(quote).join(', ')} FROM ONLY ${nameOf(table)}
-        WHERE ctid = ANY (ARRAY(SELECT pg_catalog.currtid2(${name}, pg_catalog.unnest($1))));`,
+        SELECT ${table.columns.map(quote).join(', ')} FROM ONLY ${nameOf(table)} WHERE ctid = ANY ($1);
+      PREPARE ${this.#name}_current (pg_catalog.tid[]) AS
+        SELECT $1 = ARRAY(SELECT pg_catalog.currtid2(${name}, pg_catalog.unnest($1)));`,
     ];
   }
 
-  read(ctids: readonly Ctid[]): Promise<ByteRow[]> {
+  /** Returns undefined if another transaction has updated one of the rows, which a FOR KEY SHARE lock allows. */
+  async read(ctids: readonly Ctid[]): Promise<ByteRow[] | undefined> {
     const [check, query] = this.#prepare;
     this.#prepare = ['', ''];
-    return fetchKeys(
+    const places = tidArray(ctids);
+    const rows = await fetchKeys(
       this.#connection,
       `LOCK TABLE ${SCHEMA_NAMES}, ONLY ${nameOf(this.table)} IN ROW SHARE MODE;
-      ${check} EXECUTE ${this.#name}_check; ${query} EXECUTE ${this.#name} (${tidArray(ctids)})`,
+      ${check} EXECUTE ${this.#name}_check;
+      ${query} EXECUTE ${this.#name} (${places}); EXECUTE ${this.#name}_current (${places})`,
     );
+    return rows.pop()?.[0]?.toString() === 't' ? rows : undefined;
   }
 
   /** Frees the prepared statements. A Close message cannot fail, even if the statement does not exist. */
   close(): void {
     this.#prepare = ['', ''];
-    const request = new FrontendWriter(64).closeStatement(`${this.#name}_check`).closeStatement(this.#name).sync();
-    this.#connection.request(request.take(), { done: () => undefined });
+    const request = new FrontendWriter(64);
+    for (const suffix of ['_check', '', '_current']) request.closeStatement(this.#name + suffix);
+    this.#connection.request(request.sync().take(), { done: () => undefined });
   }
 }

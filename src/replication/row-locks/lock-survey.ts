@@ -186,8 +186,10 @@ export class LockSurvey {
     const key = `${file.tablespace}, ${file.node}`;
     const prepared = this.#readers.get(key);
     if (prepared !== undefined && !covered.has(nameOf(prepared.table))) {
+      const general = new GeneralKeyReader(this.#connection, prepared.table, holder);
+      const read: KeyReader['read'] = async (ctids) => (await prepared.read(ctids)) ?? (await general.read(ctids));
       try {
-        return await encodeRows(prepared);
+        return await encodeRows({ table: prepared.table, read });
       } catch (error) {
         // A schema change can make the prepared statements fail in many ways. An error with another cause recurs below.
         if (!(error instanceof PgError)) throw error;

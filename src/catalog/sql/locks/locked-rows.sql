@@ -1,5 +1,7 @@
 -- Reads the keys of locked rows for replication/row-locks/key-readers.ts. A row that is locked FOR KEY SHARE may since
--- have been updated by another transaction, so `currtid2` finds its current version.
+-- have been updated by another transaction, so `currtid2` finds its current version. That function takes a snapshot of
+-- its own, so the version may be invisible to a query that calls it. It is therefore called after the query, which is
+-- repeated if a row has moved.
 --
 -- If an ALTER TABLE is waiting for the transaction that locked the rows, a query on the table queues behind it. Only
 -- that transaction could bypass the queue, but once prepared it cannot run queries. The rows are then read through an
@@ -57,10 +59,15 @@ DECLARE
   answer json;
 BEGIN
   IF owner IS NULL THEN
-    OPEN locked NO SCROLL FOR EXECUTE format(
-      'SELECT %s FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', list, relation)
-      USING relation::text, places;
-    RETURN;
+    FOR attempt IN 1..100 LOOP
+      OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM ONLY %s WHERE ctid = ANY ($1)', list, relation)
+        USING places;
+      moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
+      IF moved = places THEN RETURN; END IF;
+      CLOSE locked;
+      places := moved;
+    END LOOP;
+    {{raise_rows_moved}}
   END IF;
   {{assign_column_texts}}
   -- The rows are read as the table's owner, who may lack the privilege for currtid2(). Their current positions are
@@ -78,8 +85,7 @@ BEGIN
       RETURN;
     END IF;
   END LOOP;
-  RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
-    USING ERRCODE = 'serialization_failure';
+  {{raise_rows_moved}}
 END
 $function$;
 
@@ -91,6 +97,7 @@ DECLARE
   alias regclass := pg_nextoid('pg_class', 'oid', 'pg_class_oid_index');
   texts text;
   fields text;
+  moved tid[];
   answer json;
 BEGIN
   -- This function is the fallback after open_locked_rows() has failed. Release any advisory locks that the table
@@ -117,9 +124,14 @@ BEGIN
     SET LOCAL track_counts = off;
     SET LOCAL enable_seqscan = off;
     SET LOCAL enable_tidscan = on;
-    EXECUTE format('SELECT json_agg(ARRAY[%s]::text[]) FROM ONLY %s '
-      'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
-      INTO answer USING alias::text, places;
+    FOR attempt IN 1..100 LOOP
+      EXECUTE format('SELECT json_agg(ARRAY[%s]::text[]) FROM ONLY %s WHERE ctid = ANY ($1)', texts, alias)
+        INTO answer USING places;
+      moved := ARRAY(SELECT currtid2(alias::text, p) FROM unnest(places) p);
+      EXIT WHEN moved = places;
+      IF attempt = 100 THEN {{raise_rows_moved}} END IF;
+      places := moved;
+    END LOOP;
     {{end_rolled_back}}
   -- The catalog inserts above gave this transaction an ID, so its commit would wait for a WAL flush. That is
   -- unnecessary, because the inserts were rolled back.
@@ -127,6 +139,10 @@ BEGIN
   OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END
 $function$;
+
+-- @define raise_rows_moved
+RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
+  USING ERRCODE = 'serialization_failure';
 
 -- @define assign_column_texts
 -- Assigns two SQL lists: `texts` converts the columns to text, and `fields` reads those values from a JSON array.
