@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { createCatalog } from '../../src/catalog/install.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import { decodeLocks } from '../../src/replication/row-locks/lock-record.ts';
@@ -8,6 +8,7 @@ import { SharedWalIndex } from '../../src/replication/row-locks/wal-index.ts';
 import { WalReader } from '../../src/replication/row-locks/wal-reader.ts';
 import { parseLsn, type Lsn } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { waitFor } from '../support/wait-for.ts';
 
 const versions: [string, string | undefined][] = [['from npm', undefined]];
 if (installedBin !== undefined) versions.push(['installed', installedBin]);
@@ -144,6 +145,46 @@ describe.each(versions)('the work that transactions share to find their locks, o
     }
   });
 
+  it('finds the locks of a subtransaction whose first record comes from a parallel worker', async () => {
+    // The worker's scan prunes this table's pages, and logs that under the ID of subtransaction "a".
+    await client.query('CREATE TABLE s.dead AS SELECT generate_series(1, 1000) n');
+    await client.query('DELETE FROM s.dead');
+    const [target] = await prepare([
+      `SELECT set_config(name, 'on', true) FROM pg_settings WHERE name ~ '^(force_parallel_mode|debug_parallel_query)';
+      SAVEPOINT a; SAVEPOINT b; ${lock(1)}; RELEASE b; TABLE s.dead; ${lock(2)}`,
+    ]);
+    expect(await locksOf(target)).toEqual(['s.t id 1 2']);
+  });
+
+  it.each(['general', 'prepared', 'alias'])('finds a row that is updated while the %s reader runs', async (reader) => {
+    await client.query(`ALTER TABLE s.t ADD v int;
+      ALTER FUNCTION currtid2 RENAME TO original;
+      CREATE FUNCTION pg_catalog.currtid2(text, tid) RETURNS tid LANGUAGE sql SET lock_timeout = 0
+        AS 'SELECT pg_advisory_xact_lock_shared(1); SELECT original($1, $2)'`);
+    onTestFinished(async () => {
+      await client.query('DROP FUNCTION pg_catalog.currtid2; ALTER FUNCTION original RENAME TO currtid2');
+    });
+    const waitForWaiter = (type: string): Promise<unknown> =>
+      waitFor(`a wait for a lock of type ${type}`, async () => {
+        const { rows } = await neighbor.query('SELECT FROM pg_locks WHERE NOT granted AND locktype = $1', [type]);
+        return rows.length > 0;
+      });
+    if (reader === 'prepared') await warmUp();
+    const [target] = await prepare(['SELECT FROM s.t WHERE id < 3 FOR KEY SHARE']);
+    await client.query('UPDATE s.t SET v = 1 WHERE id = 1');
+    await client.query('BEGIN; UPDATE s.t SET v = 2 WHERE id = 1; SELECT pg_advisory_xact_lock(1)');
+    const migration = await postgres.connect();
+    const migrated = migration.query(reader === 'alias' ? 'BEGIN; LOCK s.t; COMMIT' : '');
+    if (reader === 'alias') await waitForWaiter('relation');
+    const locks = locksOf(target);
+    await waitForWaiter('advisory');
+    await client.query('COMMIT');
+    expect(await locks).toEqual(['s.t id 2 1']);
+    await rollBack();
+    await migrated;
+    await migration.end();
+  });
+
   it.each([10, 10_000])('reads no catalog and no other of %i rows, in two round trips', async (rows) => {
     await warmUp();
     await client.query(`INSERT INTO s.t SELECT i, -i FROM generate_series(10, ${rows}) i`);
@@ -192,7 +233,7 @@ describe.each(versions)('the work that transactions share to find their locks, o
     await client.query(`${USER_CODE}; ALTER ROLE app SUPERUSER`);
     await warmUp().finally(() => neighbor.query('ALTER ROLE app NOSUPERUSER'));
     const prepared = "SELECT FROM pg_prepared_statements WHERE name ~ '^keys'";
-    expect(await connections[0].query(prepared)).toHaveLength(2);
+    expect(await connections[0].query(prepared)).toHaveLength(3);
     await warmUp();
     expect(await connections[0].query(prepared)).toEqual([]);
   });

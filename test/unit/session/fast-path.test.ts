@@ -94,6 +94,31 @@ describe('the search for locks, in a database with a function that takes some', 
     }
   });
 
+  it.each([
+    ['SELECT 1 FROM t FOR UPDATE', /^gid-1 0\/10( rows)?$/],
+    ['SELECT pg_advisory_xact_lock(1) FROM t FOR UPDATE', /^gid-1 0\/10( rows)?$/],
+    ['SELECT fired()', /^gid-1 0\/10$/],
+    ["SELECT pg_notify('c', fired())", /^gid-1 0\/10$/],
+    ['LOCK t IN SHARE UPDATE EXCLUSIVE MODE', /^gid-1 0\/10$/],
+  ])('covers %s in a subtransaction and among other statements', async (statement, carried) => {
+    for (const before of ['SAVEPOINT b', 'NOTIFY c', 'SET LOCAL work_mem = 100', 'SELECT 1']) {
+      const body = ['SAVEPOINT a', before, statement, 'RELEASE a', 'INSERT INTO t VALUES (1)'];
+      const all = ['BEGIN', ...body, 'COMMIT'];
+      for (const say of [
+        all.map((sql) => send.query(sql)),
+        ['BEGIN', body.join('; '), 'COMMIT'].map((sql) => send.query(sql)),
+        [send.query(all.join('; '))],
+        [...all.map((sql) => send.run(sql)), send.sync()],
+      ]) {
+        const bench = new Bench();
+        bench.names = { ...known(), hidesLocks: true };
+        for (const command of ['SAVEPOINT', 'RELEASE']) bench.server.rows.set(command, []);
+        await bench.say(...say);
+        expect(bench.carried.join(), bench.server.executed.join('\n')).toMatch(carried);
+      }
+    }
+  });
+
   it('is complete if the function is dropped before the commit', async () => {
     const bench = new Bench();
     bench.names = { ...known(), hidesLocks: true };
