@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { PATIENT, startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
@@ -105,12 +105,12 @@ describe('what a write costs', () => {
     const queries = (): number => readFileSync(postgresLog, 'utf8').match(/^\[app\].*pg_locks/gm)?.length ?? 0;
     const client = new pg.Client({ connectionString: cluster.node(1).uri, application_name: 'app' });
     await client.connect();
+    onTestFinished(() => client.end());
     const before = queries();
     for (const statement of ['BEGIN', sql, updates(1)[0], 'COMMIT']) await client.query(statement);
     expect(queries() === before).toBe(isReleased);
     const free = 'SELECT pg_try_advisory_xact_lock(1) AS first, pg_try_advisory_xact_lock(2) AS second';
     expect(await on(2, free)).toEqual([{ first: isReleased, second: true }]);
-    await client.end();
   });
 
   /**
