@@ -132,7 +132,7 @@ describe.each(BOTH_VERSIONS)('the schema model, on $name', ({ postgresBin: bin }
     const rowsRead = async (): Promise<number> => {
       const { rows } = await control.query<{ count: number }>(`
         SELECT sum(pg_stat_get_xact_tuples_returned(c) + pg_stat_get_xact_tuples_fetched(c))::int AS count
-        FROM generate_series(1, 9999) c WHERE c <> 'pg_type'::regclass`);
+        FROM generate_series(1, 9999) c`);
       return rows[0].count;
     };
     const costOfChange = async (): Promise<number> => {
@@ -153,6 +153,22 @@ describe.each(BOTH_VERSIONS)('the schema model, on $name', ({ postgresBin: bin }
     await model.refresh(await model.findChanged());
     await costOfChange();
     expect(await costOfChange()).toBeLessThan(small + 100);
+  });
+
+  it('loads a new type at once if it has a constraint or a column uses it, and otherwise later', async () => {
+    const { control, model, change } = await newDatabase();
+    const plain = new PlainCopy(model);
+    await change('CREATE DOMAIN a AS int; CREATE TYPE b AS ENUM (); CREATE DOMAIN c AS b; CREATE DOMAIN d AS c');
+    await change(`ALTER DOMAIN a ADD CHECK (nextval('q0') > current_setting('app.n')::int)`);
+    expect(await model.refresh([])).toMatchObject({
+      volatileTypes: new Set(['a']),
+      dependsOnSession: { names: ['app.n'] },
+    });
+    await change('ALTER TABLE t0 ADD n d UNIQUE; ALTER DOMAIN a DROP CONSTRAINT a_check');
+    expect(await resultsOf(model, plain)).toEqual(await resultsOf(await loadModel(control)));
+    await change(`CREATE DOMAIN unused AS int DEFAULT nextval('q0')`);
+    await model.refresh(await model.findChanged());
+    expect(await model.sideEffects()).toBeUndefined();
   });
 
   it('ignores temporary objects', async () => {

@@ -22,9 +22,10 @@ interface Version {
 
 /** The queries for one kind of catalog object, and the function that converts their rows. */
 export interface ObjectKind<Definition> {
-  /** An SQL expression that combines the versions of all objects. */
-  readonly fingerprint: string;
-  readonly list: string;
+  /** Returns an SQL expression that combines the versions of all objects `o`, or of those that meet a condition. */
+  readonly fingerprint: (only?: string) => string;
+  /** Lists the OIDs of all objects. The query ignores its parameter. */
+  readonly list: OidQuery<{ oids: number[] }>;
   readonly versions: OidQuery<Version>;
   readonly definitions: OidQuery<{ oid: number; version: string; json: string }>;
   readonly read: (json: string) => Definition;
@@ -39,8 +40,9 @@ export function objectKind<Definition>(
     `SELECT o.oid, (${version})::text AS version, ${more} FROM ${from} AND o.oid = ANY ($1)`;
   const json = `(SELECT pg_catalog.to_json(d)::text FROM (SELECT ${columns}) d) AS json`;
   return {
-    fingerprint: `(SELECT coalesce(pg_catalog.bit_xor(${version}), 0)::text FROM ${from})`,
-    list: `SELECT pg_catalog.to_json(ARRAY(SELECT o.oid::int8 FROM ${from})) AS oids`,
+    fingerprint: (only = 'true') =>
+      `(SELECT coalesce(pg_catalog.bit_xor(${version}), 0)::text FROM ${from} AND ${only})`,
+    list: new OidQuery(`list of ${name}`, `SELECT pg_catalog.to_json(ARRAY(SELECT o.oid::int8 FROM ${from})) AS oids`),
     versions: new OidQuery(`versions of ${name}`, select(`(${weight})::int4 AS weight`)),
     definitions: new OidQuery(name, select(json)),
     read: (text) => convert(JSON.parse(text) as never),
@@ -78,15 +80,18 @@ export class ObjectCache<Definition> {
 
   /** Compares all objects with the catalogs, and returns the OIDs of those that differ. Changes nothing. */
   async findChanged(): Promise<number[]> {
-    const [{ oids }] = (await this.#client.query<{ oids: number[] }>(this.#kind.list)).rows;
+    const [{ oids }] = await this.#kind.list.run(this.#client, [0]);
     const created = oids.filter((oid) => !this.#definitions.has(oid));
     const changed = await this.#compare([...this.#definitions.keys()]);
     return [...created, ...changed.map(({ oid }) => oid)];
   }
 
-  /** Reloads the changed objects, unless the current value of `ObjectKind.fingerprint` shows that there are none. */
-  async refreshAll(fingerprint: string): Promise<void> {
-    if (BigInt(fingerprint) !== this.#fingerprint) await this.refresh(await this.findChanged());
+  /**
+   * Reloads the changed objects, unless the current value of `ObjectKind.fingerprint` shows that there are none. If the
+   * fingerprint covers only some objects, `oids` lists them, and must include all cached objects.
+   */
+  async refreshAll(fingerprint: string, oids?: ReadonlySet<number>): Promise<void> {
+    if (BigInt(fingerprint) !== this.#fingerprint) await this.refresh(oids ?? (await this.findChanged()));
   }
 
   /** Reloads those of the given objects that were created, changed or dropped. Other OIDs are ignored. */

@@ -9,15 +9,24 @@ import { ObjectCache } from './object-cache.ts';
 import { BUILT_INS, FUNCTIONS, IMPLICIT_CALLS, ROLES, SCHEMAS, TYPES, WHOLE_LIST } from './objects.ts';
 import type { BuiltIns, Definitions, FunctionDefinition, ImplicitCalls } from './objects.ts';
 import type { SchemaDefinition, TypeDefinition } from './objects.ts';
-import { OidQuery } from './query.ts';
+import { FIRST_USER_OID, OidQuery } from './query.ts';
 import { RELATIONS, type RelationDefinition } from './relations.ts';
 import { SessionDependenceCache } from './session-dependence.ts';
 
-/** This query ignores its parameter. It is an OidQuery so that it is planned like the others. */
-const FINGERPRINTS = new OidQuery<Record<'schemas' | 'functions' | 'types' | 'roles' | 'calls', string>>(
+const CONSTRAINED_DOMAINS = `ARRAY(
+  SELECT contypid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contypid >= ${FIRST_USER_OID})`;
+
+type Fingerprints = Record<'schemas' | 'functions' | 'types' | 'roles' | 'calls', string>;
+
+/**
+ * The parameter lists the types that the model has. pg_type is not scanned for new types, because it has two rows for
+ * each table. A new type can affect safety only if it is a domain with a constraint, and an index finds those.
+ */
+const FINGERPRINTS = new OidQuery<Fingerprints & { domains: number[] }>(
   'fingerprints',
-  `SELECT ${SCHEMAS.fingerprint} AS schemas, ${FUNCTIONS.fingerprint} AS functions, ${TYPES.fingerprint} AS types,
-    ${ROLES.fingerprint} AS roles, ${IMPLICIT_CALLS.fingerprint} AS calls`,
+  `SELECT ${SCHEMAS.fingerprint()} AS schemas, ${FUNCTIONS.fingerprint()} AS functions, ${ROLES.fingerprint()} AS roles,
+    ${IMPLICIT_CALLS.fingerprint()} AS calls, ${TYPES.fingerprint('o.oid = ANY ($1 || c.domains)')} AS types, c.domains
+  FROM (SELECT ${CONSTRAINED_DOMAINS} AS domains OFFSET 0) c`,
 );
 
 /**
@@ -39,6 +48,8 @@ export class SchemaModel {
   readonly #builtIns: ObjectCache<BuiltIns>;
   /** The table of each unique or exclusion index. A rename locks only the index, but changes its table's keys. */
   readonly #tablesOfKeys = new Map<number, number>();
+  /** The types that reloaded columns and domains use, and that have yet to be looked up. */
+  readonly #missingTypes = new Set<number>();
   /** The last result of `analyzeSafety`, until an object that it depends on changes. */
   #analyzed: FunctionSafety | undefined;
   /** The last result of `refresh`, until any object other than a role changes. */
@@ -54,6 +65,7 @@ export class SchemaModel {
     this.#relations = new ObjectCache(client, RELATIONS, (oid, before, now) => {
       for (const key of before?.keys ?? []) this.#tablesOfKeys.delete(key.oid);
       for (const key of now?.keys ?? []) this.#tablesOfKeys.set(key.oid, oid);
+      for (const { type } of now?.columns ?? []) this.#requireType(type);
       log.relationChanged(oid, before, now);
       this.#dependence.relationChanged(oid, before?.rowExpressions, now?.rowExpressions);
       this.#safety = undefined;
@@ -65,6 +77,7 @@ export class SchemaModel {
       invalidateSafety();
     });
     this.#types = new ObjectCache(client, TYPES, (oid, before, now) => {
+      if (now !== undefined) this.#requireType(now.base);
       log.typeChanged(oid, before, now);
       if ((before?.checks ?? now?.checks) !== undefined) this.#dependence.invalidate();
       invalidateSafety();
@@ -100,27 +113,35 @@ export class SchemaModel {
   }
 
   /**
-   * Compares every relation and the built-in objects with the catalogs, and returns the argument for `refresh` that
+   * Compares all relations, types and built-in objects with the catalogs, and returns the argument for `refresh` that
    * makes the model current. May run beside any other call.
    */
   async findChanged(): Promise<number[]> {
-    return [...(await this.#builtIns.findChanged()), ...(await this.#relations.findChanged())];
+    const others = [...(await this.#builtIns.findChanged()), ...(await this.#types.findChanged())];
+    return [...(others.length > 0 ? [WHOLE_LIST] : []), ...(await this.#relations.findChanged())];
   }
 
   /**
    * Reloads the changed relations among `oids`, and all changed objects of other kinds. Returns the same object as
-   * before if nothing but roles has changed. The built-in objects are compared only if `oids` includes WHOLE_LIST.
+   * before if nothing but roles has changed. Unless `oids` includes WHOLE_LIST, the built-in objects are not compared,
+   * and a new type is loaded only if it has a constraint or a column uses it.
    */
   async refresh(oids: readonly number[]): Promise<FunctionSafety> {
     const client = this.#client;
-    if (oids.includes(WHOLE_LIST)) await this.#builtIns.refresh([WHOLE_LIST]);
-    const [{ schemas, functions, types, roles, calls }] = await FINGERPRINTS.run(client, [WHOLE_LIST]);
+    if (oids.includes(WHOLE_LIST)) {
+      await this.#builtIns.refresh([WHOLE_LIST]);
+      await this.#types.refresh(await this.#types.findChanged());
+    }
+    // WHOLE_LIST matches no type. Without it, the query would be skipped if the model had no types.
+    const knownTypes = [WHOLE_LIST, ...this.#types.byOid.keys()];
+    const [{ schemas, functions, types, roles, calls, domains }] = await FINGERPRINTS.run(client, knownTypes);
     await this.#schemas.refreshAll(schemas);
     await this.#functions.refreshAll(functions);
-    await this.#types.refreshAll(types);
+    await this.#types.refreshAll(types, new Set([...knownTypes, ...domains]));
     await this.#roles.refreshAll(roles);
     await this.#implicitCalls.refreshAll(calls);
     await this.#relations.refresh(new Set(oids.flatMap((oid) => [oid, this.#tablesOfKeys.get(oid) ?? oid])));
+    await this.#loadMissingTypes();
     this.#analyzed ??= await analyzeSafety(client, this.#definitions);
     this.#analyzed = await withImplicitLocks(client, this.#definitions, this.#analyzed);
     if (this.#safety?.hiddenAdvisory !== this.#analyzed.hiddenAdvisory)
@@ -136,6 +157,19 @@ export class SchemaModel {
   /** Returns the next page of changes for a copy of the lock schema. */
   lockSchema(after: SchemaCursor | undefined): LockSchemaChanges {
     return this.#log.read(this.#definitions, after);
+  }
+
+  #requireType(oid: number): void {
+    if (oid >= FIRST_USER_OID && !this.#types.byOid.has(oid)) this.#missingTypes.add(oid);
+  }
+
+  async #loadMissingTypes(): Promise<void> {
+    // Loading a domain can add its base type to the set.
+    while (this.#missingTypes.size > 0) {
+      const oids = [...this.#missingTypes];
+      await this.#types.refresh(oids);
+      for (const oid of oids) this.#missingTypes.delete(oid);
+    }
   }
 
   get #definitions(): Definitions {
