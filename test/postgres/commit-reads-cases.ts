@@ -79,6 +79,10 @@ export const CASES: readonly Case[] = [
   ['a cursor WITH HOLD', ...block(UPDATE, 'DECLARE kept CURSOR WITH HOLD FOR SELECT 1'), 'CLOSE kept'],
   ['a temporary table', ...block('CREATE TEMP TABLE t (n int) ON COMMIT DROP', 'INSERT INTO t VALUES (1)', UPDATE)],
   ['TRUNCATE', 'TRUNCATE emptied CASCADE'],
+];
+
+/** The cases after which every node refreshes its schema model. They run after CASES. */
+export const SCHEMA_CHANGES: readonly Case[] = [
   ['CREATE TABLE', 'CREATE TABLE created_# (id int PRIMARY KEY)'],
   ['ADD COLUMN', 'ALTER TABLE emptied ADD column_# int', 'INSERT INTO child VALUES (#, 1)'],
   ['CREATE INDEX', 'CREATE INDEX ON emptied (id)'],

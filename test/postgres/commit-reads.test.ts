@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
 import { LOG_ROW_READS, scansDuring, type Scan } from '../support/row-reads.ts';
-import { CASES, CASES_WITH_CODE, SCHEMA, SCHEMA_WITH_CODE } from './commit-reads-cases.ts';
+import { CASES, CASES_WITH_CODE, SCHEMA, SCHEMA_CHANGES, SCHEMA_WITH_CODE } from './commit-reads-cases.ts';
 
 /** An origin and a peer. A second peer would run the same statements as the first. */
 const NODES = [1, 2];
@@ -87,10 +87,46 @@ function growth(small: readonly Scan[][], large: readonly Scan[][], counts: (sca
 const isForTransaction = ({ application }: Scan): boolean =>
   application === APPLICATION || /^pgmm (apply|committer|lock survey)/.test(application);
 
+/**
+ * Whether the schema model needs a scan after the given schema change (docs/internals/schema-model.md). The commit
+ * waits for none of these statements.
+ */
+function isNeededByModel({ application, query, relation }: Scan, change: string): boolean {
+  if (application !== 'pgmm control') return false;
+  switch (/^PREPARE "pgmm (.+?)"/.exec(query)?.[1] ?? '') {
+    // No lock shows which of these objects have changed. Their catalogs have no rows for tables.
+    case 'fingerprints':
+      return ['pg_proc', 'pg_language', 'pg_namespace', 'pg_cast', 'pg_amproc'].includes(relation);
+    // A fingerprint does not show which object differs.
+    case 'list of schemas':
+      return change.includes('CREATE SCHEMA');
+    case 'list of functions':
+    case 'versions of functions':
+      return change.includes('CREATE FUNCTION');
+    // The expressions of any table may call a changed function.
+    case 'session dependence':
+      return change.includes('CREATE FUNCTION');
+    // The full comparison, on which the fast path relies. schema-model.test.ts counts the rows of a refresh without it.
+    case 'versions of built-in objects':
+    case 'list of types':
+    case 'list of relations':
+    case 'versions of relations':
+      return true;
+    default:
+      return false;
+  }
+}
+
 describe.each([
-  { kind: 'plain tables', schema: SCHEMA, cases: CASES, tables: ['child', 'keyless', 'renumbered', 'parted'] },
-  { kind: "users' code", schema: SCHEMA_WITH_CODE, cases: CASES_WITH_CODE, tables: ['computed'] },
-])('in a database with $kind, the rows read do not grow with its size', ({ schema, cases, tables }) => {
+  {
+    kind: 'plain tables',
+    schema: SCHEMA,
+    cases: CASES,
+    changes: SCHEMA_CHANGES,
+    tables: ['child', 'keyless', 'renumbered', 'parted'],
+  },
+  { kind: "users' code", schema: SCHEMA_WITH_CODE, cases: CASES_WITH_CODE, changes: [], tables: ['computed'] },
+])('in a database with $kind, the rows read do not grow with its size', ({ schema, cases, changes, tables }) => {
   let cluster: TestCluster;
   let runs = 1_000_000;
   /** For each case, a session that has cached its plans at the small size, and the scans at that size. */
@@ -120,7 +156,7 @@ describe.each([
     await throughProxy([schema, ...addRows(tables, 1, 100)]);
     await onServers([CREATE_TEMPORARY_SCHEMAS, ANALYZE_CATALOGS]);
     await configure(LOG_ROW_READS);
-    for (const [name, ...statements] of [...cases].reverse()) {
+    for (const [name, ...statements] of [...cases, ...changes].reverse()) {
       const session = await connect(cluster.node(1).uri, '-c plan_cache_mode=force_generic_plan');
       small.set(name, { session, scans: await measure(statements, session) });
     }
@@ -147,15 +183,31 @@ describe.each([
     expect(large[1].filter(isForTransaction)).toContainEqual(expect.objectContaining({ relation: 'plain' }));
   });
 
-  it.each(cases)('%s', async (name, ...statements) => {
+  async function expectNoGrowth(
+    name: string,
+    statements: readonly string[],
+    isAllowed: (scan: Scan) => boolean,
+  ): Promise<void> {
     const { session, scans } = small.get(name)!;
     const large = await measure(statements, session);
     expect(growth(scans, large, isForTransaction)).toEqual([]);
     // A read that the case causes is in every measurement, whereas periodic work is absent from most.
-    const isShared = (scan: Scan): boolean => !isForTransaction(scan);
+    const isShared = (scan: Scan): boolean => !isForTransaction(scan) && !isAllowed(scan);
     let grown = growth(scans, large, isShared);
     for (let repeats = 0; repeats < 8 && grown.length > 0; repeats++)
       grown = growth(scans, await measure(statements, session), isShared);
     expect(grown).toEqual([]);
+  }
+
+  it.each(cases)('%s', (name, ...statements) => expectNoGrowth(name, statements, () => false));
+
+  if (changes.length === 0) return;
+  describe('except for the schema model', () => {
+    // The models lack the tables that were added directly. A job ends only after every node has loaded them.
+    beforeAll(() => throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']), 120_000);
+
+    it.each(changes)('%s', (name, ...statements) =>
+      expectNoGrowth(name, statements, (scan) => isNeededByModel(scan, statements.join())),
+    );
   });
 });
