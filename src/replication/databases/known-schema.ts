@@ -120,7 +120,9 @@ export class KnownSchema {
    */
   forgetRoles(): void {
     this.#refreshedAt = -Infinity;
-    this.#setSafety({ ...this.#safety });
+    // `#setSafety` would restart the timer, so role changes in another database could postpone the analysis forever.
+    this.#safety = { ...this.#safety };
+    this.#options.safetyChanged?.();
   }
 
   /** Unregisters a transaction that will not be committed. */

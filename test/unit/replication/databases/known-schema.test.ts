@@ -100,6 +100,17 @@ it('stays stale after a failed refresh, until it has repeated the refresh', asyn
   expect([model.refresh.mock.lastCall, schema.safety.changingSince]).toEqual([[COMPARED], undefined]);
 });
 
+it('repeats a failed refresh and allows the fast path while another database keeps changing roles', async () => {
+  const { schema, model, commit } = await knownSchema();
+  model.refresh.mockRejectedValueOnce(new Error('injected'));
+  await expect(commit()).rejects.toThrow('injected');
+  for (let i = 0; i < 20; i++) {
+    schema.forgetRoles();
+    await vi.advanceTimersByTimeAsync(100);
+  }
+  expect([schema.safety.changingSince, schema.safety.sideEffects?.sequences]).toEqual([undefined, []]);
+});
+
 it('serves scopes and schema changes during the comparison of all relations', async () => {
   const { schema, model, commit } = await knownSchema();
   await schema.lockSchema(undefined);
