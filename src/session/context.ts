@@ -261,7 +261,7 @@ export class Context implements ContextParts {
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
     if (mayLock) this.transaction.mark('may have locked');
-    if (this.classifier.hidesLocks) this.transaction.mark('may hide locks');
+    if (this.classifier.hidesLocks || this.backend.temporary.hidesLocks) this.transaction.mark('may hide locks');
     if (this.transaction.startLsn === undefined) this.transaction.startsAt(this.locks.position(this.database));
   }
 

@@ -22,6 +22,8 @@ class TemporaryState {
   hasViews = false;
   /** True if the session has created a temporary object that may take advisory locks. */
   definesLocks = false;
+  /** True if the definition of a temporary object appears to lock rows or tables. The schema model omits the object. */
+  hidesLocks = false;
   /** True if some temporary table has ON COMMIT DROP or ON COMMIT DELETE ROWS. */
   actsAtCommit = false;
   /** True if the schema statement in progress changes a temporary object. */

@@ -149,7 +149,7 @@ export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'crea
  */
 export function* leaveUnannounced(context: Context, style: Style): Coroutine<Buffer | undefined> {
   const { temporary } = context.backend;
-  temporary.any = temporary.isChanged = true;
+  temporary.any = temporary.isChanged = temporary.hidesLocks = true;
   temporary.isSchemaRenamed = false;
   temporary.names.disable();
   const cleared = context.injectFixed(style, `SET LOCAL multimaster.ddl = ''`);

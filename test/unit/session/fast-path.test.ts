@@ -72,6 +72,22 @@ describe('the question whether a transaction wrote', () => {
   });
 });
 
+describe('the search for locks, in a session with temporary objects', () => {
+  it.each([
+    [`CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1 FROM u FOR UPDATE'`, 'pg_temp.f()', 1],
+    [`CREATE FUNCTION pg_temp.f() RETURNS void LANGUAGE sql AS 'LOCK u'`, 'pg_temp.f()', 1],
+    ['CREATE TEMP VIEW v AS SELECT 1 FROM u FOR SHARE', 'v', 1],
+    [`CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1'`, 'pg_temp.f()', 0],
+  ])('follows the definition %s', async (definition, source, searches) => {
+    const bench = benchWithSideEffects();
+    await bench.say(send.query(definition));
+    const before = bench.carried.length;
+    const statements = ['BEGIN', `SELECT * FROM ${source}`, 'INSERT INTO t VALUES (1)', 'COMMIT'];
+    await bench.say(...statements.map((sql) => send.query(sql)));
+    expect(bench.carried.length - before).toBe(searches);
+  });
+});
+
 describe('the search for locks, in a database with a function that takes some', () => {
   it.each([
     ['UPDATE t SET n = 1', []],
