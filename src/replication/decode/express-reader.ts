@@ -37,12 +37,19 @@ const MESSAGE_OVERHEAD = 128;
 /** About how many times faster a new walsender rereads WAL than a walsender sends changes. */
 const REREAD_SPEEDUP = 8n;
 
-/** Returns no row if the copy would leave no slot or no walsender for work that cannot do without them. */
+/**
+ * Returns no row unless the copy leaves room for work that cannot do without it. A node that catches up needs a slot
+ * and a walsender for each database, and each suspended decoder needs a walsender to resume.
+ */
 const copySlot = (slot: string, copy: string): string => `
 SELECT restart_lsn, pg_catalog.pg_copy_logical_replication_slot(slot_name, ${literal(copy)}, true)
-FROM pg_catalog.pg_replication_slots WHERE slot_name = ${literal(slot)}
-  AND (SELECT count(*) + 1 FROM pg_catalog.pg_replication_slots) < current_setting('max_replication_slots')::int
-  AND (SELECT count(*) FROM pg_catalog.pg_stat_get_wal_senders()) < current_setting('max_wal_senders')::int`;
+FROM pg_catalog.pg_replication_slots, (
+    SELECT count(*) AS databases, count(*) FILTER (WHERE NOT active) AS suspended
+    FROM pg_catalog.pg_replication_slots WHERE starts_with(slot_name, 'pgmm_live_')) live
+WHERE slot_name = ${literal(slot)}
+  AND (SELECT count(*) FROM pg_catalog.pg_replication_slots) + databases < current_setting('max_replication_slots')::int
+  AND (SELECT count(*) FROM pg_catalog.pg_stat_get_wal_senders()) + databases + suspended
+    <= current_setting('max_wal_senders')::int`;
 
 /**
  * Reads small prepared transactions from a temporary copy of the live slot (docs/internals/large-transactions.md). Its
