@@ -1,3 +1,4 @@
+import { PgError } from '../../runtime/errors.ts';
 import { ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { BacklogQueries, BacklogSample } from './backlog-queries.ts';
@@ -25,6 +26,8 @@ const FAR_BEHIND = 4 * 1024 * 1024;
 const CAUGHT_UP = 1024 * 1024;
 /** After this many bytes of WAL, it is worth advancing the slot's restart_lsn ahead of PostgreSQL's schedule. */
 const WORTH_ADVANCING = 32n * 1024n * 1024n;
+
+const DISK_FULL = '53100';
 
 /** All times are in milliseconds. */
 const TIMES = {
@@ -64,6 +67,8 @@ export class Backlog {
   #advancedAt = 0;
   #behindAt = 0;
   #retryAt = 0;
+  /** Whether an express reader has filled the disk with the current large transactions. Another would do so again. */
+  #hasFilledDisk = false;
   #isWatching = false;
   #isStopped = false;
 
@@ -153,6 +158,7 @@ export class Backlog {
       const isIdle = sample.sent === this.#flushed && sample.flushed === this.#flushed;
       this.#record(sample);
       if (this.#large.size === 0 && this.unread <= CAUGHT_UP) {
+        this.#hasFilledDisk = false;
         if (sample.canLogSnapshot && sample.sent - first >= WORTH_ADVANCING) void this.#advanceRestartLsn();
         return;
       }
@@ -187,7 +193,7 @@ export class Backlog {
     // lists a transaction as prepared only some time after it has flushed the record.
     if (waiting.length === 0 && oldest.prepared.some(({ xid }) => this.#large.has(xid)))
       this.#from = later(this.#from, oldest.flushed);
-    if (this.#hasExpress() || this.unread < FAR_BEHIND || now < this.#retryAt) return;
+    if (this.#hasExpress() || this.unread < FAR_BEHIND || now < this.#retryAt || this.#hasFilledDisk) return;
     if (waiting.some(({ xid }) => previous.prepared.some((one) => one.xid === xid)))
       this.#startExpress(later(this.#from, decoder.received));
   }
@@ -206,6 +212,7 @@ export class Backlog {
       failed: (error) => {
         this.#express = undefined;
         this.#retryAt = performance.now() + TIMES.retry;
+        this.#hasFilledDisk = error instanceof PgError && error.sqlstate === DISK_FULL;
         this.#warn(error, 'commits wait behind a large transaction because the express reader failed');
       },
     });

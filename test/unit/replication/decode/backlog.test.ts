@@ -1,7 +1,9 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { Backlog } from '../../../../src/replication/decode/backlog.ts';
 import { ExpressDeliveries } from '../../../../src/replication/decode/express-deliveries.ts';
+import type { ExpressHandlers } from '../../../../src/replication/decode/express-reader.ts';
 import type { Streamed } from '../../../../src/replication/decode/streamed-transactions.ts';
+import { PgError } from '../../../../src/runtime/errors.ts';
 import { lsn, type Gid, type Lsn } from '../../../../src/runtime/ids.ts';
 import { createLogger } from '../../../../src/runtime/log.ts';
 
@@ -16,6 +18,7 @@ const megabytes = (count: number): Lsn => lsn(BigInt(count) << 20n);
 async function setUp(prepared: number[], hasOrigin = false) {
   const state = { sent: 0, flushed: 100, speed: 1, prepared, large: [LARGE], starts: [] as Lsn[], running: 0 };
   const logSnapshot = vi.fn(() => Promise.resolve());
+  const readers: ExpressHandlers[] = [];
   const backlog = new Backlog({
     database: 'app',
     slot: () => 'slot',
@@ -27,7 +30,8 @@ async function setUp(prepared: number[], hasOrigin = false) {
       deliver: vi.fn(),
       confirm: vi.fn(),
     }),
-    express: (from) => {
+    express: (from, handlers) => {
+      readers.push(handlers);
       state.starts.push(from);
       return { start: () => void (state.running += 1), stop: () => void (state.running -= 1) };
     },
@@ -47,7 +51,7 @@ async function setUp(prepared: number[], hasOrigin = false) {
   });
   backlog.watch();
   await vi.advanceTimersByTimeAsync(500);
-  return { state, backlog, logSnapshot };
+  return { state, backlog, logSnapshot, readers };
 }
 
 async function resolvesWithin(milliseconds: number, promise: Promise<void>): Promise<boolean> {
@@ -73,6 +77,23 @@ it('starts the express reader after the PREPARE of a large transaction, and clea
   await vi.advanceTimersByTimeAsync(10_000);
   expect([state.running, vi.getTimerCount()]).toEqual([0, 0]);
   expect(logSnapshot).toHaveBeenCalled();
+});
+
+it.each([
+  ['57P01', 2],
+  ['53100', 1],
+])('after error %s, has started %i express readers for the same large transaction', async (sqlstate, count) => {
+  const { state, backlog, readers } = await setUp([SMALL]);
+  state.speed = 0;
+  readers[0].failed(new PgError(sqlstate, 'failed'));
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(readers).toHaveLength(count);
+  Object.assign(state, { sent: 100, prepared: [], large: [] });
+  await vi.advanceTimersByTimeAsync(1000);
+  Object.assign(state, { flushed: 200, prepared: [SMALL], large: [LARGE] });
+  backlog.watch();
+  await vi.advanceTimersByTimeAsync(500);
+  expect(readers).toHaveLength(count + 1);
 });
 
 it('delays only the PREPARE of the large transaction, until the decoder has caught up', async () => {
