@@ -281,6 +281,14 @@ it('a wait for the whole lease prevents the idle timeout without taking a snapsh
   expect(statements.filter((sql) => !sql.includes('SHOW'))).toEqual([]);
 });
 
+it.each([0, 3000])('a conflict after %i ms of waiting for the decoder rolls the transaction back', async (delay) => {
+  const bench = await waiting('decoder backlog');
+  await replyAfter(bench, delay);
+  expect(bench.engine.abort(LOST.error)).toBe(true);
+  expect(await bench.say()).toEqual(failure(LOST.error));
+  expect([bench.begun, bench.server.executed.at(-1)]).toEqual([[], 'ROLLBACK']);
+});
+
 it('a cancel request does not end the wait of a later statement', async () => {
   const bench = await waiting('whole lease');
   bench.engine.cancel();
