@@ -50,11 +50,8 @@ export interface Replica {
   resolveLocks(migration: Migration): Promise<ResolvedLocks>;
   /** Returns this proxy's clients whose locks conflict with `locks`. */
   tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;
-  /**
-   * Announces that a local transaction is about to be prepared in this database, and will have to be decoded.
-   * `outcome` resolves when its commit has succeeded or failed.
-   */
-  expectWrite(database: string, outcome?: Promise<unknown>): void;
+  /** Announces that a local transaction is about to be prepared in this database, and will have to be decoded. */
+  expectWrite(database: string): void;
   /** Implements `Commits.beforePrepare`. */
   beforePrepare(database: string, pid: number): Promise<void>;
   notificationsOf(database: string): Pick<Notifications, 'deferDelivery' | 'release' | 'delivery'>;

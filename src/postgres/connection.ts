@@ -204,12 +204,8 @@ export class ServerConnection {
 
   /** Sends more bytes that belong to the last request: the rest of a pipeline, copy data, a standby status update. */
   write(bytes: Buffer): boolean {
-    return this.writeUnconverted(this.#transcoder?.toServer(bytes) ?? bytes);
-  }
-
-  /** Like `write`, for bytes that contain no text. They are sent at once, even if they are only part of a message. */
-  writeUnconverted(bytes: Buffer): boolean {
-    return this.#closed !== undefined || bytes.length === 0 || this.#direct.write(bytes, 0, bytes.length);
+    const sent = this.#transcoder?.toServer(bytes) ?? bytes;
+    return this.#closed !== undefined || sent.length === 0 || this.#direct.write(sent, 0, sent.length);
   }
 
   /** Resolves when the socket can accept more data, or has closed. */

@@ -450,7 +450,7 @@ export class DatabaseReplica {
           own,
           events,
           closed,
-          maySleep: () => this.#reader.maySleep,
+          isQuiet: this.#connectsOnDemand,
           unprepared: this.#options.unprepared,
           secret: this.#options.secret,
           onLargeStream: () => this.#backlog.watch(),
@@ -501,8 +501,8 @@ export class DatabaseReplica {
   }
 
   /** Resumes decoding if it is suspended, because a local transaction is about to be prepared in this database. */
-  expectWrite(outcome?: Promise<unknown>): void {
-    this.#reader.expect(outcome);
+  expectWrite(): void {
+    this.#reader.expect();
   }
 
   #onClosed(error: Error): void {

@@ -416,10 +416,10 @@ export class LocalReplica {
   }
 
   /** Makes sure that the database is being decoded, because a local transaction is about to be prepared in it. */
-  expectWrite(database: string, outcome?: Promise<unknown>): void {
+  expectWrite(database: string): void {
     // There is no need to await a reconnect: a newly opened database starts with its decoder running.
     void this.#databases.lost.need(database);
-    this.#databases.get(database)?.expectWrite(outcome);
+    this.#databases.get(database)?.expectWrite();
   }
 
   async beforePrepare(database: string, pid: number): Promise<void> {

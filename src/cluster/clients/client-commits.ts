@@ -290,6 +290,7 @@ export class ClientCommits implements Commits {
     onBlocked,
   }: CommitRequest): PendingCommit {
     const { replica } = this.#options;
+    replica.expectWrite(database);
     if (unprepared !== undefined) replica.registerUnprepared(gid, database, unprepared);
     this.#revealed.delete(gid);
     const everywhere = level === 'remote_apply';
@@ -307,7 +308,6 @@ export class ClientCommits implements Commits {
         onBlocked,
       }),
     );
-    replica.expectWrite(database, outcome);
     this.#node.step({
       type: 'begin',
       gid,

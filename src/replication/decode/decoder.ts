@@ -92,8 +92,8 @@ export interface DecoderOptions extends WalsenderOptions {
   readonly secret: string;
   /** Whether to restart the walsender now to free its memory; see walsender-replacement.ts. */
   readonly needsReplacement: (relations: number, received: Lsn) => boolean;
-  /** Whether the walsender may sleep between status updates, because no commit waits for it. */
-  readonly maySleep?: () => boolean;
+  /** Whether the walsender omits most keepalives, so that `received` can lag by a status interval. */
+  readonly isQuiet?: boolean;
   /** Called repeatedly while the changes of a transaction in `Decoder.large` arrive. */
   readonly onLargeStream?: () => void;
 }
@@ -157,7 +157,7 @@ export class Decoder {
       keepalive: (position) => this.#onKeepalive(position),
       closed: (error) => this.#onError(error),
       confirmed: () => this.#confirmable(),
-      maySleep: () => options.maySleep?.() === true && this.isIdle,
+      isQuiet: options.isQuiet === true,
       received: () => this.#received,
       isInTransaction: () => this.#current !== undefined,
       restarting: () => {
@@ -288,11 +288,6 @@ export class Decoder {
    */
   offer(xid: number, gid: Gid): boolean {
     return this.#streamed.offer(xid, gid, (name) => this.#wants(name));
-  }
-
-  /** Makes a sleeping walsender continue; see `maySleep`. */
-  wake(): void {
-    this.#walsender.wake();
   }
 
   /** Resumes decoding after `handlers.changes` has returned false. */

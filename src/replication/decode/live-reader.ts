@@ -53,11 +53,8 @@ const TOO_MANY_CONNECTIONS = '53300';
 
 /**
  * Runs the decoder of one database's live slot, and suspends it while the database is idle. A walsender wakes up and
- * sends a keepalive for writes to any database of the server, so dozens of idle walsenders would multiply the cost of
+ * reads the WAL for writes to any database of the server, so dozens of idle walsenders would multiply the cost of
  * each write. A suspended reader has no walsender, and checks for changes periodically.
- *
- * Starting a walsender is slow, so the reader is suspended only after SUSPEND_AFTER. In shorter gaps between commits,
- * the walsender sleeps (replication-stream.ts).
  */
 export class LiveReader {
   readonly #options: LiveReaderOptions;
@@ -73,8 +70,6 @@ export class LiveReader {
   /** The LSN that the decoder must reach before it may be suspended. */
   #until: Lsn = ZERO_LSN;
   #neededAt = performance.now();
-  /** The number of local commits in progress. It is counted only if `maySuspend` is set. */
-  #commits = 0;
   #suspendedUntil = 0;
   /** The database's count of changed rows just before the decoder was last started. */
   #changedRows: string | null = null;
@@ -111,22 +106,10 @@ export class LiveReader {
     return this.#timer !== undefined && this.#decoder === undefined;
   }
 
-  /** Whether the walsender may sleep, because no commit waits for it. */
-  get maySleep(): boolean {
-    return this.#options.maySuspend && this.#commits === 0;
-  }
-
-  /**
-   * Resumes decoding, because a local transaction is about to be prepared. The walsender does not sleep until
-   * `outcome` has resolved.
-   */
-  expect(outcome?: Promise<unknown>): void {
+  /** Resumes decoding if it is suspended, because a local transaction is about to be prepared. */
+  expect(): void {
     this.#neededAt = performance.now();
     this.#watch.expect();
-    if (outcome !== undefined && this.#options.maySuspend) {
-      this.#commits += 1;
-      void outcome.then(() => (this.#commits -= 1));
-    }
     if (this.#timer !== undefined) this.#wake();
   }
 
@@ -182,7 +165,6 @@ export class LiveReader {
 
   #wake(): void {
     if (this.#decoder === undefined) this.#transition(() => this.#resume());
-    else this.#decoder.wake();
   }
 
   #transition(work: () => Promise<void>): void {

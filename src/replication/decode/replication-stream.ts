@@ -1,6 +1,6 @@
 import { formatLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { Backend, Frontend } from '../../wire/codes.ts';
+import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { Message, readLsn } from '../pgoutput/messages.ts';
@@ -18,8 +18,11 @@ export interface StreamHandlers {
    * database reports its position only every 30 seconds.
    */
   readonly requestsReply?: boolean;
-  /** Whether the next messages may be delayed until the next status update, or until `wake` is called. */
-  readonly maySleep?: () => boolean;
+  /**
+   * Whether the walsender sends a keepalive only for each status update, and after QUIET_BYTES of WAL. Otherwise it
+   * sends one after each WAL flush, in whichever database. Changes arrive at once in either case.
+   */
+  readonly isQuiet?: boolean;
 }
 
 /** Microseconds between the Unix epoch and PostgreSQL's, 2000-01-01. */
@@ -34,10 +37,10 @@ const BATCH_INTERVAL = 0.5;
 const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));
 
 /**
- * The number of keepalives after which a woken walsender may sleep again. A walsender sends a keepalive whenever it
- * checks for more WAL, so it has read its backlog only at the second.
+ * How far ahead of the walsender a quiet stream reports its write position. A walsender omits keepalives until it has
+ * passed that position. The slot depends only on the flush position.
  */
-const KEEPALIVES_BEFORE_SLEEP = 2;
+const QUIET_BYTES = 1024n * 1024n;
 
 const isRow = (type: number): boolean => type === Message.insert || type === Message.update || type === Message.delete;
 
@@ -61,9 +64,10 @@ export class ReplicationStream {
   #isPaused = false;
   #isBatching = false;
   #batchReadAt = 0;
-  #isAsleep = false;
-  /** The number of keepalives since the last status update or call of `wake`. */
-  #keepalives = 0;
+  /** The walsender's position in its last keepalive. */
+  #position = ZERO_LSN;
+  /** The write position that a quiet stream has last reported. */
+  #quietUntil: bigint | undefined;
 
   /** `server` must be a replication connection to the slot's database. */
   constructor(server: ServerConnection, handlers: StreamHandlers) {
@@ -154,24 +158,6 @@ export class ReplicationStream {
     });
   }
 
-  /**
-   * Stops the walsender until the next status update. A walsender wakes up and sends a keepalive after each WAL flush,
-   * in whichever database, which costs far more than reading the same WAL in one pass.
-   *
-   * The protocol has no command for a pause. Instead, the first byte of the status update is sent early, and the
-   * walsender waits for the rest of the message.
-   */
-  #sleep(): void {
-    this.#isAsleep = true;
-    this.#server.writeUnconverted(Buffer.of(Frontend.copyData));
-  }
-
-  /** Makes a sleeping walsender continue. */
-  wake(): void {
-    this.#keepalives = 0;
-    if (this.#isAsleep) this.sendStatus();
-  }
-
   stop(): void {
     this.#stopped = true;
     clearInterval(this.#timer);
@@ -179,21 +165,20 @@ export class ReplicationStream {
     this.#server.end();
   }
 
-  /** Sends a "Standby status update" that reports the confirmed position as written, flushed and applied. */
+  /** Sends a "Standby status update" that reports the confirmed position. */
   sendStatus(): void {
     const confirmed = this.#handlers.confirmed();
-    const requestsReply = this.#handlers.requestsReply === true && !this.#stopped;
-    if (confirmed === ZERO_LSN && !requestsReply && !this.#isAsleep) return;
+    const isQuiet = this.#handlers.isQuiet === true;
+    const requestsReply = (isQuiet || this.#handlers.requestsReply === true) && !this.#stopped;
+    if (confirmed === ZERO_LSN && !requestsReply) return;
+    if (isQuiet) this.#quietUntil = this.#position + QUIET_BYTES;
     const message = Buffer.allocUnsafe(34);
     message[0] = 0x72;
-    for (const at of [1, 9, 17]) message.writeBigUInt64BE(confirmed, at);
+    message.writeBigUInt64BE(this.#quietUntil ?? confirmed, 1);
+    for (const at of [9, 17]) message.writeBigUInt64BE(confirmed, at);
     message.writeBigInt64BE(BigInt(Date.now()) * 1000n - POSTGRES_EPOCH, 25);
     message[33] = requestsReply ? 1 : 0;
-    const update = new FrontendWriter(64).copyData(message).take();
-    if (this.#isAsleep) this.#server.writeUnconverted(update.subarray(1));
-    else this.#server.write(update);
-    this.#isAsleep = false;
-    this.#keepalives = 0;
+    this.#server.write(new FrontendWriter(64).copyData(message).take());
   }
 
   #receive(bytes: Buffer, at: number, end: number): void {
@@ -208,14 +193,12 @@ export class ReplicationStream {
       return this.#handlers.message(bytes, at + 25, end);
     }
     if (bytes[at] !== 0x6b) return;
-    this.#handlers.keepalive(readLsn(bytes, at + 1));
-    if (bytes[at + 17] === 1) this.sendStatus();
-    else this.#countKeepalive();
+    this.#position = readLsn(bytes, at + 1);
+    this.#handlers.keepalive(this.#position);
+    if (bytes[at + 17] === 1 || this.#needsNewQuietLimit()) this.sendStatus();
   }
 
-  #countKeepalive(): void {
-    this.#keepalives += 1;
-    if (this.#keepalives < KEEPALIVES_BEFORE_SLEEP || this.#isAsleep || this.#stopped) return;
-    if (this.#handlers.maySleep?.() === true) this.#sleep();
+  #needsNewQuietLimit(): boolean {
+    return !this.#stopped && this.#quietUntil !== undefined && this.#position > this.#quietUntil;
   }
 }

@@ -36,7 +36,7 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
   readonly own: OwnTransactions;
   readonly unprepared: UnpreparedTransactions;
   readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass'>;
-  readonly maySleep: () => boolean;
+  readonly isQuiet: boolean;
   readonly onLargeStream: () => void;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
@@ -67,7 +67,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     slot,
     publication: PUBLICATION,
     statusInterval: 1000,
-    maySleep: options.maySleep,
+    isQuiet: options.isQuiet,
     needsReplacement: replacementTest(options.control, slot, log),
     streams: spool,
     subtransactions: options.subtransactions,

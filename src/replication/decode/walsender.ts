@@ -151,10 +151,6 @@ export class Walsender {
     this.#stream?.resume();
   }
 
-  wake(): void {
-    this.#stream?.wake();
-  }
-
   stop(): void {
     this.#isStopped = true;
     this.#stream?.stop();

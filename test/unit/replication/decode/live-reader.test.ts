@@ -28,7 +28,6 @@ function setUp({ maySuspend = true } = {}) {
     progress: 0,
     started: 0,
     stopped: 0,
-    woken: 0,
     isIdle: true,
     hasWriters: false,
     refusals: 0,
@@ -63,7 +62,6 @@ function setUp({ maySuspend = true } = {}) {
           state.stopped += 1;
           closed(new Error('the connection has ended'));
         },
-        wake: () => void (state.woken += 1),
         get isIdle() {
           return state.isIdle;
         },
@@ -115,20 +113,6 @@ it('stays active while transactions are in progress', async () => {
   await seconds(60);
   expect(firstDatabase.reader.isSuspended).toBe(false);
   firstDatabase.reader.stop();
-});
-
-it('wakes the walsender for a commit, and lets it sleep only after the last outcome', async () => {
-  const { state, reader } = setUp();
-  await reader.begin('slot');
-  expect(reader.maySleep).toBe(true);
-  for (const delay of [1000, 2000]) reader.expect(new Promise((resolve) => setTimeout(resolve, delay)));
-  expect(state.woken).toBe(2);
-  await seconds(1);
-  expect(reader.maySleep).toBe(false);
-  await seconds(1);
-  expect(reader.maySleep).toBe(true);
-  reader.stop();
-  expect(setUp({ maySuspend: false }).reader.maySleep).toBe(false);
 });
 
 it('waits for a walsender when all are in use', async () => {
