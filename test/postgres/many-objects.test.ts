@@ -142,6 +142,16 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
     expect([locked[0], locked.at(-1)]).toEqual([false, true]);
   });
 
+  it('are not locked again after they have filled the lock table', async () => {
+    await app.query('CREATE DATABASE crowded');
+    const crowded = await postgres.connect({ database: 'crowded' });
+    await repeat(crowded, SEQUENCES, 'CREATE TABLE t_# ()');
+    await crowded.end();
+    await expect(takeCut({ server, databases: ['crowded'], pauseCommits: vi.fn() })).rejects.toThrow(
+      'out of shared memory; raise max_locks_per_transaction on the donor',
+    );
+  });
+
   it('have their sequence positions saved', async () => {
     const dataDir = makeTempDir('positions');
     const databases = [{ key: 'app', name: 'app' }];

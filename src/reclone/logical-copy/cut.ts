@@ -1,5 +1,6 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
+import { errorCode } from '../../postgres/errors.ts';
 import { COPY_READER } from '../../replication/apply/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { PausedRead } from '../../replication/commit/commit-pauses.ts';
@@ -32,6 +33,7 @@ const COMMIT_PAUSE_LIMIT = 1000;
 const LOCK_TIMEOUT = 300;
 const ATTEMPTS = 20;
 const RETRY_DELAY = 500;
+const OUT_OF_MEMORY = '53200';
 /** The limit on a reader's nested savepoints. Each takes memory, and slows down the visibility checks of rows. */
 const MAX_SAVEPOINTS = 100;
 
@@ -61,6 +63,11 @@ export async function takeCut({ server, databases, pauseCommits }: CutOptions): 
     } catch (error) {
       for (const connection of [...readers, ...holders]) connection.destroy();
       const { message } = error as Error;
+      // Each further attempt would fill the lock table again, which makes the statements of clients fail too.
+      if (errorCode(error) === OUT_OF_MEMORY)
+        throw new Error(`could not lock all tables: ${message}; raise max_locks_per_transaction on the donor`, {
+          cause: error,
+        });
       if (left <= 1) throw new Error(`could not obtain a snapshot of all databases: ${message}`, { cause: error });
       await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
     }
