@@ -242,10 +242,11 @@ const OBJECTS_PER_SCRIPT = 1000;
 /** Yields scripts that create the large objects with their owners, privileges and comments, but without data. */
 export async function* largeObjects(connection: ServerConnection): AsyncGenerator<string, void> {
   for (let after = '0'; ;) {
-    const rows = await ask<{ oid: string; owner: string; comment: string | null; acl: Acl }>(
+    const rows = await ask<{ oid: string; owner: string; comment: string | null; acl: Acl; exact: string | null }>(
       connection,
       `SELECT m.oid::pg_catalog.text AS oid, pg_catalog.pg_get_userbyid(m.lomowner) AS owner,
-         pg_catalog.obj_description(m.oid, 'pg_largeobject') AS comment, ${aclOf('m.lomacl')} AS acl
+         pg_catalog.obj_description(m.oid, 'pg_largeobject') AS comment, ${aclOf('m.lomacl')} AS acl,
+         CASE WHEN pg_catalog.cardinality(m.lomacl) > 0 THEN m.lomacl::pg_catalog.text END AS exact
        FROM pg_catalog.pg_largeobject_metadata m WHERE m.oid > ${literal(after)}
        ORDER BY m.oid LIMIT ${OBJECTS_PER_SCRIPT}`,
     );
@@ -253,9 +254,13 @@ export async function* largeObjects(connection: ServerConnection): AsyncGenerato
     const oids = `'{${rows.map(({ oid }) => oid).join()}}'::pg_catalog.oid[]`;
     yield [
       `SELECT pg_catalog.count(pg_catalog.lo_create(o)) FROM pg_catalog.unnest(${oids}) o;`,
-      ...rows.flatMap(({ oid, owner, comment, acl }) => [
+      ...rows.flatMap(({ oid, owner, comment, acl, exact }) => [
         `ALTER LARGE OBJECT ${oid} OWNER TO ${quote(owner)};`,
         ...grantStatements(`LARGE OBJECT ${oid}`, owner, acl),
+        // GRANT records the dependencies on roles, but names the owner as the grantor of every privilege.
+        ...(exact === null
+          ? []
+          : [`UPDATE pg_catalog.pg_largeobject_metadata SET lomacl = ${literal(exact)} WHERE oid = '${oid}';`]),
         ...(comment === null ? [] : [`COMMENT ON LARGE OBJECT ${oid} IS ${literal(comment)};`]),
       ]),
     ].join('\n');

@@ -30,6 +30,9 @@ $function$;
 CREATE FUNCTION multimaster.on_copy_statement() RETURNS event_trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  -- A dump runs GRANT under SET SESSION AUTHORIZATION if the grantor is not the owner. An index's function cannot
+  -- change session_user.
+  IF tg_tag = 'GRANT' AND current_user = session_user THEN RETURN; END IF;
   IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('a function of role %I cannot run %s during a logical copy', current_user, tg_tag);
