@@ -11,7 +11,14 @@ import { validateHeader } from './validate-header.ts';
 import { copyName } from './names.ts';
 import { findRoles } from './found-roles.ts';
 import { refuseForeignPrepared } from './swap.ts';
-import { explainBlockedFunction, guardPostData, installGuard, REMOVE_GUARD, UNBLOCK } from './restore-guard.ts';
+import {
+  explainBlockedFunction,
+  guardPostData,
+  installGuard,
+  REMOVE_GUARD,
+  SUPERUSERS_ONLY,
+  UNBLOCK,
+} from './restore-guard.ts';
 import { loadParser } from '../../sql/parser.ts';
 import { grantStatements, missingRoles } from './roles.ts';
 import { inOwnTransactions, statementsOf } from './script.ts';
@@ -21,9 +28,9 @@ const PURPOSE = `${APPLICATION_NAME} copy`;
 /**
  * The options of CREATE DATABASE that are applied later, so that only superusers can connect while the schema is
  * created. Each function is committed before its privileges are set, and any role could call it in between. The
- * database's owner could lift the connection limit.
+ * database's owner could lift the connection limit, and any role with CREATEDB could copy a template.
  */
-const DEFERRED_OPTIONS = ['OWNER', 'CONNECTION LIMIT'];
+const DEFERRED_OPTIONS = ['OWNER', 'CONNECTION LIMIT', 'IS_TEMPLATE'];
 
 /**
  * Loads a logical copy into staging databases (names.ts), beside the databases that it will replace. The staging
@@ -101,10 +108,9 @@ export class CopyLoader {
   async #beginDatabase(definition: DatabaseDefinition): Promise<void> {
     const { name, options, hasPublic } = definition;
     this.#closeData();
-    const settings = [
-      ...options.filter(([option]) => !DEFERRED_OPTIONS.includes(option)).flat(),
-      'CONNECTION LIMIT 0',
-    ].join(' ');
+    const settings = [...options.filter(([option]) => !DEFERRED_OPTIONS.includes(option)).flat(), SUPERUSERS_ONLY].join(
+      ' ',
+    );
     await this.#control(this.#target.maintenance, async (client) => {
       await client.ask(`CREATE DATABASE ${quote(copyName(name))} WITH TEMPLATE template0 ${settings}`);
     });
@@ -202,12 +208,12 @@ export class CopyLoader {
     )
       throw new Error('the copy ended before it was complete');
     await loadParser();
-    // The functions of indexes may need the privileges of pg_database_owner.
-    for (const { name, owner } of this.#definitions)
-      await this.#run(name, [`ALTER DATABASE ${quote(copyName(name))} OWNER TO ${quote(owner)}`]);
     try {
-      for (const [database, sql] of this.#postData)
-        await this.#run(database, inOwnTransactions(guardPostData(statementsOf(sql))));
+      for (const { name, owner } of this.#definitions) {
+        const sql = this.#postData.get(name);
+        if (sql === undefined) throw new Error('the copy ended before it was complete');
+        await this.#run(name, inOwnTransactions(guardPostData(statementsOf(sql), copyName(name), owner)));
+      }
     } catch (error) {
       throw explainBlockedFunction(error);
     }
@@ -219,13 +225,16 @@ export class CopyLoader {
     const { name, owner, acl, comment, options } = definition;
     const { databases, node: self, cluster, stride } = this.#target;
     const object = `DATABASE ${quote(copyName(name))}`;
-    for (const sql of [UNBLOCK, 'ANALYZE', REMOVE_GUARD]) await this.#run(name, [sql]);
+    const wanted = new Map(options);
+    // All objects have their privileges by now. ANALYZE runs functions that may need those of pg_database_owner.
+    const setOwner = [`ALTER ${object} OWNER TO ${quote(owner)};`, ...grantStatements(object, owner, acl)].join('\n');
+    for (const sql of [setOwner, UNBLOCK, 'ANALYZE', REMOVE_GUARD]) await this.#run(name, [sql]);
     await this.#control(copyName(name), async (client) => {
       await client.ask(`SET synchronous_commit = on`);
-      for (const statement of grantStatements(object, owner, acl)) await client.ask(statement);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
       await installCatalog(client, { nodeId: self, stride });
-      await client.ask(`ALTER ${object} CONNECTION LIMIT ${new Map(options).get('CONNECTION LIMIT') ?? '-1'}`);
+      await client.ask(`ALTER ${object} CONNECTION LIMIT ${wanted.get('CONNECTION LIMIT') ?? '-1'}
+        IS_TEMPLATE ${wanted.get('IS_TEMPLATE') ?? 'false'}`);
       // End with a synchronous commit, which flushes the whole load to disk. In the first database, that transaction
       // stores the donor's identity, which a physical copy would contain too. In other databases it only gets a
       // transaction ID, so that it writes a commit record.

@@ -41,32 +41,68 @@ export function explainBlockedFunction(error: unknown): unknown {
   );
 }
 
+/** The options of a staging database that keep ordinary roles from connecting to it and from copying it. */
+export const SUPERUSERS_ONLY = 'CONNECTION LIMIT 0 IS_TEMPLATE false';
+
 /**
  * Rewrites a dump's post-data section so that the functions of ordinary roles can be called only during index builds.
- * CHECK constraints are added without checking the rows.
+ * CHECK constraints are added without checking the rows. Each yielded text must run in a single transaction.
+ *
+ * Unblocking updates every such function, so index builds are collected until a statement may depend on them.
  */
-export function* guardPostData(statements: Iterable<string>): Generator<string> {
-  let isBlocked = true;
-  for (const text of statements) {
-    const parsed = parseBytes(Buffer.from(text), 'utf8');
-    if (parsed?.length !== 1) throw new Error('could not parse the schema that the donor has sent');
-    const [statement] = parsed;
-    const blocks: boolean = mustBlock(statement) ?? isBlocked;
-    if (blocks !== isBlocked) yield blocks ? BLOCK : UNBLOCK;
-    isBlocked = blocks;
-    yield `${text}\n${withoutCheck(statement)}`;
+export function* guardPostData(texts: Iterable<string>, database: string, owner: string): Generator<string> {
+  const builds: string[] = [];
+  const properties: string[] = [];
+  function* flush(): Generator<string> {
+    if (builds.length > 0) yield* [UNBLOCK, ...builds.splice(0), BLOCK];
+    yield* properties.splice(0);
   }
-  yield BLOCK;
+  for (const [statement, text] of parseAll(texts)) {
+    const kind = kindOf(statement);
+    if (kind === 'other') yield* flush();
+    if (kind === 'build') builds.push(withDatabaseOwner(text, database, owner));
+    else if (kind === 'property') properties.push(text);
+    else yield `${text}\n${withoutCheck(statement)}`;
+  }
+  yield* flush();
+}
+
+/** Yields each statement with its text. One of `texts` can contain several, because splitting is a heuristic. */
+function* parseAll(texts: Iterable<string>): Generator<[RawStatement, string]> {
+  for (const text of texts) {
+    const bytes = Buffer.from(text);
+    const statements = parseBytes(bytes, 'utf8');
+    if (statements === undefined) throw new Error('could not parse the schema that the donor has sent');
+    for (const statement of statements) yield [statement, bytes.toString('utf8', statement.start, statement.end)];
+  }
 }
 
 /**
- * Whether the functions of ordinary roles must be blocked during this statement. Returns undefined if it does not
- * matter, because the statement calls no function.
+ * Gives the database its final owner during an index build, whose functions may need the privileges of
+ * pg_database_owner. Other sessions never see that owner, who could otherwise lift the connection limit. The limit is
+ * set again, because a function of the index may have lifted it.
  */
-function mustBlock({ name, node }: RawStatement): boolean | undefined {
-  if (name === 'CommentStmt' || name === 'VariableSetStmt') return undefined;
-  if (name === 'IndexStmt') return false;
-  return !(name === 'AlterTableStmt' && constraintOf(node).contype === 'CONSTR_EXCLUSION');
+function withDatabaseOwner(build: string, database: string, owner: string): string {
+  const alter = `ALTER DATABASE ${quote(database)}`;
+  return `${alter} OWNER TO ${quote(owner)}; ${build}\n; ${alter} OWNER TO SESSION_USER; ${alter} ${SUPERUSERS_ONLY}`;
+}
+
+/**
+ * Classifies a statement of the post-data section:
+ *
+ * - `build` creates an index that may call the functions of ordinary roles.
+ * - `property` may refer to such an index, and no build or constraint depends on it.
+ * - `constraint` adds a table constraint that needs no existing index.
+ */
+function kindOf({ name, node }: RawStatement): 'build' | 'property' | 'constraint' | 'other' {
+  if (name === 'IndexStmt') return 'build';
+  if (name === 'CommentStmt' || name === 'AlterObjectDependsStmt') return 'property';
+  if (name !== 'AlterTableStmt') return 'other';
+  const { subtype = '' } = [...descendants(node, 'AlterTableCmd')].at(0) ?? {};
+  if (['AT_ClusterOn', 'AT_ReplicaIdentity', 'AT_SetStatistics'].includes(subtype)) return 'property';
+  const { contype } = constraintOf(node);
+  if (subtype !== 'AT_AddConstraint' || contype === 'CONSTR_FOREIGN') return 'other';
+  return contype === 'CONSTR_EXCLUSION' ? 'build' : 'constraint';
 }
 
 /** Returns the constraint that a statement adds, or an empty node. pg_dump adds at most one in each statement. */

@@ -1,0 +1,100 @@
+import type pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { installCatalog } from '../../src/catalog/install.ts';
+import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
+import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
+import { copyName } from '../../src/reclone/logical-copy/names.ts';
+import { logIndex, nodeId } from '../../src/runtime/ids.ts';
+import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+/**
+ * In the staging database, the build of index `a` lifts the connection limit, and that of `b` waits for an advisory
+ * lock. The owner can use schema public only through pg_database_owner.
+ */
+const INDEXES = `
+REVOKE ALL ON SCHEMA public FROM PUBLIC;
+SET ROLE owner;
+CREATE FUNCTION run(statement text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE statement; END';
+CREATE FUNCTION in_copy(i int, statement text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+  IF current_database() ~ 'copy' THEN PERFORM public.run(format(statement, current_database())); END IF;
+  RETURN i; END $$;
+CREATE TABLE t AS SELECT 1 AS i;
+CREATE INDEX a ON t (in_copy(i, 'ALTER DATABASE %I CONNECTION LIMIT 5'));
+ALTER TABLE t CLUSTER ON a;
+CREATE INDEX b ON t (in_copy(i, 'SELECT pg_advisory_xact_lock(1)'))`;
+
+describe.skipIf(installedBin === undefined)('rights in a logical copy', () => {
+  let postgres: TestPostgres;
+  let admin: pg.Client;
+
+  beforeAll(async () => {
+    postgres = await startPostgres({ bin: installedBin });
+    admin = await postgres.connect();
+    await admin.query('CREATE ROLE owner LOGIN; CREATE ROLE "an ""agent"; CREATE ROLE reader');
+  });
+  afterAll(() => postgres.stop());
+
+  /** Creates a database with `contents`, and loads its copy up to the last row. */
+  async function load(name: string, contents: string, options = '') {
+    await admin.query(`CREATE DATABASE ${name} OWNER owner ${options}`);
+    const source = await postgres.connect({ database: name });
+    await source.query(`${contents}; RESET ROLE`);
+    await installCatalog(source, { nodeId: 1, stride: 16 });
+    const server = { host: postgres.host, port: postgres.port, user: 'postgres' };
+    const databases = [name];
+    const copy = await LogicalCopy.begin({
+      ...{ server, databases, keys: databases, former: [], node: nodeId(1), rate: Infinity },
+      environment: { PGHOST: server.host, PGPORT: String(server.port), PGUSER: server.user },
+      ...{ toolsDirectory: installedBin, forMajor: postgres.major },
+      pauseCommits: async (_, read) => ({ index: logIndex(1), found: await read() }),
+    });
+    const target = { server, databases, maintenance: 'postgres', node: nodeId(2), cluster: 'c', stride: 16 };
+    const loader = new CopyLoader(target);
+    for (let end = false; !end;) {
+      const piece = await copy.take(1024 * 1024);
+      await loader.push(piece.bytes);
+      end = piece.end;
+    }
+    const copied = await postgres.connect({ database: copyName(name) });
+    const expectSame = async (sql: string): Promise<void> =>
+      expect((await copied.query(sql)).rows).toEqual((await source.query(sql)).rows);
+    return { loader, copied, expectSame };
+  }
+
+  it("keeps the database's owner out during index builds, whose functions have its privileges", async () => {
+    const { loader, copied, expectSame } = await load('indexed', INDEXES, 'IS_TEMPLATE true');
+    const options = `SELECT datdba::regrole::text, datconnlimit, datistemplate FROM pg_database
+      WHERE datname = current_database()`;
+    await copied.query('SELECT pg_advisory_lock(1)');
+    const finished = loader.finish();
+    const waiting = `SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted`;
+    await waitFor('the second build', async () => (await admin.query(waiting)).rowCount === 1);
+    const { rows } = await copied.query(options);
+    await copied.query('SELECT pg_advisory_unlock(1)');
+    await finished;
+    expect(rows).toEqual([{ datdba: 'postgres', datconnlimit: 0, datistemplate: false }]);
+    await expectSame(options);
+    await expectSame('SELECT indexrelid::regclass::text FROM pg_index WHERE indisclustered');
+  });
+
+  it.each([
+    ['LARGE OBJECT 4000000000', 'objects', 'SELECT lomacl::text FROM pg_largeobject_metadata'],
+    ['TABLE t', 'tables', `SELECT relacl::text FROM pg_class WHERE relname = 't'`],
+  ])('keeps the grantors of %s', async (object, name, acl) => {
+    const { loader, expectSame } = await load(
+      name,
+      `SET ROLE owner; CREATE TABLE t (); SELECT lo_create(4000000000);
+       GRANT SELECT ON ${object} TO "an ""agent" WITH GRANT OPTION;
+       SET ROLE "an ""agent"; GRANT SELECT ON ${object} TO reader`,
+    );
+    await loader.finish();
+    await expectSame(acl);
+  });
+
+  it("refuses GRANT in an index's function", async () => {
+    const index = `CREATE INDEX ON t (in_copy(i, 'GRANT SELECT ON public.t TO reader'))`;
+    const { loader } = await load('granting', `${INDEXES}; ${index}`);
+    await expect(loader.finish()).rejects.toThrow('cannot run GRANT during a logical copy');
+  });
+});
