@@ -56,7 +56,9 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
     expect(await leave(config())).toEqual([expect.stringContaining('removed from postgres'), ...rest]);
     expect((await client.query(LEFT)).rows).toEqual([]);
     expect((await client.query('TABLE keyless')).rows).toEqual([{ x: 1 }]);
+    await client.query('CREATE SCHEMA multimaster AUTHORIZATION pg_monitor');
     expect(await leave(config())).toEqual([expect.stringContaining('no database contains objects of pgmm'), ...rest]);
+    await client.query('DROP SCHEMA multimaster');
   });
 
   it('does not count an aborted unprepared transaction as committed, in any database', async () => {

@@ -3,6 +3,7 @@ import { HAS_OWN_SCHEMA, REFUSE_FOREIGN_SCHEMA } from '../../catalog/own-schema.
 import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { uninstallCatalog } from '../../catalog/install.ts';
 import { LockBudget } from '../../catalog/lock-budget.ts';
+import { EVENT_TRIGGERS } from '../../catalog/sql/triggers/event-triggers.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
@@ -119,7 +120,12 @@ async function dropOrigins(client: pg.Client): Promise<void> {
 
 /** Removes the proxy's objects from one database. Returns false if they were not installed there. */
 async function uninstall(client: pg.Client): Promise<boolean> {
-  await client.query(REFUSE_FOREIGN_SCHEMA);
+  // Only a superuser can create an event trigger. Without the proxy's, an ordinary role's schema is just left alone.
+  const triggers = await client.query(
+    'SELECT FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.=) $1',
+    [EVENT_TRIGGERS[0].name],
+  );
+  if (triggers.rowCount === 1) await client.query(REFUSE_FOREIGN_SCHEMA);
   const { rows } = await client.query<{ found: boolean }>(`SELECT ${HAS_OWN_SCHEMA} AS found`);
   if (!rows[0].found) return false;
   await skipUsedBlocks(client);
