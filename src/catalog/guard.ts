@@ -42,8 +42,6 @@ const CATALOG_CHANGES = `SELECT CASE WHEN pg_catalog.current_setting('track_coun
   pg_catalog.pg_stat_get_tuples_inserted('pg_catalog.pg_class'::pg_catalog.regclass)
     + pg_catalog.pg_stat_get_tuples_updated('pg_catalog.pg_class'::pg_catalog.regclass)
     + pg_catalog.pg_stat_get_tuples_deleted('pg_catalog.pg_trigger'::pg_catalog.regclass) END AS changes`;
-/** The minimum milliseconds between a search that left no table to retry and the next search. */
-const SEARCH_INTERVAL = 60_000;
 
 /**
  * Maintains the guard's triggers in one database. Event triggers do that for new tables, and a search for other tables
@@ -53,22 +51,17 @@ export class GuardKeeper {
   readonly #query: Query;
   /** The value of CATALOG_CHANGES before the last search that left no table to retry. */
   #changes: string | null = null;
-  #nextSearch = 0;
 
   constructor(query: Query) {
     this.#query = query;
   }
 
   /** Adds or drops triggers as needed, and returns the number of tables that are in use. Call it periodically. */
-  async fix(now: number): Promise<number> {
-    if (now < this.#nextSearch) return 0;
+  async fix(): Promise<number> {
     const [{ changes }] = (await this.#query<{ changes: string | null }>(CATALOG_CHANGES)).rows;
     if (changes !== null && changes === this.#changes) return 0;
     const remaining = await fixGuard(this.#query);
-    if (remaining === 0) {
-      this.#changes = changes;
-      this.#nextSearch = now + SEARCH_INTERVAL;
-    }
+    if (remaining === 0) this.#changes = changes;
     return remaining;
   }
 }

@@ -562,7 +562,7 @@ export class DatabaseReplica {
 
   /** Installs the guard on the tables that lack it. Tables that are in use are left for a later call. */
   async fixGuard(): Promise<void> {
-    const left = await this.#guard.fix(performance.now());
+    const left = await this.#guard.fix();
     if (left > 0) this.#options.log.info({ database: this.#options.database, tables: left }, GUARD_WAITS);
   }
 

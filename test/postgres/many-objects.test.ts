@@ -191,16 +191,14 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
       if (sql.includes('unguarded()')) searches += 1;
       return client.query(sql, values);
     });
-    const searchesAt = async (seconds: number): Promise<number> => {
+    const fix = async (): Promise<number> => {
       await client.query('SELECT pg_stat_force_next_flush()');
-      await keeper.fix(seconds * 1000);
+      await keeper.fix();
       return searches;
     };
-    expect([await searchesAt(0), await searchesAt(5), await searchesAt(60), await searchesAt(600)]).toEqual([
-      1, 1, 2, 2,
-    ]);
+    expect([await fix(), await fix(), await fix()]).toEqual([1, 2, 2]);
     await client.query(`SELECT multimaster.execute_quietly('DROP TRIGGER multimaster_guard ON public.keyless_1')`);
-    expect(await searchesAt(605)).toBe(3);
+    expect(await fix()).toBe(3);
     expect(await value(client, 'SELECT count(*)::int FROM multimaster.unguarded()')).toBe(0);
 
     await uninstallCatalog(client);
