@@ -120,6 +120,7 @@ export class Engine implements ConflictVictim {
         options.onKey(backend.key);
       },
       segmentDone: (segment) => this.#onSegmentDone(segment),
+      temporaryMayLock: () => backend.temporary.names.disable(),
     });
     this.#context = new Context({
       ...options,

@@ -7,6 +7,7 @@ import { extended } from './session-raw.ts';
 const CREATE = 'CREATE TEMP TABLE x (a int)';
 const INSERT = 'INSERT INTO x VALUES (1)';
 const UPDATE = 'UPDATE item SET n = n + 1 WHERE id = 1';
+const TRIGGER = 'CREATE TRIGGER t AFTER INSERT ON x EXECUTE FUNCTION on_insert()';
 const RENAME = 'enter_temporary_schema';
 const FULL_PROBE = 'unseen_change';
 
@@ -48,6 +49,9 @@ describe('the cost of temporary tables', () => {
       'CREATE ROLE application',
       'GRANT ALL ON item TO application',
       'CREATE DOMAIN positive AS int CHECK (VALUE > 0)',
+      `CREATE FUNCTION bump() RETURNS int LANGUAGE sql AS '${UPDATE} RETURNING n'`,
+      `CREATE FUNCTION on_insert() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ${UPDATE}; RETURN NULL; END'`,
+      'CREATE DOMAIN bumped AS int DEFAULT bump()',
       `CREATE FUNCTION stage() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${CREATE} ON COMMIT DROP; ${INSERT}; END'`,
       `CREATE FUNCTION edit() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
         AS $$BEGIN UPDATE pg_class SET reloptions = '{fillfactor=50}' WHERE relname ~ 'item$'; END$$`,
@@ -127,9 +131,32 @@ describe('the cost of temporary tables', () => {
     }
   });
 
+  const hasStandIn = async (): Promise<boolean> =>
+    (await client.query(`SELECT FROM pg_locks WHERE relation = 'item'::regclass`)).rows.length > 0;
+
+  it.each([
+    [TRIGGER, INSERT],
+    [TRIGGER, `DO 'BEGIN CREATE TEMP TABLE IF NOT EXISTS x (a int); ${INSERT}; END'`],
+    [`CREATE RULE r AS ON INSERT TO x DO ${UPDATE}`, INSERT],
+    ['ALTER TABLE x ADD b int DEFAULT bump()', INSERT],
+    ['ALTER TABLE x ADD CHECK (bump() > 0)', INSERT],
+    ['ALTER TABLE x ADD b bumped', INSERT],
+    ['DROP TABLE x; CREATE TEMP VIEW x AS TABLE item', 'UPDATE x SET n = 0 WHERE id = 1'],
+  ])('waits for a row lock on another node after a routine ran %s (%#)', async (definition, statement) => {
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    await run(CREATE, `DO 'BEGIN ${definition}; END'`);
+    expect(notices).toEqual([]);
+    await waitFor('the end of earlier stand-ins', async () => !(await hasStandIn()));
+    await cluster.on(2, `BEGIN; ${UPDATE}`);
+    try {
+      await expect(run('BEGIN', `SET lock_timeout = '1s'`, statement)).rejects.toMatchObject({ code: '55P03' });
+    } finally {
+      await cluster.on(2, 'ROLLBACK');
+    }
+  });
+
   it.each(CASES)('does not ask for the whole database, with %s', async (_name, statements) => {
-    const hasStandIn = async (): Promise<boolean> =>
-      (await client.query(`SELECT FROM pg_locks WHERE relation = 'item'::regclass`)).rows.length > 0;
     await run('BEGIN', ...statements, 'COMMIT');
     await waitFor('the end of earlier stand-ins', async () => !(await hasStandIn()));
     const other = await cluster.connect(2);

@@ -92,6 +92,7 @@ const FILES: readonly string[] = [
   'temporary/on-commit.sql',
   'temporary/assembly.sql',
   'temporary/catalog-changes.sql',
+  'temporary/scopes.sql',
   'temporary/functions.sql',
   'base/own-objects.sql',
   'replay/session-state.sql',

@@ -18,7 +18,8 @@ import {
 import { literal } from '../../runtime/sql-text.ts';
 import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory.ts';
 import { keptAsNotice } from '../../sql/event-triggers.ts';
-import { TAG_NOTICE } from '../../sql/kinds.ts';
+import { TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
+import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
 import { STREAMING_THRESHOLD } from '../unprepared-message.ts';
 import type { Values } from '../module.ts';
@@ -80,6 +81,8 @@ export const VALUES: Values = {
   WRITER_HINT,
   SEQUENCES,
   TAG_NOTICE,
+  TEMPORARY_LOCKING_NOTICE,
+  FRESH_FUNCTIONS: FRESH_FUNCTIONS.source,
 
   // Bytes that cannot be converted to UTF-8 are escaped as private-use characters (postgres/encoding/codec.ts). For
   // byte b, the character's four UTF-8 bytes, read as one number, are ESCAPE_UTF8 + (b >> 6) * 256 + (b & 63).

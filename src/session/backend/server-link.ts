@@ -1,3 +1,4 @@
+import { TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { RULE_COLUMN } from '../../sql/notify.ts';
 import {
   isFatal,
@@ -6,6 +7,7 @@ import {
   readErrorFields,
   readParameterStatus,
   readReady,
+  readSqlState,
   textRow,
 } from '../../wire/backend-messages.ts';
 import { Backend, ProtocolViolation } from '../../wire/codes.ts';
@@ -42,6 +44,8 @@ export interface LinkEvents {
   /** Called during startup with the backend's process ID and cancel key. */
   key(pid: number, key: Buffer): void;
   segmentDone(segment: Segment): void;
+  /** Called when the server reports that the use of a temporary object may lock permanent rows. */
+  temporaryMayLock(): void;
 }
 
 /**
@@ -177,6 +181,10 @@ export class ServerLink implements ServerSink {
       case Backend.notification:
         return this.#senders.pass(message) && this.#toSegment(type, message);
       case Backend.notice:
+        if (readSqlState(message) === TEMPORARY_LOCKING_NOTICE) {
+          this.#events.temporaryMayLock();
+          return false;
+        }
         if (isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) return false;
         this.toClient.onNotice?.();
         return this.#toSegment(type, message);

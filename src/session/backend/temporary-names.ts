@@ -10,6 +10,10 @@ export class TemporaryNames {
   readonly #names = new Set<string>();
   #isDisabled = false;
 
+  get isDisabled(): boolean {
+    return this.#isDisabled;
+  }
+
   has(name: string): boolean {
     return !this.#isDisabled && this.#names.has(name);
   }

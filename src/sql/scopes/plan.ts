@@ -14,7 +14,12 @@ export interface StatementScope extends Scope {
   readonly isDirect?: boolean;
 }
 
-export type TableNames = Pick<ReadonlySet<string>, 'has'>;
+/** The names of a session's temporary tables. */
+export interface TableNames {
+  has(name: string): boolean;
+  /** True if any temporary table may lock permanent rows, even one that the statement seems to create. */
+  readonly isDisabled?: boolean;
+}
 
 /** A scope without its column values, which each execution of the statement supplies. */
 export interface Template {
@@ -73,7 +78,8 @@ export class Plan {
     const scopes: Scope[] = [];
     let { isUnbounded, isDeferred } = this;
     for (const [name, isUseDeferred] of this.unknownTables) {
-      if (this.createdTables.has(name) || temporary?.has(name) === true) continue;
+      const isTemporary = this.createdTables.has(name) || temporary?.has(name) === true;
+      if (isTemporary && temporary?.isDisabled !== true) continue;
       isUnbounded = true;
       isDeferred ||= isUseDeferred;
     }

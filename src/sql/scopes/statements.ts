@@ -158,8 +158,9 @@ class Walker {
     if (relpersistence !== 't' || mayAddLocking(statement)) return false;
     this.effects.plan.createdTables.add(relname);
     this.effects.plan.writes = true;
-    if (name === 'CreateTableAsStmt')
-      for (const child of childrenOf(statement)) if (child.node !== node.into) this.#visit(child, context);
+    if (name === 'CreateStmt')
+      for (const operator of descendants(node, 'A_Expr')) this.#operator(operator.name, context.manner);
+    else for (const child of childrenOf(statement)) if (child.node !== node.into) this.#visit(child, context);
     return true;
   }
 
