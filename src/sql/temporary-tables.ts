@@ -5,7 +5,6 @@ import type { StatementKind } from './kinds.ts';
 import { parse, tokens } from './parser.ts';
 import { executeNested, perform } from './perform.ts';
 import { charactersOf, nameEnd, Source } from './source.ts';
-import { assemblyActions } from './temporary-columns.ts';
 import { mayAddLocking } from './temporary-scopes.ts';
 import {
   contains,
@@ -53,7 +52,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
         withoutClause(rest, clause, at),
         clause,
         'CREATE TABLE',
-        { actions: assemblyActions(node, rest), mayLock: mayAddLocking(only) },
+        { mayLock: mayAddLocking(only) },
       );
       return node.inhRelations ? withInheritance(rewritten, node, rest) : rewritten;
     }
@@ -142,8 +141,6 @@ function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', a
 interface TableOptions {
   /** The text to insert between the table's name and the client's fragment. */
   readonly as?: string;
-  /** The result of `assemblyActions`. */
-  readonly actions?: string | undefined;
   /** True if writes to the table may lock permanent rows. */
   readonly mayLock?: boolean;
 }
@@ -154,23 +151,16 @@ function table(
   own: ClientFragment,
   clause: OnCommitAction | undefined,
   tag: string,
-  { as = '', actions, mayLock = false }: TableOptions = {},
+  { as = '', mayLock = false }: TableOptions = {},
 ): StatementKind {
   const atCommit = (clause && AT_COMMIT[clause]) ?? '';
   const name = relation.relname ?? '';
-  const values = actions === undefined ? undefined : [name, String(ifNotExists), atCommit, actions].map(plainLiteral);
-  return rewriteCreate(
-    'table',
-    relation,
-    [String(ifNotExists), atCommit, as, own.asWritten ?? own.words],
-    own,
-    tag,
-    { actsAtCommit: atCommit !== '', ...(!mayLock && { table: name }) },
-    values && `multimaster.assemble_temporary_table(${values.join(', ')})`,
-  );
+  return rewriteCreate('table', relation, [String(ifNotExists), atCommit, as, own.asWritten ?? own.words], own, tag, {
+    actsAtCommit: atCommit !== '',
+    ...(!mayLock && { table: name }),
+  });
 }
 
-/** `attempt` is an SQL expression that tries a cheaper way first, and is true if that has created the relation. */
 function rewriteCreate(
   kind: 'table' | 'view' | 'sequence',
   relation: RangeVar,
@@ -178,14 +168,12 @@ function rewriteCreate(
   { words, before }: ClientFragment,
   tag: string,
   temporary = { actsAtCommit: false },
-  attempt?: string,
 ): StatementKind {
   // A temporary relation cannot be in another schema. Pass the statement on for PostgreSQL to report the error.
   if ((relation.schemaname ?? 'pg_temp') !== 'pg_temp') return WRITE;
   const values = [relation.relname ?? '', ...how, words].map(plainLiteral).join(', ');
-  const create = `multimaster.create_temporary_${kind}(${values})`;
   const sql = perform(
-    attempt === undefined ? create : `CASE WHEN NOT ${attempt} THEN ${create} END`,
+    `multimaster.create_temporary_${kind}(${values})`,
     tag === COUNTED ? 'perform_counted' : 'perform',
   );
   return {

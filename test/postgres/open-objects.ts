@@ -58,7 +58,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
   ...group('It converts its argument.', 'exact_utf8(text)', 'from_utf8(bytea)', 'to_utf8(text)'),
   ...group(
     'The session calls it for a statement about temporary objects.',
-    'assemble_temporary_table(text,boolean,text,text)',
     'create_temporary_function(text,text)',
     'create_temporary_sequence(text,text,text)',
     'create_temporary_table(text,text,text,text,text,text)',
@@ -153,7 +152,6 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'dumped_position(oid,bigint,boolean)': 'It changes nothing, and reports only on a sequence that the caller may read.',
   'ask_proxy(integer,text,text)': 'It returns the content of a mailbox only if that has the random token of this call.',
   'apply_on_commit(boolean)': "It drops or empties only the session's temporary tables, and fires no trigger.",
-  'create_empty_temporary(name,text)': "It works only for assemble_temporary_table(), which checks the caller's role.",
   'defines_only_temporary()': "It reports only on the caller's transaction, and changes settings that any role may.",
   'expect_own_kind()': "It can only make the caller's transaction an unprepared one.",
   'hide_own_triggers()': "It can only hide and enable the proxy's own triggers, which is their normal state.",

@@ -8,34 +8,19 @@ const CREATE = 'CREATE TEMP TABLE x (a int)';
 const INSERT = 'INSERT INTO x VALUES (1)';
 const UPDATE = 'UPDATE item SET n = n + 1 WHERE id = 1';
 const TRIGGER = 'CREATE TRIGGER t AFTER INSERT ON x EXECUTE FUNCTION on_insert()';
-const RENAME = 'enter_temporary_schema';
 const FULL_PROBE = 'unseen_change';
 
-/** Each case has the statements of a transaction, and the costly functions that it may call. */
-const CASES: readonly (readonly [name: string, statements: string[], calls: string[]])[] = [
-  ['ON COMMIT DROP', [`${CREATE} ON COMMIT DROP`, INSERT], []],
-  ['ON COMMIT DELETE ROWS', ['CREATE TEMP TABLE IF NOT EXISTS x (a int) ON COMMIT DELETE ROWS', INSERT], []],
-  ['TRUNCATE', ['CREATE TEMP TABLE IF NOT EXISTS x (a int)', 'TRUNCATE x', INSERT], []],
-  ['an index', ['CREATE TEMP TABLE x (a int PRIMARY KEY, b text) ON COMMIT DROP', 'CREATE INDEX ON x (b)'], []],
-  ['DROP', ['DROP TABLE IF EXISTS x', CREATE, INSERT, 'DROP TABLE x'], []],
-  ['AS', ['CREATE TEMP TABLE x ON COMMIT DROP AS SELECT 1 AS a', INSERT], [RENAME]],
-  ['LIKE', ['CREATE TEMP TABLE x (LIKE item INCLUDING INDEXES) ON COMMIT DROP', INSERT], [RENAME]],
-  ['a function', ['SELECT stage()'], []],
+/** Each case has the statements of a transaction. */
+const CASES: readonly (readonly [name: string, statements: string[]])[] = [
+  ['ON COMMIT DROP', [`${CREATE} ON COMMIT DROP`, INSERT]],
+  ['ON COMMIT DELETE ROWS', ['CREATE TEMP TABLE IF NOT EXISTS x (a int) ON COMMIT DELETE ROWS', INSERT]],
+  ['TRUNCATE', ['CREATE TEMP TABLE IF NOT EXISTS x (a int)', 'TRUNCATE x', INSERT]],
+  ['an index', ['CREATE TEMP TABLE x (a int PRIMARY KEY, b text) ON COMMIT DROP', 'CREATE INDEX ON x (b)']],
+  ['DROP', ['DROP TABLE IF EXISTS x', CREATE, INSERT, 'DROP TABLE x']],
+  ['AS', ['CREATE TEMP TABLE x ON COMMIT DROP AS SELECT 1 AS a', INSERT]],
+  ['LIKE', ['CREATE TEMP TABLE x (LIKE item INCLUDING INDEXES) ON COMMIT DROP', INSERT]],
+  ['a function', ['SELECT stage()']],
 ];
-
-/** Everything that the catalogs record about table x, without OIDs. */
-const DESCRIPTION = `
-  SELECT to_jsonb(c) - '{oid,reltype,relfilenode,reltoastrelid,relfrozenxid,relminmxid}'::text[] AS class,
-    (SELECT relnamespace FROM pg_class WHERE oid = c.reltoastrelid) AS toast,
-    ARRAY(SELECT to_jsonb(a) - '{attrelid,attoptions,atthasmissing,attmissingval}'::text[] FROM pg_attribute a
-      WHERE attrelid = c.oid ORDER BY attnum) AS columns,
-    ARRAY(SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = c.oid ORDER BY adnum) AS defaults,
-    ARRAY(SELECT conname || pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = c.oid ORDER BY 1) AS checks,
-    ARRAY(SELECT to_jsonb(t) - '{oid,typrelid,typelem,typarray}'::text[] FROM pg_type t
-      WHERE c.reltype IN (oid, typelem) ORDER BY typname) AS types,
-    ARRAY(SELECT (refobjid, deptype)::text FROM pg_depend WHERE objid = c.oid
-      UNION ALL SELECT (refobjid, deptype)::text FROM pg_shdepend WHERE objid = c.oid ORDER BY 1) AS dependencies
-  FROM pg_class c WHERE oid = 'x'::regclass`;
 
 describe('the cost of temporary tables', () => {
   let cluster: ReplayCluster;
@@ -52,6 +37,8 @@ describe('the cost of temporary tables', () => {
       `CREATE FUNCTION bump() RETURNS int LANGUAGE sql AS '${UPDATE} RETURNING n'`,
       `CREATE FUNCTION on_insert() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ${UPDATE}; RETURN NULL; END'`,
       'CREATE DOMAIN bumped AS int DEFAULT bump()',
+      'CREATE SCHEMA other',
+      `CREATE FUNCTION run_text(text) RETURNS int LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; RETURN 1; END'`,
       `CREATE FUNCTION stage() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${CREATE} ON COMMIT DROP; ${INSERT}; END'`,
       `CREATE FUNCTION edit() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
         AS $$BEGIN UPDATE pg_class SET reloptions = '{fillfactor=50}' WHERE relname ~ 'item$'; END$$`,
@@ -81,27 +68,10 @@ describe('the cost of temporary tables', () => {
 
   async function costlyCalls(...statements: readonly string[]): Promise<string[]> {
     const calls = await growth('SELECT funcname::text, calls::int FROM pg_stat_user_functions', statements);
-    return [RENAME, FULL_PROBE, 'tell_digest', 'tell_new_tables'].filter((name) => (calls.get(name) ?? 0) > 0);
+    return [FULL_PROBE, 'tell_digest', 'tell_new_tables'].filter((name) => (calls.get(name) ?? 0) > 0);
   }
 
-  it.each([
-    ['(a int, "b, c" numeric(5, 2)[] NOT NULL, d text COLLATE "C" NULL -- ,\n)', []],
-    [`(PRIMARY KEY (a, b), a int, b text DEFAULT ')'::text, c date DEFAULT now(), CHECK (a = ANY (ARRAY[1, 2])))`, []],
-    ['(a positive UNIQUE, if item, exclude int CHECK (exclude > z), z int) ON COMMIT DELETE ROWS', []],
-    ['(a int PRIMARY KEY UNIQUE)', [RENAME]],
-    ['(a int, CHECK (a > 0) NOT VALID)', [RENAME]],
-    [`(a int DEFAULT 'a'::text::int)`, [RENAME]],
-    ['(a serial)', [RENAME]],
-  ])('creates %s as CREATE TABLE does', async (definition, calls) => {
-    expect(await costlyCalls(`CREATE TEMP TABLE x ${definition}`)).toEqual(calls);
-    const { rows } = await client.query(DESCRIPTION);
-    await run('DROP TABLE x', 'SET default_tablespace = pg_default');
-    expect(await costlyCalls(`CREATE TEMP TABLE x ${definition}`)).toEqual([RENAME]);
-    expect(rows).toEqual((await client.query(DESCRIPTION)).rows);
-  });
-
   it('needs the TEMPORARY privilege', async () => {
-    await expect(run(`SELECT multimaster.create_empty_temporary('x', '')`)).rejects.toMatchObject({ code: '42501' });
     await cluster.run(`REVOKE TEMPORARY ON DATABASE ${client.database} FROM PUBLIC`);
     await expect(run(CREATE)).rejects.toMatchObject({ code: '42501' });
     await cluster.run(`GRANT TEMPORARY ON DATABASE ${client.database} TO PUBLIC`);
@@ -129,6 +99,29 @@ describe('the cost of temporary tables', () => {
       await expect(run('BEGIN', ...statements, 'COMMIT')).rejects.toThrow('system catalog "pg_class"');
       await run('ROLLBACK');
     }
+  });
+
+  it.each([
+    ['with a cached plan', ['SAVEPOINT s', 'SELECT edit()', 'ROLLBACK TO s', 'SELECT edit()']],
+    ['before RESET ALL', ['SELECT edit()', 'RESET ALL']],
+  ])('refuses a direct write to pg_class %s', async (_name, statements) => {
+    await expect(run('BEGIN', CREATE, ...statements, 'COMMIT')).rejects.toThrow('system catalog "pg_class"');
+  });
+
+  it.each([
+    `UPDATE pg_proc SET prosecdef = true WHERE proname = 'stage'`,
+    `UPDATE pg_type SET typnotnull = true WHERE typname = 'positive'`,
+    `UPDATE pg_namespace SET nspacl = '{}' WHERE nspname = 'other'`,
+  ])('compares digests if the query of a new table runs %s', async (write) => {
+    const create = `CREATE TEMP TABLE x AS SELECT run_text($$${write}$$)`;
+    await expect(run('RESET ROLE', 'BEGIN', create, UPDATE, 'COMMIT')).rejects.toThrow('would differ');
+  });
+
+  it('drops a permanent table with a former temporary name on every node', async () => {
+    await run('RESET ROLE', CREATE, 'DROP TABLE x', 'DROP TABLE IF EXISTS x');
+    await cluster.on(2, 'CREATE TABLE x ()');
+    await run('DROP TABLE IF EXISTS x');
+    expect(await cluster.rows(`SELECT to_regclass('x')`)).toEqual([[null]]);
   });
 
   const hasStandIn = async (): Promise<boolean> =>
@@ -185,10 +178,10 @@ describe('the cost of temporary tables', () => {
     });
     afterAll(() => direct.end());
 
-    it.each(CASES)('is no schema change, and scans no catalog, with %s', async (_name, statements, calls) => {
+    it.each(CASES)('is no schema change, and scans no catalog, with %s', async (_name, statements) => {
       const block = ['BEGIN', ...statements, UPDATE, 'COMMIT'];
       await run(...block, ...block);
-      expect(await costlyCalls(...block)).toEqual(calls);
+      expect(await costlyCalls(...block)).toEqual([]);
       // The transaction's own counters exclude other backends, so the steps of COMMIT are called before it.
       await run('SELECT pg_stat_force_next_flush()', 'BEGIN', ...statements, UPDATE);
       await run('SELECT multimaster.apply_on_commit(false)');

@@ -90,7 +90,6 @@ const FILES: readonly string[] = [
   'monitoring/row-digests.sql',
   'temporary/tables.sql',
   'temporary/on-commit.sql',
-  'temporary/assembly.sql',
   'temporary/catalog-changes.sql',
   'temporary/scopes.sql',
   'temporary/functions.sql',

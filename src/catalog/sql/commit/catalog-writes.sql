@@ -109,11 +109,6 @@ BEGIN
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
-        -- Assembling a temporary table locks pg_class (1259), pg_type (1247) and pg_depend; see temporary/assembly.sql.
-        -- CLUSTER and DISCARD TEMP then change all three, without firing an event trigger.
-        AND (l.catalog IN ('pg_type'::regclass, 'pg_depend'::regclass) AND {{has_had_temporary}}
-          AND {{changedRows(1247)}} > ({{explained_locks}} -> '1247')::bigint
-          AND {{changedRows(1259)}} > ({{explained_locks}} -> '1259')::bigint) IS NOT TRUE
         -- Ignore changes of pg_description after lo_unlink(), which deletes the comment of the large object there.
         AND (l.catalog <> 'pg_description'::regclass
           OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
@@ -124,8 +119,6 @@ BEGIN
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
   IF FOUND THEN
-    -- A cached plan may lock no index, which would let a retry pass.
-    DISCARD PLANS;
     RAISE EXCEPTION 'this change of system catalog "%" cannot be repeated on the other nodes', written
       USING ERRCODE = 'feature_not_supported', DETAIL = 'It was made inside a function or another statement.',
         HINT = CASE written WHEN 'pg_collation'::regclass THEN 'Use CREATE COLLATION for each collation that you need.'

@@ -9,13 +9,16 @@ CREATE OR REPLACE FUNCTION multimaster.defines_only_temporary() RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF current_setting('track_counts') <> 'on' OR multimaster.owners_changed() THEN RETURN false; END IF;
+  -- The lock on pg_namespace does not show a direct write, because renaming the temporary schema takes it too.
+  IF {{changedRows('pg_namespace'::regclass)}} <> {{renames}} THEN RETURN false; END IF;
   PERFORM multimaster.refuse_catalog_writes();
   IF EXISTS (
     SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND CASE
       WHEN l.mode IN ('AccessShareLock', 'RowShareLock', 'SIReadLock') THEN false
-      -- These locks show that a statement was sent to the other nodes, or that pg_class was updated directly.
+      -- These locks show that a statement was sent to the other nodes, or that a catalog was written directly.
+      -- refuse_catalog_writes() misses some direct writes, such as those inside a schema statement.
       WHEN l.mode = 'RowExclusiveLock' THEN l.relation IN ('multimaster.statement'::regclass,
-        'multimaster.replayed_statement'::regclass, 'pg_class_oid_index'::regclass)
+        'multimaster.replayed_statement'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, 'pg_proc'::regclass)
       -- A dropped relation has no definition to compare. If it was permanent, its DROP was sent.
       WHEN pg_table_is_visible(l.relation) IS NULL THEN false
       ELSE NOT EXISTS (
@@ -45,6 +48,17 @@ GRANT EXECUTE ON FUNCTION multimaster.defines_only_temporary() TO PUBLIC;
 -- refuse_catalog_writes() expects, so that this write alone does not make that function read pg_locks.
 PERFORM set_config('multimaster.catalog_rows',
   (coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')::bigint + FOUND::int)::text, true);
+
+-- @define count_rename
+-- PL/pgSQL that follows an UPDATE of the temporary schema's name.
+IF FOUND THEN
+  {{count_own_write}}
+  PERFORM set_config('multimaster.renames', ({{renames}} + 1)::text, true);
+END IF;
+
+-- @define renames
+-- How often the transaction has renamed the temporary schema. RESET ALL and a rollback can only lower this count.
+coalesce(nullif(current_setting('multimaster.renames', true), ''), '0')::bigint
 
 -- @define mark_unattributed_changes
 -- Records that catalog rows may have been changed by a function rather than by a schema statement. After RESET ALL,

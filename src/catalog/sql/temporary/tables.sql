@@ -7,7 +7,7 @@
 --
 -- PostgreSQL recognizes a temporary schema by its name, and creates only true temporary tables there. So the schema is
 -- renamed while the table is created. No other session sees that, because the name is restored before the transaction
--- ends. Most tables are created without that rename (assembly.sql).
+-- ends.
 --
 -- When a client disconnects, its backend waits until its prepared transaction has ended, and then drops the objects in
 -- the schema. After a crash, the next backend that gets the schema drops them.
@@ -36,7 +36,7 @@ DECLARE
   entered name;
 BEGIN
   UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
-  {{count_own_write}}
+  {{count_rename}}
   PERFORM multimaster.explain_locks('{pg_namespace}');
   IF entered IS NULL THEN
     RAISE EXCEPTION 'cannot create temporary tables in this transaction' USING ERRCODE = 'feature_not_supported',
@@ -58,7 +58,7 @@ BEGIN
       USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
   END IF;
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\_%';
-  {{count_own_write}}
+  {{count_rename}}
   PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
 END
 $function$;
@@ -248,7 +248,7 @@ DECLARE
   place text := multimaster.enter_temporary_schema();
   workshop text := 'pgmm_views_' || pg_backend_pid();
   kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relname = name);
-  caller name := {{session_role}};
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
   IF NOT has_database_privilege(caller, current_database(), 'TEMPORARY') THEN
     RAISE insufficient_privilege
