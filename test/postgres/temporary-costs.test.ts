@@ -39,6 +39,8 @@ describe('the cost of temporary tables', () => {
       'CREATE DOMAIN bumped AS int DEFAULT bump()',
       'CREATE SCHEMA other',
       `CREATE FUNCTION run_text(text) RETURNS int LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; RETURN 1; END'`,
+      `CREATE FUNCTION checks_planner() RETURNS int IMMUTABLE LANGUAGE plpgsql
+        AS $$BEGIN ASSERT current_setting('enable_hashjoin') = 'on'; RETURN 1; END$$`,
       `CREATE FUNCTION stage() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${CREATE} ON COMMIT DROP; ${INSERT}; END'`,
       `CREATE FUNCTION edit() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
         AS $$BEGIN UPDATE pg_class SET reloptions = '{fillfactor=50}' WHERE relname ~ 'item$'; END$$`,
@@ -78,14 +80,21 @@ describe('the cost of temporary tables', () => {
   });
 
   it.each([
-    ['CREATE INDEX i ON x (a)', 'CLUSTER x USING i'],
     ['DISCARD TEMP'],
     ['RESET ALL'],
     ['SAVEPOINT s', 'CREATE TEMP TABLE y (a int)', 'ROLLBACK TO s'],
-    ['RESET ROLE', `DO 'BEGIN EXECUTE $$EXPLAIN ANALYZE CREATE TABLE unseen AS SELECT 1$$; END'`],
     ['RESET ROLE', `DO 'BEGIN CREATE TABLE nested (a int); END'`],
   ])('commits a new table with %s (%#)', async (...statements) => {
     await run('BEGIN', `${CREATE} ON COMMIT DROP`, ...statements, UPDATE, 'COMMIT');
+    await cluster.expectSame();
+  });
+
+  // ON COMMIT locks pg_depend, and these statements' changes there then look like a direct write.
+  it.each([
+    ['CREATE INDEX i ON x (a)', 'CLUSTER x USING i'],
+    ['RESET ROLE', `DO 'BEGIN EXECUTE $$EXPLAIN ANALYZE CREATE TABLE unseen AS SELECT 1$$; END'`],
+  ])('commits a new table that has no ON COMMIT clause with %s', async (...statements) => {
+    await run('BEGIN', CREATE, ...statements, UPDATE, 'COMMIT');
     await cluster.expectSame();
   });
 
@@ -122,6 +131,13 @@ describe('the cost of temporary tables', () => {
     await cluster.on(2, 'CREATE TABLE x ()');
     await run('DROP TABLE IF EXISTS x');
     expect(await cluster.rows(`SELECT to_regclass('x')`)).toEqual([[null]]);
+  });
+
+  it("does not pass the proxy's planner settings to an index's function", async () => {
+    await run(`${CREATE} ON COMMIT DELETE ROWS`, 'CREATE INDEX i ON x ((a + checks_planner()))');
+    // The rename discards the index's cached expression.
+    await run('BEGIN', INSERT, 'ALTER INDEX i RENAME TO j');
+    await expect(run('COMMIT')).resolves.toBeUndefined();
   });
 
   const hasStandIn = async (): Promise<boolean> =>

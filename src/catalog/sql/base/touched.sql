@@ -6,6 +6,12 @@
 -- them. The settings apply to callees too, so the function must not run a client's statements.
 SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 
+-- @define plan_by_default
+-- SET clauses that undo `plan_by_key` and `plan_once`, for a callee whose statements may run users' code. That code
+-- would otherwise get poor plans, and keep them for the rest of the session.
+SET enable_seqscan = on SET enable_hashjoin = on SET enable_mergejoin = on SET enable_material = on
+SET plan_cache_mode = auto
+
 -- @define relations_in_use
 -- An array with the OIDs of the relations that the transaction may have written, created or altered.
 ARRAY(

@@ -145,8 +145,8 @@ BEGIN
 END
 $function$;
 
--- Runs a statement without firing event triggers. The statement must change no rows and drop nothing. It
--- must call no code of users, and must lock each relation that it alters.
+-- Runs a statement without firing event triggers. The statement must change no rows and drop no permanent
+-- object. It must call no code of users, and must lock each relation that it alters.
 --
 -- From PostgreSQL 17 on, this function turns off event_triggers, which keeps the session's cached plans. Older
 -- versions use triggers/unobserved.sql. The last resort, execute_quietly(), changes session_replication_role, which

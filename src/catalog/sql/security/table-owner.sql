@@ -189,7 +189,7 @@ $function$;
 -- statement, because those writes would skip triggers and foreign key checks.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly_as(role name, statement text, session_role name DEFAULT NULL)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+SET session_replication_role = replica SET multimaster.quiet = on {{plan_by_default}} AS $function$
 DECLARE
   written text[];
 BEGIN

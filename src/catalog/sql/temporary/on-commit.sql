@@ -17,6 +17,14 @@ BEGIN
 END
 $function$;
 
+-- Runs TRUNCATE with the default planner settings, because rebuilding an index can call the owner's functions.
+CREATE OR REPLACE FUNCTION multimaster.truncate_at_commit(tables text, cascades boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_default}} AS $function$
+BEGIN
+  EXECUTE concat('TRUNCATE ', tables, CASE WHEN cascades THEN ' CASCADE' END);
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.empty_at_commit(emptied regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -40,8 +48,8 @@ BEGIN
   -- not run with all triggers disabled.
   --
   -- CASCADE scans pg_constraint, and is needless for tables without triggers, which no foreign key references.
-  EXECUTE concat('TRUNCATE ', filled,
-    (SELECT ' CASCADE' FROM pg_class c WHERE c.oid = ANY (emptied::oid[]) AND c.relhastriggers LIMIT 1));
+  PERFORM multimaster.truncate_at_commit(filled,
+    EXISTS (SELECT FROM pg_class c WHERE c.oid = ANY (emptied::oid[]) AND c.relhastriggers));
   PERFORM multimaster.note_catalog_locks();
   IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
 END
