@@ -44,9 +44,15 @@ describe.skipIf(installedBin === undefined)('rights in a logical copy', () => {
     const server = { host: postgres.host, port: postgres.port, user: 'postgres' };
     const databases = [name];
     const copy = await LogicalCopy.begin({
-      ...{ server, databases, keys: databases, former: [], node: nodeId(1), rate: Infinity },
+      server,
+      databases,
+      keys: databases,
+      former: [],
+      node: nodeId(1),
+      rate: Infinity,
       environment: { PGHOST: server.host, PGPORT: String(server.port), PGUSER: server.user },
-      ...{ toolsDirectory: installedBin, forMajor: postgres.major },
+      toolsDirectory: installedBin,
+      forMajor: postgres.major,
       pauseCommits: async (_, read) => ({ index: logIndex(1), found: await read() }),
     });
     const target = { server, databases, maintenance: 'postgres', node: nodeId(2), cluster: 'c', stride: 16 };

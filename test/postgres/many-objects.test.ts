@@ -63,8 +63,14 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
 
   const beginCopy = () =>
     LogicalCopy.begin({
-      ...{ server, node: nodeId(1), databases: ['app'], keys: ['app'], former: [], rate: Infinity },
-      ...{ forMajor: postgres.major, toolsDirectory: installedBin },
+      server,
+      node: nodeId(1),
+      databases: ['app'],
+      keys: ['app'],
+      former: [],
+      rate: Infinity,
+      forMajor: postgres.major,
+      toolsDirectory: installedBin,
       environment: { PGHOST: server.host, PGPORT: String(server.port), PGUSER: server.user },
       pauseCommits: async (_, read) => ({ index: logIndex(1), found: await read() }),
     });

@@ -154,7 +154,10 @@ export class Backlog {
       const sample = await queries.sample(slot()).catch((error: unknown) => {
         this.#warn(error, 'could not query the backlog of the decoder');
       });
-      if (sample === undefined || this.#isStopped) return await sleep(TIMES.idlePoll);
+      if (sample === undefined || this.#isStopped) {
+        await sleep(TIMES.idlePoll);
+        return;
+      }
       const isIdle = sample.sent === this.#flushed && sample.flushed === this.#flushed;
       this.#record(sample);
       if (this.#large.size === 0 && this.unread <= CAUGHT_UP) {

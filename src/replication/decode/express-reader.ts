@@ -95,7 +95,10 @@ export class ExpressReader {
     const settings = { ...connection.settings, logical_decoding_work_mem: WORK_MEM };
     const server = await ServerConnection.connect({ ...connection, replication: true, settings });
     this.#server = server;
-    if (this.#isStopped) return server.end();
+    if (this.#isStopped) {
+      server.end();
+      return;
+    }
     const copy = `${EXPRESS_SLOT_PREFIX}${server.pid}`;
     const restartLsn = (await server.query(copySlot(slot, copy))).at(0)?.[0];
     if (typeof restartLsn !== 'string')
