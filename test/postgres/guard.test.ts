@@ -115,7 +115,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     expect((await app.query('SELECT * FROM old')).rows).toHaveLength(10);
   });
 
-  it("keeps the session's plans while it guards a new table, from PostgreSQL 17 on", async () => {
+  it("keeps the session's plans while it guards a new table", async () => {
     const app = await proxied();
     const value = async (sql: string): Promise<unknown> => (await app.query<{ v: unknown }>(sql)).rows[0].v;
     // The planner evaluates an IMMUTABLE function, so a different value reveals a new plan.
@@ -128,10 +128,9 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     const isKept = before === (await value('EXECUTE plan'));
     const eventTriggers = await value(`SELECT current_setting('event_triggers', true) AS v`);
     await app.query('COMMIT');
-    expect({ isKept, eventTriggers }).toBeOneOf([
-      { isKept: true, eventTriggers: 'on' },
-      { isKept: false, eventTriggers: null },
-    ]);
+    expect(isKept).toBe(true);
+    // The setting exists from PostgreSQL 17 on.
+    expect(eventTriggers).toBeOneOf(['on', null]);
     for (const node of [1, 2]) expect(await triggers(node)).toContain('fresh');
     await app.query('DROP TABLE fresh; DROP FUNCTION planned');
   });
