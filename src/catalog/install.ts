@@ -28,7 +28,8 @@ const INCOMPLETE_VERSION = 0;
 export const PUBLICATION = 'pgmm';
 
 const ENSURE_SECRET = fragment('ensure_secret');
-const DETACH_OWN_OBJECTS = fragment('detach_own_objects');
+/** An upgrade drops no relation, and must not lock one; see sql/base/own-relations.sql. */
+const DETACH_FOR_UPGRADE = fragment('detach_own_objects', 'false');
 
 /** Returns the SQL of the given part of every module, each preceded by a comment that names the module. */
 function sections(part: keyof CatalogModule): string[] {
@@ -89,7 +90,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     if (login !== undefined) throw new CatalogError(`${login.why}: ${login.cure}`);
     await refuseFiringOnReplay(client);
     await client.query(ENSURE_SECRET);
-    if (installed?.fingerprint !== FINGERPRINT) await client.query(DETACH_OWN_OBJECTS + INSTALL_SQL);
+    if (installed?.fingerprint !== FINGERPRINT) await client.query(DETACH_FOR_UPGRADE + INSTALL_SQL);
     await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
     await recordInstallation(client, options);
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
@@ -143,7 +144,7 @@ export async function createCatalog(client: ClientBase): Promise<void> {
 export async function uninstallCatalog(client: ClientBase): Promise<void> {
   try {
     await client.query(BEGIN);
-    await client.query(DETACH_OWN_OBJECTS);
+    await client.query(fragment('detach_own_objects', 'true'));
     for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
     await restoreRelations(client);
@@ -232,7 +233,7 @@ async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS
     [trigger.name, trigger.event, `multimaster.${trigger.calls}()`],
   );
   if (rows[0]?.right && rows[0].evtenabled === wanted) return;
-  await client.query(`${DETACH_OWN_OBJECTS} DROP EVENT TRIGGER IF EXISTS ${trigger.name}`);
+  await client.query(`${DETACH_FOR_UPGRADE} DROP EVENT TRIGGER IF EXISTS ${trigger.name}`);
   await client.query(
     `CREATE EVENT TRIGGER ${trigger.name} ON ${trigger.event} EXECUTE FUNCTION multimaster.${trigger.calls}()`,
   );
@@ -257,7 +258,7 @@ async function ensurePublication(client: ClientBase): Promise<void> {
   const found = rows[0];
   if (found.as_wanted === true) return;
   const generated = found.version >= 180_000 ? ', publish_generated_columns = stored' : '';
-  await client.query(`${DETACH_OWN_OBJECTS} DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
+  await client.query(`${DETACH_FOR_UPGRADE} DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
   await client.query(
     `CREATE PUBLICATION ${PUBLICATION} FOR ALL TABLES
      WITH (publish = 'insert, update, delete, truncate', publish_via_partition_root = false${generated})`,

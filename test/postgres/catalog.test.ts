@@ -646,6 +646,35 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await client.query(`ROLLBACK PREPARED 'doubt${count}'`);
   });
 
+  it.each([
+    ['has moved a sequence', `SELECT multimaster.try_lock_sequence('t_id_seq')`],
+    ['has renamed a schema', 'ALTER SCHEMA public RENAME TO renamed'],
+    ['has renamed a type', 'ALTER TYPE mood RENAME TO renamed'],
+    ['has read views', 'SELECT FROM multimaster.nodes, multimaster.subscriptions, pg_prepared_xacts LIMIT 0'],
+    ['has analyzed all tables', 'ANALYZE'],
+  ])('is upgraded beside a prepared transaction that %s', async (_, statement) => {
+    await announced('CREATE TABLE t (id serial PRIMARY KEY)');
+    await announced(`CREATE TYPE mood AS ENUM ('ok')`);
+    await announced('ALTER TYPE mood OWNER TO app');
+    await announced('ALTER SCHEMA public OWNER TO app');
+    await client.query(`UPDATE multimaster.installation SET fingerprint = 'older'`);
+    await client.query(`BEGIN; SET LOCAL multimaster.ddl = 'x'; ${statement}; PREPARE TRANSACTION 'doubt${count}'`);
+    await installCatalog(client, { nodeId: NODE, stride: STRIDE });
+    await client.query(`COMMIT PREPARED 'doubt${count}'`);
+    expect(await column('SELECT fingerprint FROM multimaster.installation')).not.toEqual(['older']);
+  });
+
+  it('replaces an outdated view and its comment during an upgrade', async () => {
+    const read = `SELECT pg_get_viewdef(v) || obj_description(v) FROM to_regclass('multimaster.settings') v`;
+    const current = await column(read);
+    await client.query(`BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL multimaster.installing = on;
+      CREATE OR REPLACE VIEW multimaster.settings AS SELECT '' AS name, '' AS value, '' AS change;
+      COMMENT ON VIEW multimaster.settings IS 'older';
+      UPDATE multimaster.installation SET fingerprint = 'older'; COMMIT`);
+    await installCatalog(client, { nodeId: NODE, stride: STRIDE });
+    expect(await column(read)).toEqual(current);
+  });
+
   it('keeps the password valid that the proxy logs in with, and warns of a new one', async () => {
     const warnings: string[] = [];
     client.on('notice', ({ message = '' }) => warnings.push(message));

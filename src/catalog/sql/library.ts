@@ -4,6 +4,7 @@ import { VALUES } from './values.ts';
 
 /** Every SQL file, in the order of installation. */
 const FILES: readonly string[] = [
+  'base/own-relations.sql',
   'base/schema.sql',
   'base/encodings.sql',
   'security/seal.sql',

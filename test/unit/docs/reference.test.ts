@@ -56,7 +56,7 @@ describe('the reference', () => {
 
   it('describes every view with all its columns', async () => {
     await loadModule();
-    const views = [...source.matchAll(/CREATE OR REPLACE VIEW (multimaster\.\w+) AS([^;]+);/g)];
+    const views = [...source.matchAll(/define_view\('(multimaster\.\w+)', \$view\$([^$]+)\$/g)];
     expect(views.length).toBeGreaterThan(5);
     const missing = views.flatMap(([, view, query]) =>
       columnsOf(query.replaceAll(/\{\{\w+\}\}/g, 'true'))

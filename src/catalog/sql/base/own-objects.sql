@@ -186,8 +186,9 @@ BEGIN
 END
 $do$;
 
--- @export detach_own_objects
--- Removes the proxy's objects from extension plpgsql, so that they can be replaced or dropped.
+-- @export detach_own_objects(with_relations)
+-- Removes the proxy's objects from extension plpgsql, so that they can be dropped. Removing a relation waits for the
+-- transactions that have locked it.
 DO $do$
 DECLARE
   one record;
@@ -196,6 +197,7 @@ BEGIN
     SELECT d.classid, d.objid, i.type, i.identity FROM ({{own_objects}}) o
     JOIN pg_catalog.pg_depend d ON d.classid = o.catalog AND d.objid = o.object AND {{is_membership}},
       pg_catalog.pg_identify_object(d.classid, d.objid, 0) i
+    WHERE {{with_relations}} OR d.classid <> 'pg_catalog.pg_class'::pg_catalog.regclass
   LOOP
     IF one.type = 'publication' THEN
       DELETE FROM pg_catalog.pg_depend d WHERE d.classid = one.classid AND d.objid = one.objid AND {{is_membership}};

@@ -6,7 +6,6 @@
 
 -- @install
 
-CREATE SCHEMA IF NOT EXISTS multimaster;
 COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
 
 CREATE TABLE IF NOT EXISTS multimaster.installation (
@@ -22,7 +21,8 @@ CREATE TABLE IF NOT EXISTS multimaster.identity (
   relation regclass PRIMARY KEY,
   original "char" NOT NULL
 );
-COMMENT ON TABLE multimaster.identity IS 'Tables whose replica identity pgmm changed, and what it was.';
+SELECT multimaster.set_comment('multimaster.identity', NULL,
+  'Tables whose replica identity pgmm changed, and what it was.');
 
 CREATE TABLE IF NOT EXISTS multimaster.sequence (
   sequence regclass PRIMARY KEY,
@@ -36,7 +36,8 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence (
   min bigint NOT NULL,
   max bigint NOT NULL
 );
-COMMENT ON TABLE multimaster.sequence IS 'Sequences as they were defined (anchor, base_*) and as this node has them.';
+SELECT multimaster.set_comment('multimaster.sequence', NULL,
+  'Sequences as they were defined (anchor, base_*) and as this node has them.');
 
 CREATE TABLE IF NOT EXISTS multimaster.membership (
   only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
@@ -44,8 +45,8 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
   node integer NOT NULL,
   log text NOT NULL
 );
-COMMENT ON TABLE multimaster.membership
-  IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
+SELECT multimaster.set_comment('multimaster.membership', NULL,
+  'Which decision log of which node this server belongs to; see docs/reference/identity.md.');
 
 -- Whether the proxy's objects were installed on this server. If a dump has brought the event triggers to another
 -- server, they must do nothing there.

@@ -15,8 +15,8 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.begun ();
-COMMENT ON TABLE multimaster.begun
-  IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
+SELECT multimaster.set_comment('multimaster.begun', NULL,
+  'Always empty. It is read when a schema statement begins, which PostgreSQL counts.');
 
 -- Records the locks on these catalogs as legitimate, so that refuse_catalog_writes() does not mistake them for a
 -- client's direct write. The proxy's functions call this when they write to a catalog.

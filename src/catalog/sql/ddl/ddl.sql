@@ -29,8 +29,8 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
-COMMENT ON TABLE multimaster.statement
-  IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
+SELECT multimaster.set_comment('multimaster.statement', NULL,
+  'Schema statements inside functions and the like, for a moment, on their way to the other nodes.');
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_nested(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

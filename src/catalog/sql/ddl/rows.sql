@@ -20,7 +20,8 @@ BEGIN
   END IF;
 END
 $do$;
-COMMENT ON TABLE multimaster.replayed_statement IS 'Always empty: what is written here runs on the other nodes.';
+SELECT multimaster.set_comment('multimaster.replayed_statement', NULL,
+  'Always empty: what is written here runs on the other nodes.');
 
 CREATE OR REPLACE FUNCTION multimaster.run_on_others(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$

@@ -24,7 +24,8 @@ CREATE TABLE IF NOT EXISTS multimaster.job (
   outcome text,
   ended boolean NOT NULL DEFAULT false
 );
-COMMENT ON TABLE multimaster.job IS 'Statements that every node runs for itself; see "pgmm status".';
+SELECT multimaster.set_comment('multimaster.job', NULL,
+  'Statements that every node runs for itself; see "pgmm status".');
 
 CREATE TABLE IF NOT EXISTS multimaster.job_report (
   job text,

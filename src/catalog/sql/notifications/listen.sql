@@ -8,7 +8,8 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.listening ();
-COMMENT ON TABLE multimaster.listening IS 'Always empty. A transaction that has run LISTEN or UNLISTEN locks it.';
+SELECT multimaster.set_comment('multimaster.listening', NULL,
+  'Always empty. A transaction that has run LISTEN or UNLISTEN locks it.');
 
 -- Returns the transaction's pending LISTEN and UNLISTEN statements. Fails if RESET ALL has discarded them.
 CREATE OR REPLACE FUNCTION multimaster.due_listening() RETURNS text

@@ -5,7 +5,7 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
-COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
+SELECT multimaster.set_comment('multimaster.own_role', NULL, 'The role that the proxy connects as.');
 -- Skip ALTER TABLE if the column exists. Even with IF NOT EXISTS, it would wait for any prepared transaction that has
 -- read the table. The proxy cannot finish such a transaction until this installation is done.
 DO $do$
@@ -16,8 +16,8 @@ BEGIN
   END IF;
 END
 $do$;
-COMMENT ON COLUMN multimaster.own_role.password
-  IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
+SELECT multimaster.set_comment('multimaster.own_role', 'password',
+  'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.');
 
 -- Validates the transaction's change of the proxy's role. A removed or expired password is an error. A new password or
 -- a future expiry causes a warning.

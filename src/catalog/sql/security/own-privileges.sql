@@ -18,8 +18,15 @@ DECLARE
     ) o (owner, privileges), aclexplode(o.privileges) x WHERE x.grantee NOT IN (0, o.owner)));
   objects text;
 BEGIN
-  FOREACH objects IN ARRAY ARRAY['SCHEMA', 'ALL TABLES IN SCHEMA', 'ALL ROUTINES IN SCHEMA'] LOOP
-    EXECUTE format('REVOKE ALL ON %s multimaster FROM %s CASCADE', objects, grantees);
+  FOR objects IN
+    VALUES ('SCHEMA multimaster'), ('ALL ROUTINES IN SCHEMA multimaster')
+    -- REVOKE always updates a table's row in pg_class, and would wait for a prepared transaction that has done so.
+    UNION ALL SELECT 'TABLE ' || c.oid::regclass FROM pg_class c
+    WHERE c.relnamespace = 'multimaster'::regnamespace AND c.relkind IN ('r', 'v')
+      AND (EXISTS (SELECT FROM aclexplode(c.relacl) x WHERE x.grantee <> c.relowner)
+        OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attacl IS NOT NULL))
+  LOOP
+    EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', objects, grantees);
   END LOOP;
 END
 $do$;

@@ -15,7 +15,8 @@ CREATE TABLE IF NOT EXISTS multimaster.guard (
   only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
   proxy text NOT NULL
 );
-COMMENT ON TABLE multimaster.guard IS 'Has a row with the address of the proxy while the guard is on.';
+SELECT multimaster.set_comment('multimaster.guard', NULL,
+  'Has a row with the address of the proxy while the guard is on.');
 
 -- Returns the address of the proxy if the guard refuses this session's writes, and otherwise null.
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text

@@ -30,8 +30,8 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence_block (
   used boolean NOT NULL,
   PRIMARY KEY (sequence, node)
 );
-COMMENT ON TABLE multimaster.sequence_block
-  IS 'The values allocated to each node, equal on all nodes. Node 0 has the values that no node may return.';
+SELECT multimaster.set_comment('multimaster.sequence_block', NULL,
+  'The values allocated to each node, equal on all nodes. Node 0 has the values that no node may return.');
 
 CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
   sequence regclass PRIMARY KEY,
@@ -41,11 +41,12 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
   quiet_low bigint,
   quiet_high bigint
 );
-COMMENT ON TABLE multimaster.sequence_run IS 'The gapless run of values that this server returns, from "first" on.';
-COMMENT ON COLUMN multimaster.sequence_run.filenode
-  IS 'If the sequence has a different filenode, it was restarted, and this row is obsolete.';
-COMMENT ON COLUMN multimaster.sequence_run.quiet_low
-  IS 'Values from quiet_low to quiet_high need no allocation at COMMIT.';
+SELECT multimaster.set_comment('multimaster.sequence_run', NULL,
+  'The gapless run of values that this server returns, from "first" on.');
+SELECT multimaster.set_comment('multimaster.sequence_run', 'filenode',
+  'If the sequence has a different filenode, it was restarted, and this row is obsolete.');
+SELECT multimaster.set_comment('multimaster.sequence_run', 'quiet_low',
+  'Values from quiet_low to quiet_high need no allocation at COMMIT.');
 
 -- Returns the definition of a sequence as positions (values times the sign of the increment).
 CREATE OR REPLACE FUNCTION multimaster.sequence_range(

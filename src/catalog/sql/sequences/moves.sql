@@ -10,7 +10,8 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.sequence_move ();
-COMMENT ON TABLE multimaster.sequence_move IS 'Always empty. Its lock keeps GRANT and moves of sequences apart.';
+SELECT multimaster.set_comment('multimaster.sequence_move', NULL,
+  'Always empty. Its lock keeps GRANT and moves of sequences apart.');
 
 -- Waits for the transactions that have called nextval(), and blocks further calls. The sequence gets a new file, so a
 -- following setval() can be rolled back. The caller must record the new file with note_run(), or roll back.

@@ -11,10 +11,10 @@ CREATE TABLE IF NOT EXISTS multimaster.subscription (
   enabled boolean NOT NULL DEFAULT false,
   tables jsonb NOT NULL DEFAULT '{}'
 );
-COMMENT ON COLUMN multimaster.subscription.id
-  IS 'The OID on this node. Valid only during ALTER SUBSCRIPTION, which may change the name.';
-COMMENT ON COLUMN multimaster.subscription.tables
-  IS 'Maps each table to the "part" of subscription_progress that records its copy; null without copy_data.';
+SELECT multimaster.set_comment('multimaster.subscription', 'id',
+  'The OID on this node. Valid only during ALTER SUBSCRIPTION, which may change the name.');
+SELECT multimaster.set_comment('multimaster.subscription', 'tables',
+  'Maps each table to the "part" of subscription_progress that records its copy; null without copy_data.');
 
 -- Progress is stored in a separate table, so that ALTER SUBSCRIPTION does not conflict with the transactions that apply
 -- changes.
@@ -24,16 +24,17 @@ CREATE TABLE IF NOT EXISTS multimaster.subscription_progress (
   position pg_lsn NOT NULL,
   PRIMARY KEY (key, part)
 );
-COMMENT ON TABLE multimaster.subscription_progress
-  IS 'Commits of the publisher before "position" have been applied: for one table, or for all if "part" is empty.';
+SELECT multimaster.set_comment('multimaster.subscription_progress', NULL,
+  'Commits of the publisher before "position" have been applied: for one table, or for all if "part" is empty.');
 
-CREATE OR REPLACE VIEW multimaster.subscriptions AS
+SELECT multimaster.define_view('multimaster.subscriptions', $view$
 SELECT k.name, k.enabled,
   (SELECT p.position FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = '') AS applied_lsn,
   ARRAY(SELECT t.key FROM jsonb_each_text(k.tables) t WHERE t.value IS NOT NULL AND NOT EXISTS (
     SELECT FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = t.value)
       ORDER BY 1) AS tables_to_copy
-FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND {{is_in_this_database}};
+FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND {{is_in_this_database}}
+$view$);
 
 -- Whether the user has enabled a subscription. The proxy substitutes this function for pg_subscription.subenabled in
 -- clients' queries (sql/enabled-subscriptions.ts).

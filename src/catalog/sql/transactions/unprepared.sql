@@ -6,14 +6,16 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
-COMMENT ON TABLE multimaster.held IS 'An unprepared transaction inserts and deletes a row here before its commit.';
+SELECT multimaster.set_comment('multimaster.held', NULL,
+  'An unprepared transaction inserts and deletes a row here before its commit.');
 CREATE TABLE IF NOT EXISTS multimaster.lent_origin (
   origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
-COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins under which unprepared transactions are committing.';
+SELECT multimaster.set_comment('multimaster.lent_origin', NULL,
+  'Replication origins under which unprepared transactions are committing.');
 
 CREATE TABLE IF NOT EXISTS multimaster.own_kind ();
-COMMENT ON TABLE multimaster.own_kind IS
-  'Always empty. Its scan count shows that a transaction may have created a true temporary object.';
+SELECT multimaster.set_comment('multimaster.own_kind', NULL,
+  'Always empty. Its scan count shows that a transaction may have created a true temporary object.');
 
 -- Records that a statement may create a true temporary object. PostgreSQL refuses to prepare the transaction even if
 -- that statement fails or the object already exists, so the record must survive a rollback to a savepoint. The function
