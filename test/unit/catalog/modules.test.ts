@@ -51,7 +51,7 @@ describe('the catalog modules', () => {
   it('grant privileges only in `grants`, on their own objects, one to a line', () => {
     for (const [name, { install = '', grants = '' }] of Object.entries(MODULES)) {
       expect(install.match(/^GRANT .*/gm), name).toBeNull();
-      const created = [...install.matchAll(/\bCREATE [A-Z ]+ (multimaster[.\w]*)/g)].map(([, object]) => object);
+      const created = namesIn(install, /\b(?:CREATE [A-Z ]+ |define_view\(')(multimaster[.\w]*)/g);
       for (const line of grants.match(/^GRANT .*/gm) ?? []) {
         const object = /^GRANT [A-Z ]+ (multimaster[.\w]*)(?:\([^()]*\))? TO \w+;$/.exec(line)?.[1];
         expect(created, `${name}: ${line}`).toContain(object);

@@ -1,10 +1,11 @@
--- Functions with which the installation defines comments and views. During an upgrade, a prepared transaction may hold
--- a lock on any of the proxy's relations, and it can finish only after the upgrade. COMMENT and CREATE OR REPLACE VIEW
--- would wait for that lock, even if they changed nothing.
+-- Schema `multimaster`, and the functions with which the installation defines comments and views. During an upgrade, a
+-- prepared transaction may hold a lock on any of the proxy's relations, and it can finish only after the upgrade.
+-- COMMENT and CREATE OR REPLACE VIEW would wait for that lock, even if they changed nothing.
 
 -- @install
 
 CREATE SCHEMA IF NOT EXISTS multimaster;
+COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
 
 -- Like COMMENT ON TABLE, VIEW or COLUMN, but takes no lock on the relation.
 CREATE OR REPLACE FUNCTION multimaster.set_comment(relation regclass, column_name name, comment text) RETURNS void
@@ -31,3 +32,7 @@ BEGIN
   DROP VIEW multimaster.model;
 END
 $function$;
+
+-- @grants
+
+GRANT USAGE ON SCHEMA multimaster TO PUBLIC;

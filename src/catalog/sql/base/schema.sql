@@ -1,12 +1,10 @@
--- Schema `multimaster` and its basic tables. Their rows describe only this server, for example its OIDs and its share
+-- The basic tables of schema `multimaster`. Their rows describe only this server, for example its OIDs and its share
 -- of each sequence. Changes to tables of this schema must therefore never be replayed on another node, although the
 -- publication includes them.
 --
 -- Columns use regclass rather than oid, so that a dump contains names instead of OIDs.
 
 -- @install
-
-COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
 
 CREATE TABLE IF NOT EXISTS multimaster.installation (
   only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
@@ -95,5 +93,4 @@ $function$;
 
 -- @grants
 
-GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
