@@ -95,6 +95,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await recordInstallation(client, options);
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
+    await client.query(fragment('list_unknown_code'));
     const isNewNode =
       installed?.node_id !== options.nodeId || !installed.same_system || installed.version === INCOMPLETE_VERSION;
     const budget = new LockBudget(client, async () => {

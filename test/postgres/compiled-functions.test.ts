@@ -8,8 +8,8 @@ import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /**
- * A C function that drops an object. It compiles without PostgreSQL's headers: it reads its arguments from words 4 and
- * 6 of FunctionCallInfo, and PG_MODULE_MAGIC comes from a linked library.
+ * C functions that drop an object and change a type's owner. They compile without PostgreSQL's headers: they read their
+ * arguments from words 4 and 6 of FunctionCallInfo, and PG_MODULE_MAGIC comes from a linked library.
  */
 const SOURCE = `
 void performDeletion(const unsigned *object, int behavior, int flags);
@@ -17,6 +17,12 @@ const int *pg_finfo_erase(void) { static const int version = 1; return &version;
 long erase(const unsigned long *call) {
   unsigned object[] = { call[4], call[6], 0 };
   performDeletion(object, 1, 0);
+  return 1;
+}
+void AlterTypeOwnerInternal(unsigned type, unsigned owner);
+const int *pg_finfo_give(void) { return pg_finfo_erase(); }
+long give(const unsigned long *call) {
+  if (call[4]) AlterTypeOwnerInternal(call[4], call[6]);
   return 1;
 }`;
 
@@ -116,6 +122,30 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
       'ALTER TABLE spare REPLICA IDENTITY USING INDEX spare_id',
     );
     expect(await c.refusal(1, sql)).toBeUndefined();
+  });
+
+  it.each([
+    ['', 'ALTER TABLE host ADD CHECK (give(here(), role) > 0)'],
+    ['', 'CREATE INDEX ON host (give(here(), role))'],
+    ['TEMP', 'CREATE INDEX ON host (give(here(), role))'],
+  ])('cannot change a type on one node, with a %s table in %s', async (kind, sql) => {
+    // The function here() returns the type only on node 2, which has replayed the creation of the C functions.
+    const { port } = new URL(c.cluster.node(2).postgresUri);
+    await c.on(
+      1,
+      `DROP TYPE IF EXISTS mood; CREATE TYPE mood AS ENUM ()`,
+      `CREATE OR REPLACE FUNCTION give(oid, oid) RETURNS int IMMUTABLE LANGUAGE c AS '${join(directory, 'erase.so')}'`,
+      `CREATE OR REPLACE FUNCTION here() RETURNS oid IMMUTABLE LANGUAGE sql
+        AS $$SELECT CASE current_setting('port') WHEN '${port}' THEN to_regtype('public.mood')::oid ELSE 0 END$$`,
+    );
+    await c.on(2, `DROP TABLE IF EXISTS host; CREATE ${kind} TABLE host AS SELECT 'pg_monitor'::regrole::oid AS role`);
+    const refusal = await c.refusal(2, sql, 'INSERT INTO t VALUES (0)');
+    expect(refusal?.message).toContain('type public.mood would differ');
+  });
+
+  it('is listed on every node if it comes from an unknown extension', async () => {
+    const listed = `SELECT DISTINCT p.proname FROM multimaster.unknown_code u JOIN pg_proc p ON p.oid = u.function`;
+    expect(await c.rows(`${listed} WHERE p.proname IN ('crosstab', 'akeys')`)).toEqual([['crosstab']]);
   });
 
   it('reads on a node outside the cluster', async () => {

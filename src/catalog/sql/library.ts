@@ -26,6 +26,7 @@ const FILES: readonly string[] = [
   // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
   // installed. Every function that they call must therefore be installed before the trigger function itself.
   'triggers/unobserved.sql',
+  'ddl/unknown-code.sql',
   'ddl/written-rows.sql',
   'ddl/attached-partitions.sql',
   'commit/catalog-writes.sql',

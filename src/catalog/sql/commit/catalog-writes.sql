@@ -136,6 +136,9 @@ BEGIN
   -- The statement has renamed schema multimaster. Leave it to on_own_check() to raise the error.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   {{await_moves}}
+  IF tg_event = 'ddl_command_end' AND tg_tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE') THEN
+    PERFORM multimaster.record_unknown_code();
+  END IF;
   IF NOT {{is_client}} THEN RETURN; END IF;
   IF tg_event = 'ddl_command_start' THEN
     {{begin_statement}}

@@ -286,7 +286,9 @@ BEGIN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
     PERFORM set_config('multimaster.has_temporary', 'on', false), multimaster.report_temporary_locking(tg_tag);
-    IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'ALTER TABLE') THEN {{mark_unattributed_changes}} END IF;
+    IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'ALTER TABLE', 'CREATE INDEX') THEN
+      {{mark_unattributed_changes}}
+    END IF;
     IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
     IF EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c

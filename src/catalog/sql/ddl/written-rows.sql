@@ -5,7 +5,9 @@
 --
 -- - Either the count is no higher than the number of rows that were found.
 -- - Or all writes were _locked writes_. These are the writes of commands such as ALTER TABLE, which may write a row
---   several times, but lock each relation that they change, and write no types but row types.
+--   several times, but lock each relation that they change, and write no types but row types. Such a command can call
+--   functions, whose writes are counted with its own. This proof is therefore void if the database has an unknown C
+--   function, or if a lock on the catalog shows a direct write.
 --
 -- Without such a proof, the whole catalog is read. That also covers RESET ALL and a rollback to a savepoint, which
 -- reset the settings below but not PostgreSQL's counts. The counts of locked writes are sealed, and an earlier value
@@ -50,6 +52,13 @@ DECLARE
   reported oid[] := {{reported_objects}};
   locked_writes bigint[] := {{locked_writes}};
 BEGIN
+  IF locked_writes <> '{0,0}' THEN
+    -- Above READ COMMITTED, the snapshot can hide a C function that the transaction has called.
+    IF current_setting('transaction_isolation') <> 'read committed' OR multimaster.has_unknown_code() OR EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
+        AND l.relation IN ('pg_class'::regclass, 'pg_type'::regclass)
+    ) THEN locked_writes := '{0,0}'; END IF;
+  END IF;
   {{find_written(classes, pg_class, locked || reported, locked_writes[1], true)}}
   {{find_written(types, pg_type, ARRAY(
     SELECT unnest(ARRAY[t.oid, t.typarray]) FROM pg_type t

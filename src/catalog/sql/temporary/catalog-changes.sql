@@ -27,11 +27,9 @@ BEGIN
         OFFSET 0) END
   ) THEN RETURN false; END IF;
   -- A C function can change catalogs without a lock or a statement, which only the digests detect. That is possible if
-  -- catalogs changed between schema statements, or in a statement that evaluates a query or rewrites a table.
+  -- catalogs changed between schema statements, or in a statement that evaluates a query or an expression.
   IF current_setting('multimaster.unattributed_changes', true) = 'on' THEN
-    IF EXISTS (
-      SELECT FROM pg_proc p WHERE p.oid >= 16384 AND CASE WHEN p.probin IS NOT NULL THEN {{IS_UNKNOWN_CODE}} END
-    ) THEN RETURN false; END IF;
+    IF multimaster.has_unknown_code() THEN RETURN false; END IF;
   END IF;
   -- Flush the statistics after this transaction, so that its counts of changed rows do not carry over to the next.
   PERFORM pg_stat_force_next_flush();
