@@ -49,6 +49,11 @@ export class SessionClaim {
     return this.#isRecalled;
   }
 
+  /** True if a statement since the last `statementsEnded` has needed the whole database. */
+  get runsUnbounded(): boolean {
+    return this.#running.some(({ mode }) => mode === 'any');
+  }
+
   /**
    * Returns true if a statement with these scopes may run now. Otherwise requests the missing scopes, and wakes the
    * session when the answer arrives.

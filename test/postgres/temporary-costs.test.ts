@@ -2,7 +2,7 @@ import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
-import { extended } from './session-raw.ts';
+import { describe as lines, extended, RawClient, send } from './session-raw.ts';
 
 const CREATE = 'CREATE TEMP TABLE x (a int)';
 const INSERT = 'INSERT INTO x VALUES (1)';
@@ -162,6 +162,40 @@ describe('the cost of temporary tables', () => {
       await expect(run('BEGIN', `SET lock_timeout = '1s'`, statement)).rejects.toMatchObject({ code: '55P03' });
     } finally {
       await cluster.on(2, 'ROLLBACK');
+    }
+  });
+
+  it.each([
+    ['simple', [send.query(INSERT)]],
+    ['extended', [send.run(INSERT), send.sync()]],
+  ])('waits for a row lock in a pipeline behind a routine that adds a trigger (%s)', async (_style, insert) => {
+    const { uri, postgresUri } = cluster.cluster.node(1);
+    const { role: user, database } = cluster.cluster;
+    await cluster.run(
+      'CREATE TABLE IF NOT EXISTS gate ()',
+      `CREATE OR REPLACE FUNCTION add_trigger() RETURNS void LANGUAGE plpgsql
+        AS 'BEGIN PERFORM FROM gate; ${TRIGGER}; END'`,
+    );
+    const raw = await RawClient.connect(Number(new URL(uri).port), { user, database });
+    const direct = new pg.Client(postgresUri);
+    await direct.connect();
+    try {
+      await waitFor('the end of earlier stand-ins', async () => !(await hasStandIn()));
+      await direct.query('BEGIN; LOCK gate');
+      raw.send(...[CREATE, 'BEGIN', `SELECT add_trigger(), set_config('lock_timeout', '1s', false)`].map(send.query));
+      await raw.ready(2);
+      const blocked = `SELECT FROM pg_locks WHERE relation = 'gate'::regclass AND NOT granted`;
+      await waitFor('the routine runs', async () => (await direct.query(blocked)).rowCount === 1);
+      // This UPDATE recalls the routine's scope.
+      await cluster.on(2, `BEGIN; ${UPDATE}`);
+      raw.send(...insert);
+      // A round trip through the proxy lets it read the INSERT before the routine continues.
+      await run('SELECT');
+      await direct.query('ROLLBACK');
+      expect(lines(await raw.ready(2)).join()).toContain('55P03');
+    } finally {
+      raw.send(send.terminate());
+      await Promise.all([direct.end(), cluster.on(2, 'ROLLBACK')]);
     }
   });
 

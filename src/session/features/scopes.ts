@@ -6,7 +6,7 @@ import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
-import { locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
+import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
 /**
@@ -34,7 +34,7 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   const analysis = transaction.lease.analyze(classifier, claims, database, context.hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
-  const { names } = context.backend.temporary;
+  const names = harmlessNames(context);
   const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link, names), link.user) ?? [WHOLE_DATABASE];
   if (scopes.some(({ isWeak }) => isWeak === true)) analysis.invalidateIfOld();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;

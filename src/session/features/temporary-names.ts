@@ -1,6 +1,7 @@
 import { GrammarFailure } from '../../sql/grammar.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { parse, type RawStatement } from '../../sql/parser.ts';
+import type { TableNames } from '../../sql/scopes/plan.ts';
 import { MAX_PARSED } from '../../sql/scopes/schema.ts';
 import { maintainedTables, mayAddLocking, mayBeTemporary } from '../../sql/temporary-scopes.ts';
 import { createdRelation } from '../../sql/temporary-tables.ts';
@@ -29,11 +30,20 @@ export function recordTemporaryDdl({ backend }: Context, sql: string): void {
   if (relpersistence === 't') names.add(relname);
 }
 
+const NO_NAMES: TableNames = { has: () => false, isDisabled: true };
+
+/**
+ * Returns the names of the temporary tables whose use needs no scope. There are none behind an unanswered statement
+ * that needs the whole database, because it may be a routine that has yet to report a new trigger on such a table.
+ */
+export const harmlessNames = ({ backend, transaction, isSettled }: Context): TableNames =>
+  !isSettled && transaction.lease.claim?.runsUnbounded === true ? NO_NAMES : backend.temporary.names;
+
 /** Whether a TRUNCATE, DROP TABLE or CREATE INDEX has only names that the session has given to temporary tables. */
-export const namesOnlyTemporary = ({ backend, transaction }: Context, { tables }: StatementKind): boolean =>
+export const namesOnlyTemporary = (context: Context, { tables }: StatementKind): boolean =>
   tables?.mayBeLocal === true &&
-  !transaction.schema.any &&
-  tables.locks.every(({ schema, name }) => mayBeTemporary(schema) && backend.temporary.names.has(name));
+  !context.transaction.schema.any &&
+  tables.locks.every(({ schema, name }) => mayBeTemporary(schema) && harmlessNames(context).has(name));
 
 /** Like `namesOnlyTemporary`, but the transaction's analysis must also show that no permanent table is meant. */
 export function locksOnlyTemporary(context: Context, kind: StatementKind): boolean {
