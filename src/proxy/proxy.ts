@@ -432,6 +432,7 @@ export class Proxy {
         const parts = parseGid(gid);
         return parts?.cluster === cluster.name && parts.node === node && parts.epoch === this.#node.core.epoch;
       },
+      mayCommit: (gid) => this.#node.core.mayCommit(gid),
       isAbandoned: (gid) => parseGid(gid)?.cluster === cluster.name && this.#node.core.isAbandoned(gid),
       victim: (pid) => victims.get(pid),
       waitsForAdvisoryLock: (pid) => this.#commits.advisoryLocks?.isWaiting(pid) === true,

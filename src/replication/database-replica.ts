@@ -597,12 +597,17 @@ export class DatabaseReplica {
     return rows.map(({ gid }) => gid);
   }
 
-  /** Runs ROLLBACK PREPARED. Also succeeds if the transaction is not prepared. */
-  async rollbackPrepared(gid: Gid): Promise<void> {
+  /** Discards the work that was to follow a transaction's commit. */
+  forget(gid: Gid): void {
     this.#options.notifications.forget(gid);
     this.#jobs.forget(gid);
     this.#schema.forget(gid);
     this.#sequenceAllocations.delete(gid);
+  }
+
+  /** Runs ROLLBACK PREPARED. Also succeeds if the transaction is not prepared. */
+  async rollbackPrepared(gid: Gid): Promise<void> {
+    this.forget(gid);
     try {
       await (await this.#rollbackConnection()).query(`ROLLBACK PREPARED ${literal(gid)}`);
     } catch (error) {

@@ -116,6 +116,7 @@ export class LocalReplica {
     });
     this.#own = new OwnTransactions({
       isOwn: options.isOwn,
+      mayCommit: options.mayCommit,
       replays: this.#replays,
       events: options.events,
       protocolVersion: options.database.protocolVersion,
@@ -368,7 +369,7 @@ export class LocalReplica {
   }
 
   async #rollBack(gid: Gid, database: string): Promise<void> {
-    if (await this.#unprepared.rollBack(gid)) return;
+    if (await this.#unprepared.rollBack(gid)) return this.#databases.get(database)?.forget(gid);
     await this.#databases.lost.need(database);
     const replica = this.#databases.getOrFirst(database);
     if (replica === undefined) throw new Error('the local PostgreSQL is not connected');

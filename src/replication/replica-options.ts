@@ -44,6 +44,8 @@ export interface LocalReplicaOptions {
   readonly admission: ServerCheck;
   /** Whether this proxy began the transaction since it last started. */
   readonly isOwn: (gid: Gid) => boolean;
+  /** Whether a transaction that this proxy began is neither aborted nor locally committed. */
+  readonly mayCommit: (gid: Gid) => boolean;
   /** Whether a prepared transaction originated on this node, has no session waiting for it, and can never commit. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly victim: (pid: number) => ConflictVictim | undefined;

@@ -4,7 +4,7 @@ import { DdlMessages } from '../../src/catalog/ddl-message.ts';
 import { checksumRecord, EMPTY_CHECKSUM } from '../../src/commit/checksum.ts';
 import { PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
-import { DDL_PREFIX } from '../../src/postgres/message-prefixes.ts';
+import { DDL_PREFIX, NOTIFY_PREFIX } from '../../src/postgres/message-prefixes.ts';
 import { LocalReplica } from '../../src/replication/local-replica.ts';
 import type { ReplicaEvents } from '../../src/replication/events.ts';
 import { TransactionSpool } from '../../src/replication/decode/spool.ts';
@@ -18,6 +18,8 @@ import { waitFor } from '../support/wait-for.ts';
 const NODE = nodeId(1);
 /** The replica decodes only transactions whose gid has this epoch. */
 const OWN_EPOCH = epoch(9);
+/** The sequence number of a transaction that the core has finished. */
+const ENDED = 777;
 
 describe('the local PostgreSQL', () => {
   let postgres: TestPostgres;
@@ -62,6 +64,7 @@ describe('the local PostgreSQL', () => {
       log: createLogger('silent'),
       admission: { examine: () => Promise.resolve(), adopt: () => Promise.resolve() },
       isOwn: (gid) => parseGid(gid)?.epoch === OWN_EPOCH,
+      mayCommit: (gid) => parseGid(gid)?.sequence !== ENDED,
       isAbandoned: () => false,
       waitsForAdvisoryLock: () => false,
       victim: nothing,
@@ -460,5 +463,26 @@ describe('the local PostgreSQL', () => {
     await client.query('SELECT pg_reload_conf()');
     await waitFor('it is up again', () => events.length === 3);
     expect(events).toEqual(['up', 'down', 'up']);
+  });
+
+  it('keeps no notifications of a transaction that is decoded after its end', async () => {
+    const decoded: string[] = [];
+    const replica = await open({ decoded: (gid) => decoded.push(gid) });
+    replica.start();
+    onTestFinished(() => replica.stop());
+    await waitFor('it is ready', () => replica.isUp && replica.database('postgres')?.unready === undefined);
+    const client = await postgres.connect();
+    onTestFinished(() => client.end());
+    const notifications = replica.notificationsOf('postgres');
+    for (const sequence of [ENDED, ENDED + 1]) {
+      const gid = formatGid({ cluster: 'test', node: NODE, epoch: OWN_EPOCH, sequence, clock: 1 });
+      await client.query('BEGIN');
+      await client.query('SELECT pg_logical_emit_message(true, $1, $2::bytea)', [NOTIFY_PREFIX, Buffer.from('c\0')]);
+      await client.query(`PREPARE TRANSACTION '${gid}'`);
+      await waitFor('it is decoded', () => decoded.includes(gid));
+      await client.query(`ROLLBACK PREPARED '${gid}'`);
+      notifications.committed(gid);
+      expect(notifications.areDue).toBe(sequence !== ENDED);
+    }
   });
 });

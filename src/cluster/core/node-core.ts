@@ -112,6 +112,12 @@ export class NodeCore {
     return origin.coordinator.has(gid) || peers.participant.state(gid) !== undefined;
   }
 
+  /** Whether a transaction that originated on this node is neither aborted nor locally committed. */
+  mayCommit(gid: Gid): boolean {
+    const { queue, state } = this.#node.log;
+    return this.#parts.origin.coordinator.isUndecided(gid) || queue.has(gid) || state.clientPrepared.has(gid);
+  }
+
   /**
    * Whether a locally prepared transaction originated on this node and can never commit. Such a transaction appears if
    * PostgreSQL executes PREPARE TRANSACTION long after the connection broke. The result is true only if:

@@ -6,6 +6,8 @@ import { isUngroupable } from './ungroupable.ts';
 export interface OwnTransactionsOptions {
   /** Whether this proxy began the transaction since it last started. */
   readonly isOwn: (gid: Gid) => boolean;
+  /** Whether a transaction that this proxy began is neither aborted nor locally committed. */
+  readonly mayCommit: (gid: Gid) => boolean;
   /** Checks a local transaction for conflicts with the replays in progress. */
   readonly replays: { ownDecoded(gid: Gid, database: string, data: Uint8Array): void };
   readonly events: Pick<ReplicaEvents, 'decoded'>;
@@ -38,6 +40,14 @@ export class OwnTransactions {
   /** Whether this proxy began the transaction, and no decoder has found it since its last `release`. */
   isAwaited(gid: Gid): boolean {
     return this.#options.isOwn(gid) && !this.#databaseOf.has(gid);
+  }
+
+  /**
+   * False for a transaction that has ended. A decoder still reports such a transaction if it was aborted early, or if a
+   * reconnect has made the decoder start again at the slot's confirmed position.
+   */
+  mayCommit(gid: Gid): boolean {
+    return this.#options.mayCommit(gid);
   }
 
   /** Called by a decoder that has found a transaction. True if its changes are needed. */

@@ -49,7 +49,7 @@ const QUERY_INTERVAL = 100;
 
 /** Creates a decoder that writes one database's local transactions to the spool, where other nodes fetch them. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
-  const { connection, slot, spool, schema, locks, notifications, protocolVersion } = options;
+  const { connection, slot, spool, schema, locks, protocolVersion } = options;
   const { key, own, events, closed, log } = options;
   let nextQueryAt = 0;
   const offerIfPrepared = async (xid: number): Promise<void> => {
@@ -87,20 +87,12 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       },
       decoding: () => events.decoding(key),
       large: (xid) => void offerIfPrepared(xid),
-      ddl: (gid) => schema.add(gid),
-      roles: (gid) => schema.addRoleChange(gid),
-      nestedDdl: (gid) => {
-        schema.add(gid);
-        if (protocolVersion() < NESTED_DDL_SINCE) spool.fail(gid, NESTED_DDL_NEEDS_UPGRADE);
-      },
+      ...commitEffects(options),
       largeObjects: (gid) => {
         if (protocolVersion() < LARGE_OBJECTS_SINCE) spool.fail(gid, LARGE_OBJECTS_NEED_UPGRADE);
       },
       firing: (gid) => {
         if (protocolVersion() < FIRING_SINCE) spool.fail(gid, REPLICA_TRIGGERS_NEED_UPGRADE);
-      },
-      notifies: (gid, messages) => {
-        for (const message of messages) notifications.add(gid, message);
       },
       prepared: (gid, checksum, xid, to, held) => {
         schema.prepared(gid);
@@ -120,6 +112,32 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     },
   });
   return decoder;
+}
+
+/**
+ * Returns the decoder callbacks that register work for a transaction's commit. Only the commit or rollback removes such
+ * an entry, so a transaction that has already ended gets none.
+ */
+function commitEffects(
+  options: SpoolingDecoderOptions,
+): Pick<DecoderOptions['handlers'], 'ddl' | 'nestedDdl' | 'roles' | 'notifies'> {
+  const { own, schema, notifications, spool, protocolVersion } = options;
+  const ddl = (gid: Gid): void => {
+    if (own.mayCommit(gid)) schema.add(gid);
+  };
+  return {
+    ddl,
+    nestedDdl: (gid) => {
+      ddl(gid);
+      if (protocolVersion() < NESTED_DDL_SINCE) spool.fail(gid, NESTED_DDL_NEEDS_UPGRADE);
+    },
+    roles: (gid) => {
+      if (own.mayCommit(gid)) schema.addRoleChange(gid);
+    },
+    notifies: (gid, messages) => {
+      if (own.mayCommit(gid)) for (const message of messages) notifications.add(gid, message);
+    },
+  };
 }
 
 /** Returns the decoder callbacks that fail a transaction whose changes cannot be decoded or sent to the peers. */
