@@ -1,12 +1,11 @@
-import { viewOf } from '../../../runtime/bytes.ts';
 import { Message } from '../../pgoutput/messages.ts';
-import { TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
+import type { TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';
 import { ArrayText } from './array-text.ts';
 import { changeByImage, columnInfo, indexedColumn } from './many-rows.ts';
-import { openImage, RowImages, type RowImage } from './row-images.ts';
+import { forEachImage, RowImages, type RowImage } from './row-images.ts';
 import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';
 
 /**
@@ -15,6 +14,8 @@ import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';
  */
 interface NetChange {
   readonly old: RowImage | undefined;
+  /** A number that the changes with the same `old` share. */
+  readonly oldId: number;
   now: RowImage | undefined;
 }
 
@@ -32,6 +33,8 @@ export class KeylessChanges implements ChangeBatch {
   readonly #netChanges: NetChange[] = [];
   /** The rows that this batch has inserted or updated, by their current image. */
   readonly #byNewImage = new Map<RowImage, NetChange[]>();
+  /** The `oldId` of each image. Images are looked up as they arrive, because `flush` blocks the event loop. */
+  readonly #oldIds = new Map<RowImage | undefined, number>();
   /** The columns that are GENERATED ALWAYS AS IDENTITY, which an UPDATE cannot set. */
   readonly #identityColumns: readonly number[];
   size = 0;
@@ -59,13 +62,17 @@ export class KeylessChanges implements ChangeBatch {
   #apply(): void {
     const { old, new: now } = this.#images;
     const earlier = old === undefined || this.#byNewImage.size === 0 ? undefined : this.#byNewImage.get(old)?.pop();
-    const netChange = earlier ?? { old, now };
+    const netChange = earlier ?? { old, oldId: this.#idOf(old), now };
     netChange.now = now;
     if (earlier === undefined) this.#netChanges.push(netChange);
     if (now === undefined) return;
     const same = this.#byNewImage.get(now);
     if (same === undefined) this.#byNewImage.set(now, [netChange]);
     else same.push(netChange);
+  }
+
+  #idOf(old: RowImage | undefined): number {
+    return this.#oldIds.get(old) ?? this.#oldIds.set(old, this.#oldIds.size).size - 1;
   }
 
   flush(): void {
@@ -76,6 +83,7 @@ export class KeylessChanges implements ChangeBatch {
     this.#change(netChanges.filter(({ old, now }) => old !== undefined && now === undefined));
     this.#change(netChanges.filter(({ old, now }) => old !== undefined && now !== undefined));
     this.#insert(netChanges.filter(({ old, now }) => old === undefined && now !== undefined));
+    this.#oldIds.clear();
   }
 
   #change(netChanges: readonly NetChange[]): void {
@@ -84,14 +92,10 @@ export class KeylessChanges implements ChangeBatch {
     const written = netChanges[0].now === undefined ? [] : columns.filter((i) => !this.#identityColumns.includes(i));
     const newValues = new ImageColumns(written.map((i) => columns.indexOf(i)));
     const oldValues = new ImageColumns([...columns.keys()]);
-    const counts = new Map<RowImage, number>();
-    const ordinals = netChanges.map(({ old = '', now }) => {
-      if (now !== undefined) newValues.add(now);
-      oldValues.add(old);
-      const count = (counts.get(old) ?? 0) + 1;
-      counts.set(old, count);
-      return count;
-    });
+    if (written.length > 0) newValues.addAll(netChanges.map(({ now = '' }) => now));
+    oldValues.addAll(netChanges.map(({ old = '' }) => old));
+    const counts = new Int32Array(this.#oldIds.size);
+    const ordinals = netChanges.map(({ oldId }) => ++counts[oldId]);
     const indexed = indexedColumn(this.table, (i) => oldValues.hasNulls(columns.indexOf(i)));
     const sql = changeByImage(this.table, written, indexed);
     const parameters = [...newValues.take(), ...oldValues.take(), Buffer.from(`{${ordinals.join()}}`)];
@@ -100,11 +104,9 @@ export class KeylessChanges implements ChangeBatch {
 
   #insert(netChanges: readonly NetChange[]): void {
     if (netChanges.length === 0) return;
-    const [text, places, all] = [new CopyText(), new TupleOffsets(), [...this.table.writtenColumns.keys()]];
-    for (const { now = '' } of netChanges) {
-      const bytes = openImage(now, places);
-      text.rowAt(bytes, viewOf(bytes), places, all);
-    }
+    const [text, all] = [new CopyText(), [...this.table.writtenColumns.keys()]];
+    const images = netChanges.map(({ now = '' }) => now);
+    forEachImage(images, (bytes, view, places) => text.rowAt(bytes, view, places, all));
     this.#sink.copy(this.table, text.take());
   }
 }
@@ -113,7 +115,6 @@ export class KeylessChanges implements ChangeBatch {
 class ImageColumns {
   readonly #columns: readonly number[];
   readonly #arrays: readonly ArrayText[];
-  readonly #places = new TupleOffsets();
   readonly #withNulls = new Set<number>();
 
   constructor(columns: readonly number[]) {
@@ -121,9 +122,11 @@ class ImageColumns {
     this.#arrays = columns.map(() => new ArrayText());
   }
 
-  add(image: RowImage): void {
-    const bytes = openImage(image, this.#places);
-    const { starts, ends } = this.#places;
+  addAll(images: readonly RowImage[]): void {
+    forEachImage(images, (bytes, _view, places) => this.#add(bytes, places));
+  }
+
+  #add(bytes: Buffer, { starts, ends }: TupleOffsets): void {
     this.#columns.forEach((column, at) => {
       if (starts[column] >= 0) return this.#arrays[at].range(bytes, starts[column], ends[column]);
       this.#arrays[at].null();

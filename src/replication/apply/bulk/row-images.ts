@@ -1,3 +1,4 @@
+import { viewOf } from '../../../runtime/bytes.ts';
 import { Message } from '../../pgoutput/messages.ts';
 import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 
@@ -12,6 +13,8 @@ const FIRST_ROW = 6;
 const WHOLE_OLD_ROW = 0x4f;
 /** The bytes that precede a value's text: one for its kind, and four for its length. */
 const VALUE_HEADER = 5;
+/** Up to this many bytes, a loop copies a string faster than a call of `Buffer.write`. */
+const SHORT_IMAGE = 32;
 
 /** Reads the rows of changes to a table with REPLICA IDENTITY FULL, one change at a time. */
 export class RowImages {
@@ -75,9 +78,21 @@ export class RowImages {
   }
 }
 
-/** Returns the bytes of an image, and stores the offsets of its values in `places`. */
-export function openImage(image: RowImage, places: TupleOffsets): Buffer {
-  const bytes = Buffer.from(image, 'latin1');
-  places.read(bytes, 0);
-  return bytes;
+/**
+ * Calls `visit` with the offsets of each image's values. The images share one buffer, because a Buffer for each would
+ * cost more than all other work on a short row.
+ */
+export function forEachImage(
+  images: readonly RowImage[],
+  visit: (bytes: Buffer, view: DataView, places: TupleOffsets) => void,
+): void {
+  const bytes = Buffer.allocUnsafe(images.reduce((sum, { length }) => sum + length, 0));
+  const [view, places] = [viewOf(bytes), new TupleOffsets()];
+  let at = 0;
+  for (const image of images) {
+    if (image.length > SHORT_IMAGE) bytes.write(image, at, 'latin1');
+    else for (let i = 0; i < image.length; i++) bytes[at + i] = image.charCodeAt(i);
+    at = places.read(bytes, at);
+    visit(bytes, view, places);
+  }
 }
