@@ -260,6 +260,19 @@ export class Context implements ContextParts {
    */
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
+    this.#recordLocks(mayLock);
+  }
+
+  /**
+   * Records a Bind, which can run user code without an Execute: planning evaluates functions, and FETCH or MOVE can run
+   * the portal. The parameters are those of `willRun`.
+   */
+  willBind(mayLock: boolean, isSet: boolean, words: WordHashes | undefined): void {
+    if (!isSet) this.transaction.fastPath.add(this.classifier.sideEffects, words);
+    this.#recordLocks(mayLock);
+  }
+
+  #recordLocks(mayLock: boolean): void {
     if (mayLock) this.transaction.mark('may have locked');
     if (this.classifier.hidesLocks || this.backend.temporary.hidesLocks) this.transaction.mark('may hide locks');
     if (this.transaction.startLsn === undefined) this.transaction.startsAt(this.locks.position(this.database));

@@ -8,6 +8,8 @@ export class FastPath {
   /** The OIDs of the sequences from which the transaction may have taken values. */
   readonly sequences: number[] = [];
   #sideEffects: HashedSideEffects | undefined;
+  /** The words that were analyzed last. Bind and Execute pass the same array. */
+  #lastWords: WordHashes | undefined;
   #isRuledOut = false;
   #isReliedOn = false;
 
@@ -27,7 +29,8 @@ export class FastPath {
    * the transaction cannot take the fast path.
    */
   add(sideEffects: HashedSideEffects | undefined, words: WordHashes | undefined): void {
-    if (this.#isRuledOut) return;
+    if (this.#isRuledOut || (words === this.#lastWords && this.qualifies(sideEffects))) return;
+    this.#lastWords = words;
     this.#sideEffects ??= sideEffects;
     if (
       words === undefined ||

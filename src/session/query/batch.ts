@@ -1,3 +1,4 @@
+import { isSetting } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
@@ -127,6 +128,8 @@ export class Batch {
         if (prepared.kind.type === 'begin') yield* this.#executor.beforeBlock();
         yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bytes.subarray(start, end)));
         if (this.#sender.failed) return;
+        if (this.#block.state !== 'none')
+          this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
       }

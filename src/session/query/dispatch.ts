@@ -493,6 +493,7 @@ export class Dispatcher {
         const prepared = statements.find(names?.statement ?? '');
         if (this.#lacksLease(boundDemand(prepared, bytes.subarray(start, end))))
           return new Batch(context, context.link.open).run(true);
+        context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
       }

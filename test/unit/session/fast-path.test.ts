@@ -52,6 +52,18 @@ describe('the question whether a transaction wrote', () => {
     }
   });
 
+  it.each([
+    ['SELECT fired()', 'NULL', []],
+    ['SELECT 1 FROM t FOR UPDATE', `'{}'`, ['gid-1 0/10 rows']],
+  ])('counts a Bind of %s without an Execute', async (sql, sequences, carried) => {
+    const batch = [send.parse(sql), send.bind([], '', 'p'), send.run('INSERT INTO v VALUES (1)'), send.sync()];
+    for (const say of [batch, [send.query('BEGIN'), ...batch, send.query('COMMIT')]]) {
+      const bench = benchWithSideEffects();
+      await bench.say(...say);
+      expect([fastPathSequences(bench), bench.carried]).toEqual([sequences, carried]);
+    }
+  });
+
   it('does not use the fast path for statements that ran under two schema versions', async () => {
     const bench = benchWithSideEffects();
     await bench.say(send.query('BEGIN'), send.query('INSERT INTO t VALUES (1)'));
