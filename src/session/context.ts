@@ -274,7 +274,7 @@ export class Context implements ContextParts {
 
   #recordLocks(mayLock: boolean): void {
     if (mayLock) this.transaction.mark('may have locked');
-    if (this.classifier.hidesLocks || this.backend.temporary.hidesLocks) this.transaction.mark('may hide locks');
+    if (this.classifier.hidesLocks) this.transaction.mark('may hide locks');
     if (this.transaction.startLsn === undefined) this.transaction.startsAt(this.locks.position(this.database));
   }
 
@@ -292,6 +292,8 @@ export class Context implements ContextParts {
   get possibleLocks(): PossibleLocks | undefined {
     const { transaction, classifier } = this;
     const from = transaction.startLsn;
+    // Side-effect analysis omits temporary objects, so it cannot rule out their locks.
+    if (from !== undefined && this.backend.temporary.hidesLocks) return { from, onlyRows: false };
     const isInText = transaction.isMarked('may have locked');
     const mayBeHidden =
       transaction.isMarked('may hide locks') || classifier.hidesLocks || classifier.changingSince !== undefined;

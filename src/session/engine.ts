@@ -120,7 +120,10 @@ export class Engine implements ConflictVictim {
         options.onKey(backend.key);
       },
       segmentDone: (segment) => this.#onSegmentDone(segment),
-      temporaryMayLock: () => backend.temporary.names.disable(),
+      temporaryMayLock: () => {
+        backend.temporary.names.disable();
+        backend.temporary.hidesLocks = true;
+      },
     });
     this.#context = new Context({
       ...options,

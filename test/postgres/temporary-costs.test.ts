@@ -199,6 +199,20 @@ describe('the cost of temporary tables', () => {
     }
   });
 
+  it.each([
+    ['CREATE TEMP VIEW v AS SELECT id FROM item WHERE id = 2 FOR UPDATE', 'v'],
+    [
+      `CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1 FROM item WHERE id = 2 FOR UPDATE'`,
+      'pg_temp.f()',
+    ],
+  ])('replays a row lock after a routine ran %s', async (definition, source) => {
+    const locker = async (): Promise<unknown> => (await cluster.on(2, 'SELECT xmax FROM item WHERE id = 2')).rows;
+    await client.query('SELECT run_text($1)', [definition]);
+    const before = await locker();
+    await run('BEGIN', `SELECT * FROM ${source}`, UPDATE, 'COMMIT');
+    expect(await locker()).not.toEqual(before);
+  });
+
   it.each(CASES)('does not ask for the whole database, with %s', async (_name, statements) => {
     await run('BEGIN', ...statements, 'COMMIT');
     await waitFor('the end of earlier stand-ins', async () => !(await hasStandIn()));

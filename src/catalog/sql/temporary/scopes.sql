@@ -1,6 +1,6 @@
 -- A statement on a temporary table needs no scope of the write lease, unless the table has a trigger, a default or the
 -- like that may lock permanent rows (docs/internals/scopes.md). The session does not see the schema statements inside
--- functions, so an event trigger reports such definitions to it.
+-- functions, so an event trigger reports such definitions to it. The session then also searches for locks at COMMIT.
 
 -- @install
 
@@ -12,7 +12,7 @@ DECLARE
   trees text[];
 BEGIN
   IF NOT {{is_client}} THEN RETURN; END IF;
-  IF tag !~ '^(CREATE|ALTER) (TRIGGER|RULE|POLICY|VIEW|DOMAIN|FOREIGN TABLE)$' THEN
+  IF tag !~ '^(CREATE|ALTER) (TRIGGER|RULE|POLICY|VIEW|DOMAIN|FOREIGN TABLE|FUNCTION|PROCEDURE)$' THEN
     trees := ARRAY(
       SELECT e.tree FROM pg_event_trigger_ddl_commands() c, LATERAL (
         SELECT d.adbin::text FROM pg_attrdef d WHERE d.adrelid = c.objid
