@@ -2,8 +2,10 @@ import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { GuardKeeper, switchGuard } from '../../src/catalog/guard.ts';
 import { installCatalog, uninstallCatalog } from '../../src/catalog/install.ts';
+import { forgetLog } from '../../src/cli/restore/new-cluster.ts';
 import { compareSchemas } from '../../src/cli/verify/schema.ts';
 import { closeSnapshots, openSnapshots } from '../../src/cli/verify/snapshot.ts';
+import type { Config } from '../../src/config/schema.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { takeCut } from '../../src/reclone/logical-copy/cut.ts';
 import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
@@ -181,6 +183,11 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
     await installCatalog(app, { ...OPTIONS, nodeId: 2 });
     expect(await value(app, adopted)).toBe(SEQUENCES);
     expect(await value(app, 'SELECT version FROM multimaster.installation')).toBe(1);
+  });
+
+  it('get new sequence blocks after a restore', async () => {
+    await forgetLog({ postgres: { ...server, ssl: 'disable' }, databases: ['app'] } as unknown as Config, [1, 2]);
+    expect(await value(app, 'SELECT count(*)::int FROM multimaster.sequence_block WHERE node = 2')).toBe(SEQUENCES);
   });
 
   it('are prepared for replication, guarded without repeated searches, and restored', async () => {

@@ -24,19 +24,23 @@ DELETE FROM multimaster.membership`;
  * cannot be reused, because a backup of one node does not show which values the other nodes had issued. They are
  * retired by assigning them to node 0, a placeholder that never issues values.
  *
- * The SQL is deterministic, so every restored node computes the same blocks.
+ * The SQL is deterministic, so every restored node computes the same blocks. It commits at intervals, because the lock
+ * table may not have room for all sequences, and must therefore be sent as a query of its own.
  */
 const reallocateSequences = (nodes: readonly number[]): string => `
 DO $do$
 DECLARE
   relation regclass;
   id integer;
+  visited integer := 0;
 BEGIN
   IF NOT ${hasOwnTable('sequence_block')} THEN RETURN; END IF;
   FOR relation IN
     SELECT b.sequence FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence
     WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)
   LOOP
+    visited := visited + 1;
+    IF visited % 50 = 0 THEN COMMIT; END IF;
     CONTINUE WHEN multimaster.free_values(relation, 1) IS NULL;
     UPDATE multimaster.sequence_block
     SET held = (SELECT range_agg(b.held) FROM multimaster.sequence_block b WHERE b.sequence = relation)
@@ -67,6 +71,9 @@ export async function prepareNewCluster(config: Config, { backup, plan }: Restor
 export async function forgetLog(config: Config, ids: readonly number[]): Promise<void> {
   const nodes = ids.toSorted((a, b) => a - b);
   for (const { name } of await readDatabases(config))
-    await inDatabase(config, name, (client) => client.ask(LOCAL + reallocateSequences(nodes)));
+    await inDatabase(config, name, async (client) => {
+      await client.ask(LOCAL);
+      await client.ask(reallocateSequences(nodes));
+    });
   await inDatabase(config, firstDatabase(config), (client) => client.ask(LOCAL + FORGET_LOG));
 }
