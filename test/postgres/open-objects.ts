@@ -38,6 +38,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'note_roles(text)',
     'owners_changed()',
     'pending_cursors()',
+    'probe_with_savepoints(text,boolean,oid[])',
     'due_listening()',
     'refuse_catalog_writes()',
     'refuse_parking(boolean)',
@@ -146,7 +147,6 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   ...group(
     "It checks the caller's transaction. A transaction name that the caller chooses is superseded by the session's.",
     'probe(text,boolean,oid[])',
-    'probe_with_savepoints(text,boolean,oid[])',
     'written(text,boolean)',
   ),
   'dumped_position(oid,bigint,boolean)': 'It changes nothing, and reports only on a sequence that the caller may read.',
