@@ -192,7 +192,7 @@ describe.each(BOTH_VERSIONS)('the schema model, on $name', ({ postgresBin: bin }
     const query = control.query.bind(control) as (sql: unknown) => Promise<unknown>;
     let left = 0;
     const failing = (sql: unknown) => (left-- > 0 ? query(sql) : Promise.reject(new Error('injected')));
-    const spy = vi.spyOn(control, 'query').mockImplementation(failing);
+    const spy = vi.spyOn(control as { query: typeof query }, 'query').mockImplementation(failing);
     for (let allowed = 1; left <= 0; allowed++) {
       left = allowed;
       await Promise.allSettled([model.refresh(oids)]);
