@@ -40,6 +40,7 @@ const FILES: readonly string[] = [
   'roles/renamed-roles.sql',
   'triggers/firing.sql',
   'ddl/chosen-names.sql',
+  'ddl/type-oids.sql',
   'ddl/unreadable-types.sql',
   'temporary/dependencies.sql',
   'ddl/extensions.sql',
