@@ -8,7 +8,7 @@
 -- Returns the types that one statement creates together, in this order: the type, its array type and, for a range, the
 -- multirange type and its array type. A shell type has no array type.
 CREATE OR REPLACE FUNCTION multimaster.type_family(type oid) RETURNS oid[]
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   RETURN (
     SELECT array_remove(array_remove(ARRAY[t.oid, t.typarray, m.oid, m.typarray], NULL), 0)
@@ -19,10 +19,10 @@ $function$;
 
 -- Returns a sentence that says why renumber_type() would refuse these arguments, or null.
 CREATE OR REPLACE FUNCTION multimaster.renumbering_obstacle(type oid, chosen oid[]) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   family oid[] := multimaster.type_family(type);
-  moved oid[] := ARRAY(SELECT u.old FROM unnest(family, chosen) u (old, new) WHERE u.old <> u.new);
+  moved oid[] := {{moved_types}};
   functions oid[] := {{dependents_in(pg_proc, moved)}};
   obstacle text;
 BEGIN
@@ -30,9 +30,8 @@ BEGIN
   IF cardinality(family) IS DISTINCT FROM cardinality(chosen)
     OR cardinality(family) <> (SELECT count(DISTINCT o) FROM unnest(chosen) o WHERE o >= 16384)
   THEN RETURN 'The chosen OIDs do not match the type.'; END IF;
-  -- format_type() reads the catalog cache, so it also finds a type that the snapshot does not show.
   SELECT format('OID %s belongs to type %s.', u.new, format_type(u.new, NULL)) INTO obstacle
-  FROM unnest(family, chosen) u (old, new) WHERE u.old <> u.new AND format_type(u.new, NULL) <> '???';
+  FROM unnest(family, chosen) u (old, new) WHERE u.old <> u.new AND {{is_type(u.new)}};
   IF FOUND THEN RETURN obstacle; END IF;
   SELECT format('It is already used by %s.', pg_describe_object(d.classid, d.objid, d.objsubid)) INTO obstacle
   FROM (
@@ -55,6 +54,44 @@ BEGIN
 END
 $function$;
 
+-- Replaces the OIDs `family` by `chosen` in the given rows of one catalog.
+CREATE OR REPLACE FUNCTION multimaster.replace_type_oids(catalog regclass, places tid[], family oid[], chosen oid[])
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} SET enable_tidscan = on AS $function$
+DECLARE
+  updated bigint;
+BEGIN
+  CASE catalog::text
+    WHEN 'pg_type' THEN
+      UPDATE pg_type SET {{renumbered(oid)}}, {{renumbered(typarray)}}, {{renumbered(typelem)}}
+      WHERE ctid = ANY (places);
+    WHEN 'pg_proc' THEN
+      UPDATE pg_proc SET {{renumbered(prorettype)}}, {{renumbered(provariadic)}},
+        proargtypes = array_to_string(ARRAY(SELECT {{new_oid(a)}} FROM unnest(proargtypes) a), ' ')::oidvector,
+        proallargtypes = nullif(ARRAY(SELECT {{new_oid(a)}} FROM unnest(proallargtypes) a), '{}')
+      WHERE ctid = ANY (places);
+    WHEN 'pg_cast' THEN
+      UPDATE pg_cast SET {{renumbered(castsource)}}, {{renumbered(casttarget)}} WHERE ctid = ANY (places);
+    WHEN 'pg_range' THEN
+      UPDATE pg_range SET {{renumbered(rngtypid)}}, {{renumbered(rngmultitypid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_class' THEN UPDATE pg_class SET {{renumbered(reltype)}} WHERE ctid = ANY (places);
+    WHEN 'pg_enum' THEN UPDATE pg_enum SET {{renumbered(enumtypid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_constraint' THEN UPDATE pg_constraint SET {{renumbered(contypid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_description' THEN UPDATE pg_description SET {{renumbered(objoid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_seclabel' THEN UPDATE pg_seclabel SET {{renumbered(objoid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_init_privs' THEN UPDATE pg_init_privs SET {{renumbered(objoid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_shdepend' THEN UPDATE pg_shdepend SET {{renumbered(objid)}} WHERE ctid = ANY (places);
+    WHEN 'pg_depend' THEN
+      UPDATE pg_depend SET objid = CASE classid WHEN 'pg_type'::regclass THEN {{new_oid(objid)}} ELSE objid END,
+        refobjid = CASE refclassid WHEN 'pg_type'::regclass THEN {{new_oid(refobjid)}} ELSE refobjid END
+      WHERE ctid = ANY (places);
+  END CASE;
+  GET DIAGNOSTICS updated = ROW_COUNT;
+  IF updated <> cardinality(places) THEN
+    RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent change of a new type';
+  END IF;
+END
+$function$;
+
 -- Gives the types of type_family(type) the OIDs `chosen`, in that order. A type that has its chosen OID is left alone.
 -- Raises 55000 if renumbering_obstacle() finds an obstacle. The caller must ensure what the catalogs do not show:
 --
@@ -62,42 +99,49 @@ $function$;
 -- - No open session has known another type under a chosen OID, because PostgreSQL never clears its whole type cache.
 --
 -- Call this function from the last ddl_command_end trigger of CREATE TYPE or CREATE DOMAIN, or as the next statement.
--- Afterwards, pg_event_trigger_ddl_commands() omits the type.
-CREATE OR REPLACE FUNCTION multimaster.renumber_type(type oid, chosen oid[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+-- Afterwards, pg_event_trigger_ddl_commands() omits the type. Returns the catalogs that were written.
+CREATE OR REPLACE FUNCTION multimaster.renumber_type(type oid, chosen oid[]) RETURNS regclass[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   obstacle text := multimaster.renumbering_obstacle(type, chosen);
   family oid[] := multimaster.type_family(type);
-  old oid;
-  new oid;
+  moved oid[] := {{moved_types}};
+  written regclass[] := '{}';
+  catalog regclass;
+  places tid[];
 BEGIN
   IF obstacle IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state
       USING MESSAGE = format('cannot change the OID of type %s', type::regtype), DETAIL = obstacle;
   END IF;
-  FOR old, new IN SELECT * FROM unnest(family, chosen) u (a, b) WHERE u.a <> u.b LOOP
-    UPDATE pg_proc SET {{renumbered(prorettype)}}, {{renumbered(provariadic)}},
-      proargtypes = array_to_string(array_replace(proargtypes::oid[], old, new), ' ')::oidvector,
-      proallargtypes = array_replace(proallargtypes, old, new)
-    WHERE oid = ANY ({{dependents_in(pg_proc, family || chosen)}})
-      AND (old IN (prorettype, provariadic) OR old = ANY (proargtypes) OR old = ANY (proallargtypes));
-    UPDATE pg_cast SET {{renumbered(castsource)}}, {{renumbered(casttarget)}}
-    WHERE oid = ANY ({{dependents_in(pg_cast, ARRAY[old])}});
-    UPDATE pg_class SET reltype = new WHERE oid = (SELECT t.typrelid FROM pg_type t WHERE t.oid = old);
-    UPDATE pg_type SET {{renumbered(oid)}}, {{renumbered(typarray)}}, {{renumbered(typelem)}}
-    WHERE oid = ANY (family || chosen) AND old IN (oid, typarray, typelem);
-    UPDATE pg_enum SET enumtypid = new WHERE enumtypid = old;
-    UPDATE pg_constraint SET contypid = new WHERE contypid = old;
-    UPDATE pg_range SET rngtypid = new WHERE rngtypid = old;
-    UPDATE pg_range SET rngmultitypid = new WHERE rngmultitypid = old;
-    UPDATE pg_description SET objoid = new WHERE objoid = old AND classoid = 'pg_type'::regclass;
-    UPDATE pg_seclabel SET objoid = new WHERE objoid = old AND classoid = 'pg_type'::regclass;
-    UPDATE pg_init_privs SET objoid = new WHERE objoid = old AND classoid = 'pg_type'::regclass;
-    UPDATE pg_depend SET objid = new WHERE classid = 'pg_type'::regclass AND objid = old;
-    UPDATE pg_depend SET refobjid = new WHERE refclassid = 'pg_type'::regclass AND refobjid = old;
-    UPDATE pg_shdepend SET objid = new WHERE classid = 'pg_type'::regclass AND objid = old
-      AND dbid = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database());
+  FOR catalog, places IN
+    SELECT r.tableoid, array_agg(r.ctid) FROM (
+      SELECT tableoid, ctid FROM pg_type WHERE oid = ANY (family) AND ARRAY[oid, typarray, typelem] && moved
+      UNION SELECT tableoid, ctid FROM pg_proc WHERE oid = ANY ({{dependents_in(pg_proc, moved)}})
+      UNION SELECT tableoid, ctid FROM pg_cast WHERE oid = ANY ({{dependents_in(pg_cast, moved)}})
+      UNION SELECT tableoid, ctid FROM pg_class
+        WHERE oid = ANY (ARRAY(SELECT t.typrelid FROM pg_type t WHERE t.oid = ANY (moved)))
+      UNION SELECT tableoid, ctid FROM pg_enum WHERE enumtypid = ANY (moved)
+      UNION SELECT tableoid, ctid FROM pg_constraint WHERE contypid = ANY (moved)
+      UNION SELECT tableoid, ctid FROM pg_range WHERE rngtypid = type AND ARRAY[rngtypid, rngmultitypid] && moved
+      UNION SELECT tableoid, ctid FROM pg_description WHERE {{is_moved(classoid, objoid)}}
+      UNION SELECT tableoid, ctid FROM pg_seclabel WHERE {{is_moved(classoid, objoid)}}
+      UNION SELECT tableoid, ctid FROM pg_init_privs WHERE {{is_moved(classoid, objoid)}}
+      UNION SELECT tableoid, ctid FROM pg_depend WHERE {{is_moved(classid, objid)}}
+      UNION SELECT tableoid, ctid FROM pg_depend WHERE {{is_moved(refclassid, refobjid)}}
+      UNION SELECT tableoid, ctid FROM pg_shdepend WHERE {{is_moved(classid, objid)}}
+        AND dbid = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database())
+    ) r GROUP BY 1
+  LOOP
+    -- Planning an UPDATE locks the catalog's indexes, and those locks are how commit/catalog-writes.sql recognizes a
+    -- client's direct write. So the plan is cached first, in a subtransaction whose rollback releases the locks.
+    {{begin_rolled_back}}
+      PERFORM multimaster.replace_type_oids(catalog, '{}', family, chosen);
+    {{end_rolled_back}}
+    PERFORM multimaster.replace_type_oids(catalog, places, family, chosen);
+    written := written || catalog;
   END LOOP;
+  RETURN written;
 END
 $function$;
 
@@ -112,5 +156,19 @@ ARRAY(
   SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = ANY ({{types}})
     AND d.classid::bigint = '{{catalog}}'::regclass::bigint)
 
+-- @define is_type(oid)
+-- Whether a type has this OID. The catalog cache also finds a type that the snapshot does not show.
+(pg_type_is_visible({{oid}}) IS NOT NULL)
+
+-- @define moved_types
+-- The members of `family` that do not have their OID from `chosen` yet.
+ARRAY(SELECT u.old FROM unnest(family, chosen) u (old, new) WHERE u.old <> u.new)
+
+-- @define is_moved(catalog, object)
+{{catalog}} = 'pg_type'::regclass AND {{object}} = ANY (moved)
+
+-- @define new_oid(old)
+coalesce(chosen[array_position(family, {{old}})], {{old}})
+
 -- @define renumbered(column)
-{{column}} = CASE {{column}} WHEN old THEN new ELSE {{column}} END
+{{column}} = {{new_oid({{column}})}}
