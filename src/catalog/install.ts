@@ -2,12 +2,13 @@ import { createHash } from 'node:crypto';
 import type { ClientBase } from 'pg';
 import { HAS_OWN_SCHEMA, hasOwnTable, REFUSE_FOREIGN_SCHEMA } from './own-schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
+import { literal, quote } from '../runtime/sql-text.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import { LockBudget } from './lock-budget.ts';
 import type { CatalogModule } from './module.ts';
 import { INSTALLING } from './sql/constants.ts';
 import { fragment, MODULES } from './sql/library.ts';
-import { EVENT_TRIGGERS } from './sql/triggers/event-triggers.ts';
+import { EVENT_TRIGGERS, TYPE_TRIGGER } from './sql/triggers/event-triggers.ts';
 
 /** The database is unsuitable for a cluster, or has an installation that this program cannot upgrade. */
 class CatalogError extends Error {
@@ -63,6 +64,8 @@ export interface CatalogOptions {
   readonly stride: number;
   /** Whether the proxy logs in to PostgreSQL with a password. */
   readonly hasPassword?: boolean;
+  /** The setting `type_oids`. The default is `cluster`. */
+  readonly typeOids?: 'cluster' | 'local' | undefined;
 }
 
 interface Installed {
@@ -94,7 +97,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
     await recordInstallation(client, options);
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
-    for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
+    await ensureTriggers(client, options);
     await client.query(fragment('list_unknown_code'));
     const isNewNode =
       installed?.node_id !== options.nodeId || !installed.same_system || installed.version === INCOMPLETE_VERSION;
@@ -146,7 +149,7 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
   try {
     await client.query(BEGIN);
     await client.query(fragment('detach_own_objects', 'true'));
-    for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
+    for (const { name } of EVENT_TRIGGERS.toReversed()) await client.query(dropTrigger(name));
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
     await restoreRelations(client);
     for (const sql of sections('uninstall')) await client.query(sql);
@@ -226,6 +229,24 @@ async function recordInstallation(client: ClientBase, { nodeId, stride }: Catalo
   );
 }
 
+const dropTrigger = (name: string): string => `DROP EVENT TRIGGER IF EXISTS ${quote(name)};`;
+
+/**
+ * Makes TYPE_TRIGGER depend on a trigger that every version knows, so that `pgmm leave` of an older version fails. That
+ * version leaves TYPE_TRIGGER in extension plpgsql, so its DROP SCHEMA would cascade to all PL/pgSQL functions.
+ */
+const PROTECT_TYPE_TRIGGER = `
+INSERT INTO pg_depend SELECT t.tableoid, t.oid, 0, k.tableoid, k.oid, 0, 'n' FROM pg_event_trigger t, pg_event_trigger k
+WHERE t.evtname = '${TYPE_TRIGGER}' AND k.evtname = '${EVENT_TRIGGERS[0].name}'`;
+
+async function ensureTriggers(client: ClientBase, { typeOids }: CatalogOptions): Promise<void> {
+  for (const trigger of EVENT_TRIGGERS) {
+    if (trigger.name !== TYPE_TRIGGER || typeOids !== 'local') await ensureTrigger(client, trigger);
+    else if ((await client.query('SELECT FROM pg_event_trigger WHERE evtname = $1', [TYPE_TRIGGER])).rowCount === 1)
+      await client.query(DETACH_FOR_UPGRADE + dropTrigger(TYPE_TRIGGER));
+  }
+}
+
 async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS)[number]): Promise<void> {
   const wanted = trigger.always ? 'A' : 'O';
   const { rows } = await client.query<{ evtenabled: string; right: boolean }>(
@@ -234,11 +255,15 @@ async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS
     [trigger.name, trigger.event, `multimaster.${trigger.calls}()`],
   );
   if (rows[0]?.right && rows[0].evtenabled === wanted) return;
-  await client.query(`${DETACH_FOR_UPGRADE} DROP EVENT TRIGGER IF EXISTS ${trigger.name}`);
+  // TYPE_TRIGGER may depend on this trigger. It comes last in the list, so it is created again.
+  await client.query(DETACH_FOR_UPGRADE + dropTrigger(TYPE_TRIGGER) + dropTrigger(trigger.name));
+  const name = quote(trigger.name);
+  const when = trigger.tags === undefined ? '' : `WHEN TAG IN (${trigger.tags.map(literal).join(', ')})`;
   await client.query(
-    `CREATE EVENT TRIGGER ${trigger.name} ON ${trigger.event} EXECUTE FUNCTION multimaster.${trigger.calls}()`,
+    `CREATE EVENT TRIGGER ${name} ON ${trigger.event} ${when} EXECUTE FUNCTION multimaster.${trigger.calls}()`,
   );
-  if (trigger.always) await client.query(`ALTER EVENT TRIGGER ${trigger.name} ENABLE ALWAYS`);
+  if (trigger.always) await client.query(`ALTER EVENT TRIGGER ${name} ENABLE ALWAYS`);
+  if (trigger.name === TYPE_TRIGGER) await client.query(PROTECT_TYPE_TRIGGER);
 }
 
 /**

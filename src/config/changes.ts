@@ -71,6 +71,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'reads.outside_cluster': 'reload',
   advisory_locks: 'restart',
   guard: 'restart',
+  type_oids: 'restart',
   'comparison.share': 'reload',
   'comparison.interval': 'reload',
   'apply.sessions': 'restart',

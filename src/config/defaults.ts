@@ -43,6 +43,7 @@ export const DEFAULTS = {
    * The commands that write a new file turn the guard on.
    */
   guard: 'off',
+  type_oids: 'cluster',
   /**
    * `share` is the percentage of one CPU that is spent on comparing the nodes' data. At 1%, about a hundred million
    * rows are compared per day.

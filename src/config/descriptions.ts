@@ -112,6 +112,10 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     "With `on`, which `pgmm init` writes, this node's server refuses writes of ordinary roles and background workers " +
     'that bypass the proxy. With `off`, they succeed on this node alone and are logged. See docs/how-to/guard.md.',
 
+  type_oids:
+    'With `cluster`, a new type gets the same OID on all nodes. With `local`, it keeps the OID that PostgreSQL ' +
+    'assigns. Use the same value on all nodes. See docs/reference/type-oids.md.',
+
   'comparison.share':
     'Percentage of the time in which this node compares its data with that of the other members, which read as much ' +
     'for it. 0 turns the comparison off. See docs/how-to/monitoring.md.',

@@ -182,6 +182,7 @@ export const configSchema = group({
   }).prefault({}),
   advisory_locks: choice(['cluster', 'local']).default(DEFAULTS.advisory_locks),
   guard: choice(['off', 'on']).default(DEFAULTS.guard),
+  type_oids: choice(['cluster', 'local']).default(DEFAULTS.type_oids),
   comparison: group({
     share: integer(0, 100).default(DEFAULTS.comparison.share),
     interval: duration('100ms', '168h').prefault(DEFAULTS.comparison.interval),

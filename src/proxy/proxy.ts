@@ -420,6 +420,7 @@ export class Proxy {
         committers: commit.committers,
         retention: this.#config.retention,
         guard: this.#config.guard === 'on' ? ownClientAddress(this.#config) : undefined,
+        typeOids: this.#config.typeOids,
       },
       order: commit.order,
       neededHistory: () => this.#neededHistory(),

@@ -1,5 +1,5 @@
 import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
-import { clearTemplateRecords, installCatalog, PUBLICATION } from '../catalog/install.ts';
+import { clearTemplateRecords, installCatalog, PUBLICATION, type CatalogOptions } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
 import { SchemaModel } from '../catalog/model/schema-model.ts';
 import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
@@ -90,6 +90,7 @@ export interface DatabaseReplicaOptions {
   readonly retention: Retention;
   /** The proxy's address, which the guard names in its error to a bypassing client. Undefined if the guard is off. */
   readonly guard: string | undefined;
+  readonly typeOids?: CatalogOptions['typeOids'];
   readonly log: Logger;
   readonly own: OwnTransactions;
   readonly events: ReplicaEvents;
@@ -207,7 +208,12 @@ export class DatabaseReplica {
     await admission?.examine(this.#control);
     if (admission !== undefined) await this.refuseOwnStandby();
     if (this.#options.isNew === true) await clearTemplateRecords(this.#control);
-    await installCatalog(this.#control, { nodeId: node, stride, hasPassword: Boolean(this.#control.password) });
+    await installCatalog(this.#control, {
+      nodeId: node,
+      stride,
+      hasPassword: Boolean(this.#control.password),
+      typeOids: this.#options.typeOids,
+    });
     await admission?.adopt(this.#control);
     await switchGuard((sql, values) => this.#control.ask(sql, values), this.#options.guard);
     const oid = (await this.#control.ask<{ oid: number }>(OWN_OID)).rows[0].oid.toString();

@@ -26,6 +26,7 @@ export interface LocalReplicaOptions {
     | 'protocolVersion'
     | 'retention'
     | 'guard'
+    | 'typeOids'
   >;
   /** The order in which decided transactions are committed (docs/internals/commit-order.md). */
   readonly order: 'strict' | 'relaxed';

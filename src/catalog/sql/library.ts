@@ -42,6 +42,8 @@ const FILES: readonly string[] = [
   'ddl/chosen-names.sql',
   'ddl/type-oids.sql',
   'ddl/unreadable-types.sql',
+  'ddl/type-oid-counter.sql',
+  'ddl/new-types.sql',
   'temporary/dependencies.sql',
   'ddl/extensions.sql',
   'ddl/ddl.sql',

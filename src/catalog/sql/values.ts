@@ -13,6 +13,7 @@ import {
   RESERVED_PREFIX,
   SEQUENCES_PREFIX,
   SUBSCRIBED_PREFIX,
+  TYPE_PREFIX,
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -44,7 +45,7 @@ import {
   WRITER_HINT,
 } from './constants.ts';
 import { ALIAS_CLASS, ALIAS_COLUMNS } from './locks/locked-rows.ts';
-import { TRIGGER_NAMES } from './triggers/event-triggers.ts';
+import { TRIGGER_NAMES, TYPE_TRIGGER } from './triggers/event-triggers.ts';
 
 /** Values for placeholders in the .sql files. They are defined here because TypeScript also uses or computes them. */
 export const VALUES: Values = {
@@ -61,6 +62,7 @@ export const VALUES: Values = {
   RESERVED_PREFIX,
   SEQUENCES_PREFIX,
   SUBSCRIBED_PREFIX,
+  TYPE_PREFIX,
   UNCHECKED_PREFIX,
 
   COPY_BLOCKED,
@@ -104,4 +106,5 @@ export const VALUES: Values = {
   SCHEMA_CATALOGS,
   SHARED_ROWS,
   TRIGGER_NAMES,
+  TYPE_TRIGGER,
 };

@@ -130,7 +130,7 @@ SELECT 'event trigger ' || quote_ident(e.evtname), ${all(
   "array_to_string(e.evttags, ',')",
   owner('e.evtowner'),
 )}
-FROM pg_event_trigger e WHERE e.evtname NOT LIKE 'multimaster\\_%'`;
+FROM pg_event_trigger e WHERE e.evtname !~ '^~?multimaster_'`;
 
 const functions = `
 SELECT 'function ' || p.oid::regprocedure AS object, ${all(

@@ -320,17 +320,29 @@ export class ApplyPool {
     }
     this.#sessions[this.#sessions.indexOf(idle)] = standIn;
     this.#running.set(standIn, this.#running.get(idle)!).delete(idle);
-    this.standInSessions.keep(idle);
+    if (idle.needsReplacement) idle.end();
+    else this.standInSessions.keep(idle);
     return standIn;
+  }
+
+  /** Opens a session that can take over like a stand-in's. After a failure, the next replay tries again. */
+  async #connectReplacement(): Promise<ApplySession | undefined> {
+    try {
+      return await this.#connectStandIn();
+    } catch (error) {
+      this.#options.onGrowthFailed(error as Error);
+      return undefined;
+    }
   }
 
   async #run(idle: ApplySession, { gid, source }: Queued): Promise<void> {
     const standIn = this.#options.standIns.take(gid);
+    const successor = standIn ?? (idle.needsReplacement ? this.#connectReplacement() : undefined);
     const running: Running = {
       gid,
       since: performance.now(),
       done: false,
-      isTakingOver: standIn !== undefined,
+      isTakingOver: successor !== undefined,
       isCancelled: false,
       mayBePostponed: standIn === undefined && source.isDecided !== true,
       waitedAt: -Infinity,
@@ -338,7 +350,7 @@ export class ApplyPool {
       cancelling: undefined,
     };
     this.#running.set(idle, running);
-    const session = standIn === undefined ? idle : await this.#takeOver(idle, standIn);
+    const session = successor === undefined ? idle : await this.#takeOver(idle, successor);
     running.isTakingOver = false;
     running.finished = session.apply(gid, source);
     if (running.isCancelled) this.cancel(gid);

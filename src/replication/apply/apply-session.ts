@@ -11,6 +11,7 @@ import { CommitStatements, type GroupMembers } from '../commit/commit-statements
 import type { ReplicaEvents } from '../events.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
+import { NewTypes } from './new-types.ts';
 import { bufferOf, pieces, type RecordSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import type { ReplayMode } from './replay-context.ts';
@@ -109,6 +110,7 @@ export class ApplySession {
   readonly #pipeline: RolePipeline;
   readonly #role: ReplayRole;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
+  readonly #types = new NewTypes();
   readonly #commitStatements: CommitStatements;
   /**
    * The replication origin that marks this session's writes, so that the decoder skips them. PostgreSQL allows only one
@@ -233,6 +235,11 @@ export class ApplySession {
 
   get isClosed(): boolean {
     return this.#isEnded || this.#connection.closed !== undefined;
+  }
+
+  /** Whether the backend's type cache may be outdated, so that a new session must take over. */
+  get needsReplacement(): boolean {
+    return this.#types.needsNewSession;
   }
 
   get pid(): number {
@@ -371,6 +378,7 @@ export class ApplySession {
         pipeline: this.#pipeline,
         waived,
         cache: this.#cache,
+        types: this.#types,
         ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
         nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
         sequences: (content) => this.#options.statements.sequences(gid, content, !mode.isDecided),

@@ -1,4 +1,5 @@
 import type { Batching } from './bulk/bulk-changes.ts';
+import type { NewTypes } from './new-types.ts';
 import type { RolePipeline } from './role-pipeline.ts';
 import type { ReplayRole } from './role.ts';
 import type { SchemaRename } from './schema-names.ts';
@@ -21,6 +22,7 @@ export interface ReplayContext {
   readonly pipeline: Pick<RolePipeline, 'full' | 'room' | 'settle' | 'forget'>;
   readonly waived: WaivedChecks;
   readonly cache: TableCache;
+  readonly types: NewTypes;
   /** Verifies a DDL message and returns the statements to run. Throws a PgError if the signature is invalid. */
   readonly ddl: (content: Buffer, ordinal: number) => ReplayedDdl;
   /**

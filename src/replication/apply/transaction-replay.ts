@@ -15,6 +15,7 @@ import {
   ROWS_PREFIX,
   SEQUENCES_PREFIX,
   SESSION_PREFIX,
+  TYPE_PREFIX,
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -24,6 +25,7 @@ import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
 import { ForeignKeyChecks } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
+import { ScriptRecords } from './new-types.ts';
 import { ParentLookups } from './parent-lookups.ts';
 import { PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
@@ -66,6 +68,12 @@ const CHANGE_LARGE_OBJECT = {
   sql: 'SELECT multimaster.replay_large_object($1::pg_catalog.jsonb, $2::pg_catalog.bytea)',
 };
 
+interface PendingScript {
+  readonly ddl: ReplayedDdl;
+  readonly content: Buffer;
+  readonly following: ScriptRecords;
+}
+
 /**
  * Replays the records of one transaction on the apply session's connection, in order, between BEGIN and PREPARE.
  */
@@ -88,6 +96,8 @@ export class TransactionReplay {
   readonly #notifications = new ReplayedNotifications();
   readonly #views: FilledViews;
   readonly #refill: Refill;
+  /** A statement that runs an extension's script, while the records that follow it are being buffered. */
+  #pendingScript: PendingScript | undefined;
   #nextOrdinal = 0;
   #deferred = false;
   #changesCronJobs = false;
@@ -117,6 +127,12 @@ export class TransactionReplay {
   /** Replays one record. If this returns a promise, the caller must await it before passing the next record. */
   record(bytes: Buffer): Promise<void> | undefined {
     this.records += 1;
+    return this.#replay(bytes);
+  }
+
+  #replay(bytes: Buffer): Promise<void> | undefined {
+    const pending = this.#pendingScript;
+    if (pending !== undefined) return pending.following.add(bytes) ? this.#runScript(pending) : undefined;
     if (this.#refill.isEndedBy(bytes)) this.#endRefill();
     switch (bytes[0]) {
       case Message.relation:
@@ -152,7 +168,7 @@ export class TransactionReplay {
   /** Adds consecutive INSERT records directly to their table's open COPY batch, if they need no foreign key checks. */
   readonly takeRun: TakeRun = (bytes, at) => {
     if (this.changes.bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
-    if (!this.changes.deletes.isEmpty) return at;
+    if (!this.changes.deletes.isEmpty || this.#pendingScript !== undefined) return at;
     const id = readRelationId(bytes, at + 4);
     const table = this.#tables.get(id);
     if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
@@ -402,6 +418,8 @@ export class TransactionReplay {
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
     this.#emitMessage(prefix, content);
     if (prefix === NAMES_PREFIX) this.#role.asProxy.once(CHECK_NAMES, [asBytea(content)]);
+    if (prefix === TYPE_PREFIX)
+      for (const sql of this.#context.types.atMessage(content, this.#isDecided)) this.#role.asProxy.once(sql);
     if (prefix === GENERATED_PREFIX) this.#role.asProxy.once(COMPARE_CHECKSUMS, [asBytea(content)]);
     return undefined;
   }
@@ -419,13 +437,25 @@ export class TransactionReplay {
     // higher ordinal than the previous one, so a copy of an earlier message fails verification.
     const ordinal = Math.max(unverifiedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
-    return this.#runStatement(this.#context.ddl(content, ordinal), content);
+    return this.#onStatement(this.#context.ddl(content, ordinal), content);
   }
 
   async #runNestedDdl(body: Buffer): Promise<void> {
     if (!this.#isDecided && !isUtf8(body)) throw notUtf8('a schema statement');
     const ddl = this.#context.nestedDdl(body, this.#nextOrdinal++);
-    await this.#runStatement(ddl, ddl.message);
+    await this.#onStatement(ddl, ddl.message);
+  }
+
+  async #onStatement(ddl: ReplayedDdl, content: Buffer): Promise<void> {
+    if (ddl.runsScript) this.#pendingScript = { ddl, content: Buffer.from(content), following: new ScriptRecords() };
+    else await this.#runStatement(ddl, content);
+  }
+
+  async #runScript({ ddl, content, following }: PendingScript): Promise<void> {
+    this.#pendingScript = undefined;
+    const statements = this.#context.types.aroundScript(ddl.statements, following.types, this.#isDecided);
+    await this.#runStatement({ ...ddl, statements }, content);
+    for (const record of following.records) await this.#replay(record);
   }
 
   async #runStatement({ statements, renamed, runsScript }: ReplayedDdl, content: Buffer): Promise<void> {
@@ -461,6 +491,7 @@ export class TransactionReplay {
    * gids (`names`) to the WAL in a logical message.
    */
   async finish(names: string): Promise<void> {
+    while (this.#pendingScript !== undefined) await this.#runScript(this.#pendingScript);
     if (this.#refill.isOpen) this.#endRefill();
     this.changes.flush();
     this.#views.close();

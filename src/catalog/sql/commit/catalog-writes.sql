@@ -109,6 +109,12 @@ BEGIN
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
+        -- Renumbering a type locks catalogs that CLUSTER, DISCARD TEMP and CREATE EVENT TRIGGER then change without
+        -- firing an event trigger. It locks no index, so a direct UPDATE or DELETE is still recognized.
+        AND (current_setting('multimaster.repeated_writes', true) <> '' AND NOT EXISTS (
+            SELECT FROM pg_index i WHERE i.indrelid = l.catalog AND {{explained_locks}} ? i.indexrelid::text)
+          AND ({{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
+            OR l.catalog = 'pg_depend'::regclass AND multimaster.changed_event_triggers() IS NOT NULL)) IS NOT TRUE
         -- Ignore changes of pg_description after lo_unlink(), which deletes the comment of the large object there.
         AND (l.catalog <> 'pg_description'::regclass
           OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
@@ -119,6 +125,8 @@ BEGIN
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
   IF FOUND THEN
+    -- A cached plan may lock no index, which would let a retry pass.
+    DISCARD PLANS;
     RAISE EXCEPTION 'this change of system catalog "%" cannot be repeated on the other nodes', written
       USING ERRCODE = 'feature_not_supported', DETAIL = 'It was made inside a function or another statement.',
         HINT = CASE written WHEN 'pg_collation'::regclass THEN 'Use CREATE COLLATION for each collation that you need.'

@@ -360,8 +360,8 @@ BEGIN
   ELSIF tg_tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
     PERFORM multimaster.refuse_firing_on_replay(tg_tag);
     -- Mark the end of the extension's script in the WAL. The proxy emits the same message after a top-level statement,
-    -- but cannot do so for a statement inside a function.
-    PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
+    -- but cannot do so for a statement inside a function. A script can itself contain ALTER EXTENSION.
+    IF right(stack, 2) <> 'ee' THEN PERFORM pg_logical_emit_message(true, 'pgmm:end', ''); END IF;
   END IF;
 END
 $function$;
@@ -441,6 +441,8 @@ BEGIN
   IF tg_tag IN ('ALTER TABLE', 'ALTER INDEX') THEN
     GET DIAGNOSTICS called = PG_CONTEXT;
     only_partition := multimaster.only_changed_partition(called);
+  ELSIF tg_tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
+    PERFORM multimaster.adopt_script_type();
   END IF;
   -- On the origin, refuse unsupported objects, and send the other nodes the object names that PostgreSQL has generated.
   -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.

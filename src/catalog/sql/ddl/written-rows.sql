@@ -3,7 +3,7 @@
 -- The candidates are the relations that the transaction has locked, and the objects that its schema statements have
 -- reported. A C function can write other rows, so PostgreSQL's count of written rows must prove that none is missing:
 --
--- - Either the count is no higher than the number of rows that were found.
+-- - Either the count is no higher than the number of rows that were found, plus the writes of new-types.sql.
 -- - Or all writes were _locked writes_. These are the writes of commands such as ALTER TABLE, which may write a row
 --   several times, but lock each relation that they change, and write no types but row types. Such a command can call
 --   functions, whose writes are counted with its own. This proof is therefore void if the database has an unknown C
@@ -21,8 +21,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $functio
 DECLARE
   objects oid[];
 BEGIN
-  -- Extending a long list after each statement would cost more than one scan at COMMIT.
-  IF length(current_setting('multimaster.reported_objects', true)) > 4000 THEN RETURN; END IF;
+  {{return_if_many_reported}}
   IF tag IN ('GRANT', 'REVOKE') THEN
     -- These commands neither lock nor report their objects, so each word of the query counts as a possible name.
     objects := ARRAY(
@@ -51,6 +50,7 @@ DECLARE
   is_counted boolean := current_setting('track_counts') = 'on';
   reported oid[] := {{reported_objects}};
   locked_writes bigint[] := {{locked_writes}};
+  repeated bigint[] := {{repeated_writes}};
 BEGIN
   IF locked_writes <> '{0,0}' THEN
     -- Above READ COMMITTED, the snapshot can hide a C function that the transaction has called.
@@ -59,22 +59,24 @@ BEGIN
         AND l.relation IN ('pg_class'::regclass, 'pg_type'::regclass)
     ) THEN locked_writes := '{0,0}'; END IF;
   END IF;
-  {{find_written(classes, pg_class, locked || reported, locked_writes[1], true)}}
+  {{find_written(classes, pg_class, locked || reported, locked_writes[1], repeated[1], true)}}
   {{find_written(types, pg_type, ARRAY(
     SELECT unnest(ARRAY[t.oid, t.typarray]) FROM pg_type t
     WHERE t.oid = ANY (reported || ARRAY(SELECT c.reltype FROM {{relations_of(classes)}}))
-  ), locked_writes[2], x.oid >= 16384)}}
-  {{find_written(functions, pg_proc, reported, 0, x.oid >= 16384)}}
-  {{find_written(schemas, pg_namespace, reported, 0, true)}}
+  ), locked_writes[2], repeated[2], x.oid >= 16384)}}
+  {{find_written(functions, pg_proc, reported, 0, repeated[3], x.oid >= 16384)}}
+  {{find_written(schemas, pg_namespace, reported, 0, 0, true)}}
 END
 $function$;
 
--- @define find_written(result, catalog, candidates, locked_count, scanned)
+-- @define find_written(result, catalog, candidates, locked_count, repeats, scanned)
 -- PL/pgSQL that assigns the OIDs of the written rows of a catalog to `result`, which stays null if there were no
 -- writes. If the candidates may be incomplete, it reads all rows `x` that meet the condition `scanned`.
 IF {{row_writes({{catalog}})}} > 0 OR NOT is_counted THEN
   {{result}} := ARRAY(SELECT x.oid FROM {{catalog}} x WHERE x.oid = ANY ({{candidates}}) AND {{is_own_row(x)}});
-  IF (is_counted AND {{row_writes({{catalog}})}} IN (cardinality({{result}}), {{locked_count}})) IS NOT TRUE THEN
+  IF (is_counted AND {{row_writes({{catalog}})}} IN (cardinality({{result}}) + {{repeats}}, {{locked_count}}))
+    IS NOT TRUE
+  THEN
     {{result}} := ARRAY(SELECT x.oid FROM {{catalog}} x WHERE {{scanned}} AND {{is_own_row(x)}});
   END IF;
 END IF;
@@ -84,6 +86,14 @@ END IF;
 
 -- @define reported_objects
 coalesce(nullif(current_setting('multimaster.reported_objects', true), ''), '{}')::oid[]
+
+-- @define return_if_many_reported
+-- Extending a long list after each statement would cost more than one scan at COMMIT.
+IF length(current_setting('multimaster.reported_objects', true)) > 4000 THEN RETURN; END IF;
+
+-- @define repeated_writes
+-- The numbers of rows in pg_class, pg_type and pg_proc that the transaction wrote again to renumber its new types.
+coalesce(nullif(multimaster.get_sealed('repeated_writes', transaction_timestamp()), ''), '{0,0,0}')::bigint[]
 
 -- @define locked_writes
 -- The transaction's counts of locked writes to pg_class and to pg_type.

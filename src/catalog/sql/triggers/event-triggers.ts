@@ -6,7 +6,12 @@ export interface EventTrigger {
   readonly calls: string;
   /** Whether the trigger is ENABLE ALWAYS, and so also fires during replay. Otherwise it fires only on the origin. */
   readonly always: boolean;
+  /** The command tags for which the trigger fires. By default it fires for all. */
+  readonly tags?: readonly string[];
 }
+
+/** The trigger that gives new types their OIDs. The tilde makes it fire after the event triggers of users. */
+export const TYPE_TRIGGER = '~multimaster_90_types';
 
 /**
  * PostgreSQL fires the triggers of an event in the order of their names. A leading underscore sorts before lowercase
@@ -33,6 +38,13 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_60_end', event: 'ddl_command_end', calls: 'on_ddl_end', always: true },
   { name: 'multimaster_70_subscription', event: 'ddl_command_start', calls: 'on_subscription', always: true },
   { name: 'multimaster_71_subscription', event: 'ddl_command_end', calls: 'on_subscription', always: true },
+  {
+    name: TYPE_TRIGGER,
+    event: 'ddl_command_end',
+    calls: 'on_new_type',
+    always: false,
+    tags: ['CREATE TYPE', 'CREATE DOMAIN'],
+  },
 ];
 
 /** The names of the event triggers, as a comma-separated list of SQL literals. */

@@ -1,0 +1,87 @@
+// Replays the messages that carry the OIDs of new types; see catalog/sql/ddl/new-types.sql.
+import { END_PREFIX, TYPE_PREFIX } from '../../postgres/message-prefixes.ts';
+import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
+
+/** The fields of a message that the proxy reads. */
+interface SentType {
+  readonly kind: string;
+  readonly oids: readonly string[];
+  readonly inScript: boolean;
+}
+
+/** The most bytes of changes that are buffered for one script. Types that the script creates later keep their OIDs. */
+const MAX_BUFFERED = 32 * 1024 * 1024;
+/** The number of types that a session remembers. It is then replaced, which bounds the proxy's memory. */
+const MAX_REMEMBERED = 1000;
+
+const read = (content: Buffer): SentType => JSON.parse(content.toString()) as SentType;
+const asText = (content: Buffer): string =>
+  `multimaster.from_utf8(pg_catalog.decode('${content.toString('hex')}', 'hex'))`;
+const call = (name: string, content: Buffer): string =>
+  `SELECT multimaster.${name}(${asText(content)}::pg_catalog.jsonb)`;
+const setScriptTypes = (value: string): string =>
+  `SELECT multimaster.set_sealed('script_types', pg_catalog.now(), ${value})`;
+
+/**
+ * Buffers the records that follow CREATE or ALTER EXTENSION, up to the end of that statement. The statement is replayed
+ * only then, because its script needs the OIDs that the origin chose while running it.
+ */
+export class ScriptRecords {
+  readonly records: Buffer[] = [];
+  /** The contents of the messages about the script's types. */
+  readonly types: Buffer[] = [];
+  #bytes = 0;
+
+  /** Adds a record, and returns whether the statement must be replayed now. */
+  add(bytes: Buffer): boolean {
+    const record = Buffer.from(bytes);
+    this.records.push(record);
+    this.#bytes += record.length;
+    if (record[0] === Message.message) {
+      const { prefix, content } = readLogicalMessage(record);
+      if (prefix === END_PREFIX) return true;
+      if (prefix === TYPE_PREFIX && read(content).inScript) this.types.push(content);
+    }
+    return this.#bytes > MAX_BUFFERED;
+  }
+}
+
+/** Builds the statements with which one apply session gives new types the origin's OIDs. */
+export class NewTypes {
+  /** The OIDs of the ranges and domains that the session has created. */
+  readonly #created = new Set<string>();
+  #hasRepeated = false;
+
+  /**
+   * Whether the session must be replaced. PostgreSQL caches a range's functions and a domain's base type until the
+   * backend exits. If a replay is rolled back and repeated, the type gets the same OID, but those objects may not.
+   */
+  get needsNewSession(): boolean {
+    return this.#hasRepeated || this.#created.size > MAX_REMEMBERED;
+  }
+
+  /** Returns the statements to run when the replay reaches a message. */
+  atMessage(content: Buffer, isDecided: boolean): string[] {
+    return read(content).inScript ? [] : [...this.#register(content, isDecided), call('adopt_type_oids', content)];
+  }
+
+  /** Extends the statements that run an extension's script. `types` has the messages about the script's types. */
+  aroundScript(statements: readonly string[], types: readonly Buffer[], isDecided: boolean): string[] {
+    // Latin-1 preserves every byte, and a name in an SQL_ASCII database need not be valid UTF-8.
+    const list = Buffer.from(`[${types.map((content) => content.toString('latin1')).join()}]`, 'latin1');
+    return [
+      ...types.flatMap((content) => this.#register(content, isDecided)),
+      setScriptTypes(asText(list)),
+      ...statements,
+      setScriptTypes(`''`),
+    ];
+  }
+
+  /** Remembers a type, and returns the check that its OIDs are free. A decided transaction cannot be refused. */
+  #register(content: Buffer, isDecided: boolean): string[] {
+    const { kind, oids } = read(content);
+    this.#hasRepeated ||= this.#created.has(oids[0]);
+    if (kind === 'r' || kind === 'd') this.#created.add(oids[0]);
+    return isDecided ? [] : [call('require_free_type_oids', content)];
+  }
+}

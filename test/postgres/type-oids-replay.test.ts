@@ -1,0 +1,61 @@
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { TYPE_TRIGGER } from '../../src/catalog/sql/triggers/event-triggers.ts';
+import { DDL_PREFIX, TYPE_PREFIX } from '../../src/postgres/message-prefixes.ts';
+import { ApplyPool, type ApplyPoolOptions } from '../../src/replication/apply/apply-pool.ts';
+import { ReplicationPair } from './replication-pair.ts';
+
+let pair: ReplicationPair;
+let pool: ApplyPool;
+let onApplied: ApplyPoolOptions['applied'];
+const errors: Error[] = [];
+
+beforeAll(async () => {
+  pair = await ReplicationPair.start();
+  await pair.b.query(
+    `CREATE EVENT TRIGGER "${TYPE_TRIGGER}" ON ddl_command_end EXECUTE FUNCTION multimaster.on_new_type()`,
+  );
+  pool = await ApplyPool.connect({
+    ...pair.sessionOptions,
+    sessions: 1,
+    originPrefix: 'pgmm_pool_',
+    standIns: { take: () => undefined, forget: () => undefined },
+    roomForStandIns: () => Promise.resolve(0),
+    cancelBackend: () => Promise.resolve(),
+    applied: (gid, result) => onApplied(gid, result),
+    onGrowthFailed: (error) => errors.push(error),
+    closed: (error) => errors.push(error),
+  });
+});
+afterAll(async () => {
+  pool.end();
+  await pair.stop();
+});
+
+const message = (prefix: string, text: string): string =>
+  `SELECT pg_logical_emit_message(true, '${prefix}', $$${text}$$)`;
+
+async function replay(end: 'commit' | 'rollback', ...statements: string[]): Promise<void> {
+  const gid = await pair.prepare(statements);
+  const source = await pair.decoded(gid);
+  const result = await new Promise((resolve) => {
+    onApplied = (_, applied) => resolve(applied);
+    pool.apply(gid, source);
+  });
+  expect(result).toEqual({ type: 'prepared', rows: 0 });
+  await pair[end](gid);
+}
+
+it('replaces an apply session whose type cache describes a range from a rolled-back replay', async () => {
+  const oids = [0, 1, 2, 3].map((n) => String(1e9 + n));
+  const create = [
+    message(DDL_PREFIX, `CREATE COLLATION sorted (locale = 'C')`),
+    message(DDL_PREFIX, 'CREATE TYPE words AS RANGE (subtype = text, collation = sorted)'),
+    message(TYPE_PREFIX, JSON.stringify({ schema: 'public', name: 'words', kind: 'r', oids, inScript: false })),
+    message(DDL_PREFIX, `SELECT 'empty'::words`),
+  ];
+  await replay('rollback', ...create);
+  await replay('commit', ...create);
+  await replay('commit', message(DDL_PREFIX, `SELECT words('a', 'b')`));
+  expect((await pair.b.query(`SELECT 'words'::regtype::oid`)).rows).toEqual([{ oid: 1e9 }]);
+  expect(errors).toEqual([]);
+});
