@@ -103,9 +103,9 @@ function isNeededByModel({ application, query, relation }: Scan, change: string)
     case 'list of functions':
     case 'versions of functions':
       return change.includes('CREATE FUNCTION');
-    // The expressions of any table may call a changed function.
+    // The expressions of any table may call a changed function, or use a changed domain.
     case 'session dependence':
-      return change.includes('CREATE FUNCTION');
+      return /CREATE (FUNCTION|DOMAIN)/.test(change);
     // The full comparison, on which the fast path relies. schema-model.test.ts counts the rows of a refresh without it.
     case 'versions of built-in objects':
     case 'list of types':
