@@ -32,8 +32,8 @@ BEGIN
     FROM pg_get_catalog_foreign_keys() WHERE pktable = 'pg_type'::regclass
     UNION ALL
     SELECT format('SELECT %s FROM %s WHERE %s = 1247', replace(attname, 'class', 'obj'), relname, attname)
-      || CASE relname WHEN 'pg_shdepend' THEN ' AND dbid = (SELECT oid FROM pg_database WHERE datname = current_catalog)'
-        ELSE '' END
+      || CASE relname WHEN 'pg_shdepend'
+        THEN ' AND dbid = (SELECT oid FROM pg_database WHERE datname = current_catalog)' ELSE '' END
     FROM pg_attribute JOIN pg_class c ON c.oid = attrelid WHERE relkind = 'r' AND attname ~ '^(ref)?classo?id$'
     UNION ALL
     SELECT format($q$SELECT (regexp_matches(%I, ':\\w*type\\w* (\\d{5,})', 'gi'))[1]::oid FROM %s$q$, attname, relname)

@@ -48,14 +48,14 @@ async function replay(end: 'commit' | 'rollback', ...statements: string[]): Prom
 it('replaces an apply session whose type cache describes a range from a rolled-back replay', async () => {
   const oids = [0, 1, 2, 3].map((n) => String(1e9 + n));
   const create = [
-    message(DDL_PREFIX, `CREATE COLLATION sorted (locale = 'C')`),
-    message(DDL_PREFIX, 'CREATE TYPE words AS RANGE (subtype = text, collation = sorted)'),
+    message(DDL_PREFIX, 'CREATE TABLE word (letters text)'),
+    message(DDL_PREFIX, 'CREATE TYPE words AS RANGE (subtype = word)'),
     message(TYPE_PREFIX, JSON.stringify({ schema: 'public', name: 'words', kind: 'r', oids, inScript: false })),
-    message(DDL_PREFIX, `SELECT 'empty'::words`),
+    message(DDL_PREFIX, 'SELECT isempty(words(NULL, NULL))'),
   ];
   await replay('rollback', ...create);
   await replay('commit', ...create);
-  await replay('commit', message(DDL_PREFIX, `SELECT words('a', 'b')`));
+  await replay('commit', message(DDL_PREFIX, `SELECT 'empty'::words`));
   expect((await pair.b.query(`SELECT 'words'::regtype::oid`)).rows).toEqual([{ oid: 1e9 }]);
   expect(errors).toEqual([]);
 });

@@ -81,6 +81,15 @@ describe.each(BOTH_VERSIONS)('type OIDs on one server of $name', ({ postgresBin:
     },
   );
 
+  it('leave no write lock on an index of a catalog, which would hide direct writes', async () => {
+    await client.query('BEGIN; DISCARD PLANS');
+    await run('CREATE TYPE locking AS (n int)');
+    const locks = await client.query(`SELECT indexrelid::regclass FROM pg_locks JOIN pg_index ON indexrelid = relation
+      WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relation < 16384`);
+    await client.query('ROLLBACK');
+    expect(locks.rows).toEqual([]);
+  });
+
   it('follow the setting', async () => {
     await installCatalog(admin, { ...NODE, typeOids: 'local' });
     await run('CREATE TYPE unshared AS ENUM ()');
