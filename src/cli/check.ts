@@ -15,6 +15,7 @@ import { failed, ok, warning } from './check/result.ts';
 import type { CheckResult } from './check/result.ts';
 import { checkServer } from './check/server.ts';
 import { checkDatabaseCount } from './check/sizes.ts';
+import { checkTypeOids } from './check/type-oids.ts';
 import { adviseOnAccess } from '../proxy/access-check.ts';
 import { PgError } from '../runtime/errors.ts';
 import { configOption } from './config-option.ts';
@@ -39,6 +40,8 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
           ...(await checkReferee(config)),
           ...(isWitness(config) ? [ok('PostgreSQL', 'none: a witness needs no server')] : await checkPostgres(config)),
         ];
+        const isConnected = results.some(({ name, status }) => name === 'connection' && status === 'ok');
+        if (isConnected) results.push(...(await checkTypeOids(config, options.config)));
       } catch (error) {
         if (!(error instanceof ConfigError)) throw error;
         results = [failed('configuration', error.message, 'Correct the settings named above.')];

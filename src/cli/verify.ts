@@ -5,13 +5,14 @@ import { fixesFor } from './verify/fixes.ts';
 import { compareDatabases } from './verify/databases.ts';
 import { compareOrder } from './verify/order.ts';
 import { formatReport } from './verify/report.ts';
-import type { Difference, VerifyReport } from './verify/report.ts';
+import type { Difference, VerifyReport, Warning } from './verify/report.ts';
 import { compareSchemas } from './verify/schema.ts';
 import { closeSnapshots, explainFailure, Interrupted, openSnapshots } from './verify/snapshot.ts';
 import { checkState } from './verify/state.ts';
 import { compareTables } from './verify/tables.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/targets.ts';
 import type { Targets } from './verify/targets.ts';
+import { compareTypeOids, readNodeTypes, TYPE_OID_RISK, typeOidFix, type NodeTypes } from './verify/type-oids.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
 export type { Difference, VerifyReport } from './verify/report.ts';
@@ -104,12 +105,16 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
   const { targets } = all;
   const { common: databases, differences: missing } = await compareDatabases(all);
   const differences: Difference[] = [...missing];
+  const warnings: Warning[] = [];
+  let types: NodeTypes[] = [];
   const notes: string[] = [];
   const compared: VerifyReport['databases'][number][] = [];
   for (const [index, name] of databases.entries()) {
     const snapshots = await openSnapshots(targets, name, waitMs);
     try {
       const schema = await compareSchemas(snapshots);
+      types = await Promise.all(snapshots.map((one) => readNodeTypes(one.name, one.client)));
+      warnings.push(...compareTypeOids(name, types));
       const data = await compareTables(snapshots, options.rowLimit);
       differences.push(...[...schema.differences, ...data.differences].map((one) => ({ ...one, database: name })));
       notes.push(...[...schema.notes, ...data.notes].map((note) => `${name}: ${note}`));
@@ -126,13 +131,18 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
       await closeSnapshots(snapshots);
     }
   }
+  const cures = fixesFor(differences, all.playground);
+  // While the data differs, the operator must choose the donor, because a reclone discards a node's version.
+  if (warnings.length > 0 && differences.length === 0)
+    cures.push(`${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
   return {
     same: differences.length === 0,
     nodes: targets.map(({ name }) => name),
     databases: compared,
     differences,
+    warnings,
     notes,
-    cures: all.isCluster ? fixesFor(differences, all.playground) : [],
+    cures: all.isCluster ? cures : [],
   };
 }
 

@@ -1,7 +1,6 @@
-import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { chooseDatabases, findDatabases } from '../../replication/databases/known-databases.ts';
 import type { Difference } from './report.ts';
-import { failureAt } from './targets.ts';
+import { withTarget } from './targets.ts';
 import type { Target, Targets } from './targets.ts';
 
 /** Returns the replicated databases that exist on all nodes. Reports a difference if any node lacks a database. */
@@ -18,16 +17,10 @@ export async function compareDatabases({
   return { common, differences: [{ kind: 'schema', object: 'databases', nodes }] };
 }
 
-async function listDatabases(target: Target, databases: readonly string[]): Promise<string[]> {
-  const client = new LosslessClient({ ...target.connection(databases[0]), application_name: 'pgmm verify' });
-  client.on('error', () => undefined);
-  try {
-    await client.connect();
+/** Returns the names of a node's replicated databases. `databases` is the setting of that name. */
+export function listDatabases(target: Target, databases: readonly string[]): Promise<string[]> {
+  return withTarget(target, databases[0], async (client) => {
     const found = await findDatabases({ ask: (query, values) => client.query(query, values) });
     return chooseDatabases(found, databases).map(({ name }) => name);
-  } catch (error) {
-    throw failureAt(target, databases[0], error);
-  } finally {
-    await client.end().catch(() => undefined); // Fails only if the connection is already closed.
-  }
+  });
 }

@@ -33,26 +33,36 @@ export function fixesFor(differences: readonly Difference[], playground?: string
  * replicate exists on only one node.
  */
 function recloneFixes(differences: readonly Difference[], playground?: string): string[] {
-  const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];
-  const alike = (one: string): string[] =>
-    all.filter((other) => differences.every(({ nodes }) => nodes[one] === nodes[other]));
-  const groups = all.map(alike).filter(([first], i) => first === all[i]);
-  // In a playground, the command must name the node's configuration file. With the default file, it would replace the
-  // data of a real node on the same machine.
-  const reclone = (node: string, donor: string): string =>
-    commandText(`reclone --from ${donor} --wait`, playground && join(playground, `node${node}`, 'pgmm.yaml'));
   const keep = (group: readonly string[]): string => {
-    const steps = all
-      .filter((one) => !group.includes(one))
-      .map((one) => `on ${one} run "${reclone(idOf(one), idOf(group[0]))}"`);
-    return `to keep the data of ${listed(group)}: ${steps.join(', then ')}`;
+    const others = nodesOf(differences).filter((one) => !group.includes(one));
+    return `to keep the data of ${listed(group)}: ${recloneSteps(others, group[0], playground)}`;
   };
   return [
     'decide from the differences which nodes have the correct data; a majority can be wrong',
     'save any data that only the other nodes have, and write it through a proxy after one of the following',
-    ...groups.map(keep),
+    ...groupAlike(differences).map(keep),
   ];
 }
 
+/** Divides the nodes into groups whose members agree on every object. */
+export function groupAlike(objects: readonly Pick<Difference, 'nodes'>[]): string[][] {
+  const all = nodesOf(objects);
+  const alike = (one: string): string[] =>
+    all.filter((other) => objects.every(({ nodes }) => nodes[one] === nodes[other]));
+  return all.map(alike).filter(([first], i) => first === all[i]);
+}
+
+/** Returns the instruction to reclone `nodes` from `donor`, one after the other. */
+export function recloneSteps(nodes: readonly string[], donor: string, playground?: string): string {
+  // In a playground, the command must name the node's configuration file. With the default file, it would replace the
+  // data of a real node on the same machine.
+  const reclone = (node: string): string =>
+    commandText(`reclone --from ${idOf(donor)} --wait`, playground && join(playground, `node${node}`, 'pgmm.yaml'));
+  return nodes.map((one) => `on ${one} run "${reclone(idOf(one))}"`).join(', then ');
+}
+
+const nodesOf = (objects: readonly Pick<Difference, 'nodes'>[]): string[] => [
+  ...new Set(objects.flatMap(({ nodes }) => Object.keys(nodes))),
+];
 const idOf = (name: string): string => name.replace('node ', '');
 const listed = (names: readonly string[]): string => [...new Set(names)].join(', ');

@@ -10,6 +10,16 @@ export interface Difference {
   readonly rows?: readonly RowDifference[];
 }
 
+/** A type whose OIDs differ between the nodes. The nodes still count as the same. */
+export interface Warning {
+  readonly kind: 'type OID';
+  readonly database: string;
+  /** The qualified name of the type. */
+  readonly object: string;
+  /** The OIDs on each node, by node name. */
+  readonly nodes: Readonly<Record<string, string>>;
+}
+
 export interface RowDifference {
   readonly row: string;
   /** The number of copies of the row on each node, by node name. */
@@ -28,13 +38,14 @@ export interface VerifyReport {
     readonly commits: number;
   }[];
   readonly differences: readonly Difference[];
+  readonly warnings: readonly Warning[];
   /** Notes on the objects that were not compared, with the reasons. */
   readonly notes: readonly string[];
   /** The suggested fixes. Empty unless the servers are known to be the nodes of a cluster. */
   readonly cures: readonly string[];
 }
 
-/** Formats the report as text: one line per difference, followed by its nodes and rows. */
+/** Formats the report as text: one line per warning or difference, followed by its nodes and rows. */
 export function formatReport(report: VerifyReport): string[] {
   const lines: string[] = [];
   for (const { name, tables, rows, objects, commits } of report.databases) {
@@ -44,6 +55,10 @@ export function formatReport(report: VerifyReport): string[] {
     );
   }
   lines.push(...report.notes.map((note) => `note: ${note}`));
+  for (const { kind, database, object, nodes } of report.warnings) {
+    lines.push(`WARNING  ${database}: ${kind}: ${object}`);
+    for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
+  }
   for (const { kind, database, object, nodes, rows } of report.differences) {
     lines.push(`DIFFERENT  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);

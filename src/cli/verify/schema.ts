@@ -71,7 +71,7 @@ async function extensionMembers(client: Snapshot['client']): Promise<(object: st
       .some((name) => names.has(name) || (object.startsWith('column ') && names.has(name.replace(/\.[^.]+$/, ''))));
 }
 
-async function majorOf({ client }: Snapshot): Promise<number> {
+export async function majorOf({ client }: Pick<Snapshot, 'client'>): Promise<number> {
   const { rows } = await client.query<{ major: number }>(
     `SELECT current_setting('server_version_num')::int / 10000 AS major`,
   );

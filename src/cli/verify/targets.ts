@@ -1,9 +1,11 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import type { ClientConfig } from 'pg';
+import { existsSync, readFileSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+import type { Client, ClientConfig } from 'pg';
 import { clientConfig } from '../../postgres/client-config.ts';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';
+import type { Config } from '../../config/schema.ts';
 
 /** A PostgreSQL server to compare, with the settings for a direct connection that bypasses the proxy. */
 export interface Target {
@@ -18,17 +20,26 @@ export interface Targets {
   /** Whether the targets are the nodes of a cluster, which may replicate more databases than `databases` lists. */
   readonly isCluster: boolean;
   /** The playground's directory, if the targets belong to a playground. */
-  readonly playground?: string;
+  readonly playground?: string | undefined;
 }
 
 /** Returns the data nodes of a configuration file. The local proxy's credentials are used for all of them. */
 export function targetsOfConfig(file: string): Targets {
   const config = loadConfig(file);
-  const targets = config.nodes
+  const targets = targetsOfNodes(config, file);
+  return { targets, databases: config.databases, isCluster: true, playground: playgroundOf(file) };
+}
+
+export function ownTarget({ node, postgres }: Config): Target {
+  return { name: `node ${node}`, connection: (database) => clientConfig(postgres, database) };
+}
+
+/** Returns the servers of all data nodes. Throws if the configuration, which is from `file`, lacks an address. */
+export function targetsOfNodes(config: Config, file: string): Target[] {
+  return config.nodes
     .filter(({ witness }) => !witness)
     .map(({ id, postgres }): Target => {
-      if (id === config.node)
-        return { name: `node ${id}`, connection: (database) => clientConfig(config.postgres, database) };
+      if (id === config.node) return ownTarget(config);
       if (postgres === undefined)
         throw new Error(`${file}: nodes: node ${id} has no postgres address, which verify requires`);
       return {
@@ -36,7 +47,12 @@ export function targetsOfConfig(file: string): Targets {
         connection: (database) => clientConfig({ ...config.postgres, ...postgres }, database),
       };
     });
-  return { targets, databases: config.databases, isCluster: true };
+}
+
+/** Returns the directory of the playground to which a configuration file belongs, if any. */
+export function playgroundOf(file: string): string | undefined {
+  const directory = dirname(dirname(resolve(file)));
+  return existsSync(join(directory, 'cluster.json')) && existsSync(join(directory, 'node1')) ? directory : undefined;
 }
 
 interface Playground {
@@ -62,6 +78,24 @@ export function targetsOfUris(uris: readonly string[]): Targets {
     return { name: `${index + 1} (${url.host})`, connection: () => byUri(url.href) };
   });
   return { targets, databases: [databaseOf(urls[0])], isCluster: false };
+}
+
+/** Runs `work` on a new connection to a database of the target. An error names the target. */
+export async function withTarget<T>(
+  target: Target,
+  database: string,
+  work: (client: Client) => Promise<T>,
+): Promise<T> {
+  const client = new LosslessClient({ ...target.connection(database), application_name: 'pgmm verify' });
+  client.on('error', () => undefined);
+  try {
+    await client.connect();
+    return await work(client);
+  } catch (error) {
+    throw failureAt(target, database, error);
+  } finally {
+    await client.end().catch(() => undefined); // Fails only if the connection is already closed.
+  }
 }
 
 /**

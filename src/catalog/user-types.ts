@@ -1,0 +1,21 @@
+/** A type that a user or an extension has created, other than the row type of a table or view. */
+export interface UserType {
+  readonly schema: string;
+  readonly name: string;
+  /** The OIDs of the type, its array type and, for a range, the multirange type and its array type. */
+  readonly oids: readonly number[];
+}
+
+/**
+ * A query that returns each `UserType` of a database. It works without schema multimaster. Array types are not listed
+ * by name, because their generated names can differ between servers.
+ */
+export const USER_TYPES = `
+SELECT n.nspname AS schema, t.typname AS name,
+  to_json(array_remove(array_remove(ARRAY[t.oid, t.typarray, m.oid, m.typarray]::int8[], NULL), 0)) AS oids
+FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace
+LEFT JOIN pg_range r ON r.rngtypid = t.oid LEFT JOIN pg_type m ON m.oid = r.rngmultitypid
+WHERE t.oid >= 16384 AND (t.typarray <> 0 OR NOT t.typisdefined) AND t.typtype <> 'm'
+  AND (t.typrelid = 0 OR (SELECT c.relkind = 'c' FROM pg_class c WHERE c.oid = t.typrelid))
+  AND n.nspname !~ '^(pg_temp_|multimaster$|information_schema$)'
+ORDER BY 1, 2`;

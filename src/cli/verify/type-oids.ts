@@ -1,0 +1,49 @@
+import type pg from 'pg';
+import { USER_TYPES, type UserType } from '../../catalog/user-types.ts';
+import { quoteIdentifier } from '../check/connection.ts';
+import { groupAlike, recloneSteps } from './fixes.ts';
+import type { Warning } from './report.ts';
+import { majorOf } from './schema.ts';
+
+/** The types of one database on one node. */
+export interface NodeTypes {
+  readonly node: string;
+  readonly major: number;
+  /** The OIDs of each type as text, by its qualified name. */
+  readonly types: ReadonlyMap<string, string>;
+}
+
+export const TYPE_OID_RISK = 'a driver that caches type OIDs for a pool over several nodes can misread values';
+
+const OID_LABELS = ['', 'array ', 'multirange ', 'multirange array '];
+
+export async function readNodeTypes(node: string, client: pg.Client): Promise<NodeTypes> {
+  const { rows } = await client.query<UserType>(USER_TYPES);
+  const entries = rows.map(({ schema, name, oids }): [string, string] => [
+    `${quoteIdentifier(schema)}.${quoteIdentifier(name)}`,
+    oids.map((oid, at) => `${OID_LABELS[at]}${oid}`).join(', '),
+  ]);
+  return { node, major: await majorOf({ client }), types: new Map(entries) };
+}
+
+/** Returns the types whose OIDs differ. A type that a node lacks is left to the comparison of the schemas. */
+export function compareTypeOids(database: string, nodes: readonly NodeTypes[]): Warning[] {
+  return [...nodes[0].types.keys()].flatMap((object): Warning[] => {
+    const oids = nodes.flatMap(({ types }) => types.get(object) ?? []);
+    if (oids.length < nodes.length || new Set(oids).size === 1) return [];
+    const byNode = Object.fromEntries(nodes.map(({ node }, at) => [node, oids[at]]));
+    return [{ kind: 'type OID', database, object, nodes: byNode }];
+  });
+}
+
+/**
+ * Returns the fewest reclones that give all nodes the same type OIDs. The donor has the oldest major version, because
+ * no server can load a copy from a newer version.
+ */
+export function typeOidFix(warnings: readonly Warning[], nodes: readonly NodeTypes[], playground?: string): string {
+  const groups = groupAlike(warnings);
+  const [donor] = nodes
+    .map(({ node, major }) => ({ node, major, others: groups.filter((group) => !group.includes(node)).flat() }))
+    .sort((a, b) => a.major - b.major || a.others.length - b.others.length);
+  return `${recloneSteps(donor.others, donor.node, playground)}, then restart the applications`;
+}
