@@ -118,10 +118,10 @@ async function presentTablespaces(config: Config): Promise<OwnPlaces['present']>
 
 /** Creates the object that loads a logical copy into this node's PostgreSQL. */
 export function createLogicalTarget(config: Config): LogicalTarget {
-  const { postgres, node, cluster, sequences, dataDir } = config;
+  const { postgres, node, cluster, sequences, dataDir, typeOids } = config;
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
   const databases = namedDatabases(config);
-  const target = { databases, maintenance, node, cluster: cluster.name, stride: sequences.stride };
+  const target = { databases, maintenance, node, cluster: cluster.name, stride: sequences.stride, typeOids };
   return new LogicalTarget({ server: localServer(config), ...target, trustsRoles: config.reclone.trustRoles }, dataDir);
 }
 

@@ -6,6 +6,7 @@ import { Machine, startAll } from '../support/machine.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const DIRECT = { direct: true };
+const TYPE_OIDS = `SELECT unnest('{hstore,_hstore,mood,_mood}'::regtype[])::oid`;
 
 describe('a cluster that was backed up under load, and then lost a table', () => {
   let all: Machine[];
@@ -17,6 +18,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
   let later: unknown[];
   let dropped: number;
   let point: number;
+  let typeOids: unknown[];
 
   const restore = (machine: Machine, ...words: string[]): Promise<string> =>
     machine.pgmm('restore', '--from', backup, '--wal', archive, ...words);
@@ -34,11 +36,14 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     await startAll(all);
     await one.values('CREATE TABLE t (id serial PRIMARY KEY)');
     await one.values('CREATE TABLE precious (n int PRIMARY KEY)');
+    await two.values('CREATE EXTENSION hstore');
     // Several clients on the node of the backup, so that its WAL has groups.
     load = new Inserters([...all, one, one, one]);
     await load.advance();
     await one.pgmm('backup', '--to', backup);
     await two.values('CREATE DATABASE second');
+    await two.values('CREATE TYPE mood AS ENUM ()');
+    typeOids = await one.values(TYPE_OIDS);
     point = Number(/is entry (\d+)/.exec(await one.pgmm('backup', '--point', 'calm'))?.[1]);
     await two.values('INSERT INTO precious VALUES (7)');
     earlier = [...load.ids];
@@ -107,6 +112,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     await startAll([two, three]);
     await one.ready();
     expect(await three.values('TABLE precious')).toEqual([7]);
+    for (const machine of all) expect(await machine.values(TYPE_OIDS)).toEqual(typeOids);
     const kept = await three.values('SELECT id FROM t');
     expect(kept).toEqual(expect.arrayContaining(earlier));
     expect(kept).not.toContain(later[0]);

@@ -57,10 +57,12 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await one.values('CREATE TABLE p (n int PRIMARY KEY) PARTITION BY LIST (n)', DIRECT);
     await one.values('CREATE TABLE p1 PARTITION OF p DEFAULT', DIRECT);
     await one.values('CREATE TABLE f (n int REFERENCES p)', DIRECT);
+    await one.values('CREATE EXTENSION hstore', DIRECT);
     await one.pgmm('init', ...one.options, ...(await certificate(one)));
     writeFileSync(join(one.dir, 'secret'), loadConfig(one.config).cluster.secret);
     member = ['--member', one.admin, '--secret-file', join(one.dir, 'secret')];
     await startAll([one]);
+    await one.values('CREATE TYPE span AS RANGE (subtype = text)');
     load = new Inserters([one]);
   });
   afterAll(() => Promise.all([one, two, three, spare].map((machine) => machine.remove())));
@@ -103,7 +105,9 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     // Only the newest PostgreSQL version stores NOT NULL as a named constraint.
     await spare.values('CREATE TABLE u (n int NOT NULL)');
     await load.stop();
-    expect(await one.pgmm('verify')).toContain('the same on');
+    const verified = await one.pgmm('verify');
+    expect(verified).toContain('the same on');
+    expect(verified).not.toContain('type OID');
     expect(await spare.values('SELECT count(*)::int FROM t')).toEqual([load.ids.length + 3]);
   });
 

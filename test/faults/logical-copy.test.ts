@@ -196,6 +196,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     await back(3);
     const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 30_000 });
     expect(report.differences).toEqual([]);
+    expect(report.warnings).toEqual([]);
     const left = await locally<{ name: string }>(3, `SELECT datname AS name FROM pg_database WHERE datname ~ 'pgmm'`);
     expect(left).toEqual([]);
     expect(existsSync(note())).toBe(false);

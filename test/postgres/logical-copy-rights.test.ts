@@ -1,10 +1,8 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
-import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
-import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
 import { copyName } from '../../src/reclone/logical-copy/names.ts';
-import { logIndex, nodeId } from '../../src/runtime/ids.ts';
+import { loadCopy } from '../support/logical-copy.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -41,27 +39,7 @@ describe.skipIf(installedBin === undefined)('rights in a logical copy', () => {
     const source = await postgres.connect({ database: name });
     await source.query(`${contents}; RESET ROLE`);
     await installCatalog(source, { nodeId: 1, stride: 16 });
-    const server = { host: postgres.host, port: postgres.port, user: 'postgres' };
-    const databases = [name];
-    const copy = await LogicalCopy.begin({
-      server,
-      databases,
-      keys: databases,
-      former: [],
-      node: nodeId(1),
-      rate: Infinity,
-      environment: { PGHOST: server.host, PGPORT: String(server.port), PGUSER: server.user },
-      toolsDirectory: installedBin,
-      forMajor: postgres.major,
-      pauseCommits: async (_, read) => ({ index: logIndex(1), found: await read() }),
-    });
-    const target = { server, databases, maintenance: 'postgres', node: nodeId(2), cluster: 'c', stride: 16 };
-    const loader = new CopyLoader(target);
-    for (let end = false; !end;) {
-      const piece = await copy.take(1024 * 1024);
-      await loader.push(piece.bytes);
-      end = piece.end;
-    }
+    const loader = await loadCopy(postgres, postgres, name);
     const copied = await postgres.connect({ database: copyName(name) });
     const expectSame = async (sql: string): Promise<void> =>
       expect((await copied.query(sql)).rows).toEqual((await source.query(sql)).rows);

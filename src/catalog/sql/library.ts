@@ -107,6 +107,7 @@ const FILES: readonly string[] = [
   'base/built-ins.sql',
   'base/session-marks.sql',
   'base/touched.sql',
+  'ddl/copied-types.sql',
   'monitoring/row-text.sql',
   'security/restore-guard.sql',
   'security/superuser.sql',

@@ -1,4 +1,5 @@
 import { callsUserFunction } from '../../catalog/sql/fragments.ts';
+import { USER_TYPES, type UserType } from '../../catalog/user-types.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
@@ -300,7 +301,8 @@ export async function readDatabase(connection: ServerConnection, name: string): 
      FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()`,
   );
   const { owner, acl, comment, hasPublic } = row;
-  return { name, owner, acl, comment, hasPublic, options: databaseOptions(row) };
+  const types = await ask<UserType>(connection, USER_TYPES);
+  return { name, owner, acl, comment, hasPublic, types, options: databaseOptions(row) };
 }
 
 /** Derives the options of CREATE DATABASE from a row of pg_database, whose columns depend on the server version. */

@@ -1,3 +1,4 @@
+import type { UserType } from '../../catalog/user-types.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { Acl, CopiedRole, Membership, RoleSetting } from './roles.ts';
 
@@ -50,6 +51,8 @@ export interface DatabaseDefinition {
   readonly acl: Acl;
   readonly comment: string | null;
   readonly hasPublic: boolean;
+  /** The types with their OIDs on the donor. Older proxies neither send nor read this field. */
+  readonly types?: readonly UserType[];
 }
 
 export interface CopiedTable {

@@ -1,10 +1,12 @@
 import { createCatalog, installCatalog } from '../../catalog/install.ts';
+import type { UserType } from '../../catalog/user-types.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { markPostgres } from '../../replication/postgres-identity.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
+import { BEGIN_RENUMBERING, END_RENUMBERING, reserveOids } from './copied-types.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
 import { FrameSplitter, type CopiedTable, type CopyFrame, type CopyHeader, type DatabaseDefinition } from './frames.ts';
 import { validateHeader } from './validate-header.ts';
@@ -116,11 +118,18 @@ export class CopyLoader {
     });
     await this.#control(copyName(name), async (client) => {
       if (!hasPublic) await client.ask('DROP SCHEMA public');
+      const types = this.#typesToRenumber(definition);
+      if (types.length > 0) await client.ask(reserveOids(types));
       await createCatalog(client);
+      if (types.length > 0) await client.ask(BEGIN_RENUMBERING);
       await client.ask(installGuard(this.#target.trustsRoles === true));
     });
     this.#definitions.push(definition);
     this.#data = await this.#connect(name);
+  }
+
+  #typesToRenumber({ types = [] }: DatabaseDefinition): readonly UserType[] {
+    return this.#target.typeOids === 'local' ? [] : types;
   }
 
   /**
@@ -223,16 +232,17 @@ export class CopyLoader {
 
   async #finishDatabase(definition: DatabaseDefinition, { node }: CopyHeader): Promise<void> {
     const { name, owner, acl, comment, options } = definition;
-    const { databases, node: self, cluster, stride } = this.#target;
+    const { databases, node: self, cluster, stride, typeOids } = this.#target;
     const object = `DATABASE ${quote(copyName(name))}`;
     const wanted = new Map(options);
+    if (this.#typesToRenumber(definition).length > 0) await this.#run(name, [END_RENUMBERING]);
     // All objects have their privileges by now. ANALYZE runs functions that may need those of pg_database_owner.
     const setOwner = [`ALTER ${object} OWNER TO ${quote(owner)};`, ...grantStatements(object, owner, acl)].join('\n');
     for (const sql of [setOwner, UNBLOCK, 'ANALYZE', REMOVE_GUARD]) await this.#run(name, [sql]);
     await this.#control(copyName(name), async (client) => {
       await client.ask(`SET synchronous_commit = on`);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
-      await installCatalog(client, { nodeId: self, stride });
+      await installCatalog(client, { nodeId: self, stride, typeOids });
       await client.ask(`ALTER ${object} CONNECTION LIMIT ${wanted.get('CONNECTION LIMIT') ?? '-1'}
         IS_TEMPLATE ${wanted.get('IS_TEMPLATE') ?? 'false'}`);
       // End with a synchronous commit, which flushes the whole load to disk. In the first database, that transaction

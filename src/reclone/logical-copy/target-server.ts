@@ -12,4 +12,6 @@ export interface TargetServer {
   readonly stride: number;
   /** Whether the functions of ordinary roles may run as a superuser during the restore (`reclone.trust_roles`). */
   readonly trustsRoles?: boolean;
+  /** The setting `type_oids`. Unless it is `local`, types get the OIDs that they have on the donor. */
+  readonly typeOids?: 'cluster' | 'local';
 }

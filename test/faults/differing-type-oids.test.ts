@@ -1,0 +1,66 @@
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import type { CheckResult } from '../../src/cli/check.ts';
+import { targetsOfConfig, verify } from '../../src/cli/verify.ts';
+import { Machine, startAll } from '../support/machine.ts';
+import { installedBin } from '../support/postgres.ts';
+import { makeTempDir, ON_DISK, removeTempDir } from '../support/temp-dir.ts';
+
+const DIRECT = { direct: true };
+
+describe.skipIf(installedBin === undefined)('a cluster whose servers created their types separately', () => {
+  let all: Machine[];
+  let dataDir: string;
+
+  beforeAll(async () => {
+    dataDir = makeTempDir('types', ON_DISK);
+    all = await Promise.all([1, 2, 3].map(() => Machine.create()));
+    await Promise.all(all.map((machine) => machine.install(installedBin)));
+    for (const [at, machine] of all.entries()) {
+      const client = await machine.connect(DIRECT);
+      await client.query(`CREATE TYPE equal AS ENUM (); ${'CREATE TABLE x (); DROP TABLE x;'.repeat(at)}
+        CREATE TYPE mood AS ENUM ('ok'); CREATE EXTENSION citext; CREATE TABLE t AS SELECT '{ok}'::mood[] AS m`);
+      await client.end();
+    }
+    all[0].configure(all, { data_dir: dataDir, session: { max_connections: 20 } });
+    all[1].configure(all, { reclone: { ...all[1].control, method: 'physical' } });
+    all[2].configure(all, { reclone: { method: 'logical' } });
+    await startAll(all);
+  });
+  afterAll(async () => {
+    await Promise.all(all.map((machine) => machine.remove()));
+    removeTempDir(dataDir);
+  });
+
+  /** Like every call of `pgmm`, this rejects unless the exit status is 0. */
+  const check = async (): Promise<CheckResult | undefined> =>
+    (JSON.parse(await all[0].pgmm('check', '--json')) as CheckResult[]).find(({ name }) => name === 'type OIDs');
+
+  const reclonesIn = (text = ''): string[][] =>
+    [...text.matchAll(/on node (\d) run "pgmm (.*?) --config/g)].map(([, node, words]) => [node, ...words.split(' ')]);
+
+  it('is not advised of a donor while the nodes differ otherwise', async () => {
+    await all[2].values('CREATE ROLE extra', { ...DIRECT, database: 'template1' });
+    const { warnings, cures } = await verify(targetsOfConfig(all[0].config), { waitMs: 0 });
+    await all[2].values('DROP ROLE extra', { ...DIRECT, database: 'template1' });
+    expect(warnings.map(({ object }) => object)).toEqual(['public.citext', 'public.mood']);
+    expect(cures.join()).not.toContain('type OIDs');
+  });
+
+  it('gets warnings from check and verify, until it has run the reclones that they print', async () => {
+    const [checked, verified] = [await check(), await all[0].pgmm('verify')];
+    expect(checked?.status).toBe('warning');
+    expect(checked?.found).toContain('for public.citext in postgres, public.mood in postgres:');
+    expect(verified).toMatch(/^WARNING {2}postgres: type OID: public.mood\n {2}node 1: \d+, array \d+$/m);
+    expect(reclonesIn(checked?.cure)).toEqual(reclonesIn(verified));
+    for (const [node, ...words] of reclonesIn(verified)) await all[Number(node) - 1].pgmm(...words);
+    expect(await all[0].pgmm('verify')).not.toMatch(/WARNING|cure/);
+    expect(await check()).toMatchObject({ status: 'ok' });
+    const binary = await Promise.all(all.map((machine) => machine.values('SELECT array_send(m)::text FROM t')));
+    expect(new Set(binary.flat()).size).toBe(1);
+  });
+
+  it('passes check with a warning while another server is down', async () => {
+    await all[2].stopPostgres();
+    expect((await check())?.found).toMatch(/^not compared: node 3, /);
+  });
+});
