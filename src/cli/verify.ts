@@ -4,8 +4,9 @@ import { parseDuration, parseSize } from '../config/values.ts';
 import { fixesFor } from './verify/fixes.ts';
 import { compareDatabases } from './verify/databases.ts';
 import { compareOrder } from './verify/order.ts';
+import { comparePasswords, PASSWORD_FIX } from './verify/passwords.ts';
 import { formatReport } from './verify/report.ts';
-import type { Difference, VerifyReport, Warning } from './verify/report.ts';
+import type { Difference, PasswordWarning, VerifyReport, Warning } from './verify/report.ts';
 import { compareSchemas } from './verify/schema.ts';
 import { closeSnapshots, explainFailure, Interrupted, openSnapshots } from './verify/snapshot.ts';
 import { checkState } from './verify/state.ts';
@@ -108,6 +109,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
   const warnings: Warning[] = [];
   let types: NodeTypes[] = [];
   const notes: string[] = [];
+  let passwords: PasswordWarning[] = [];
   const compared: VerifyReport['databases'][number][] = [];
   for (const [index, name] of databases.entries()) {
     const snapshots = await openSnapshots(targets, name, waitMs);
@@ -118,6 +120,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
       const data = await compareTables(snapshots, options.rowLimit);
       differences.push(...[...schema.differences, ...data.differences].map((one) => ({ ...one, database: name })));
       notes.push(...[...schema.notes, ...data.notes].map((note) => `${name}: ${note}`));
+      if (index === 0) passwords = await comparePasswords(snapshots);
       const order = await compareOrder(targets, name);
       differences.push(...order.differences.map((one) => ({ ...one, database: name })));
       notes.push(...order.notes.map((note) => `${name}: ${note}`));
@@ -135,12 +138,13 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
   // While the data differs, the operator must choose the donor, because a reclone discards a node's version.
   if (warnings.length > 0 && differences.length === 0)
     cures.push(`${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
+  if (passwords.length > 0) cures.push(PASSWORD_FIX);
   return {
     same: differences.length === 0,
     nodes: targets.map(({ name }) => name),
     databases: compared,
     differences,
-    warnings,
+    warnings: [...warnings, ...passwords],
     notes,
     cures: all.isCluster ? cures : [],
   };

@@ -20,6 +20,11 @@ export interface Warning {
   readonly nodes: Readonly<Record<string, string>>;
 }
 
+/** A role whose password verifiers differ between the nodes. The nodes still count as the same. */
+export interface PasswordWarning extends Pick<Difference, 'database' | 'object' | 'nodes'> {
+  readonly kind: 'password';
+}
+
 export interface RowDifference {
   readonly row: string;
   /** The number of copies of the row on each node, by node name. */
@@ -38,7 +43,7 @@ export interface VerifyReport {
     readonly commits: number;
   }[];
   readonly differences: readonly Difference[];
-  readonly warnings: readonly Warning[];
+  readonly warnings: readonly (Warning | PasswordWarning)[];
   /** Notes on the objects that were not compared, with the reasons. */
   readonly notes: readonly string[];
   /** The suggested fixes. Empty unless the servers are known to be the nodes of a cluster. */
@@ -56,7 +61,7 @@ export function formatReport(report: VerifyReport): string[] {
   }
   lines.push(...report.notes.map((note) => `note: ${note}`));
   for (const { kind, database, object, nodes } of report.warnings) {
-    lines.push(`WARNING  ${database}: ${kind}: ${object}`);
+    lines.push(`WARNING  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
   }
   for (const { kind, database, object, nodes, rows } of report.differences) {

@@ -241,8 +241,8 @@ WHERE (d.objoid >= 16384 OR d.classoid = 'pg_namespace'::regclass) AND ${isPerma
   AND i.schema IS DISTINCT FROM 'multimaster' AND i.identity <> 'multimaster' AND i.identity NOT LIKE '%multimaster.%'`;
 
 /**
- * Roles, memberships, settings and the database's own properties. Only the presence of a password is compared, because
- * its hash has a different salt on each server.
+ * Roles, memberships, settings and the database's own properties. Only the presence of a password is compared here,
+ * because differing verifiers are only a warning (passwords.ts).
  */
 const globals = `
 SELECT 'role ' || quote_ident(r.rolname) AS object, ${all(
