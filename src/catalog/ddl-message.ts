@@ -8,7 +8,7 @@ import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
 
 /** A schema statement, with the roles and settings that a peer needs to run it as the origin did. */
 export interface DdlStatement {
-  /** One statement, as the client wrote it. */
+  /** One statement, as the client wrote it, but without a role's password. */
   readonly statement: string;
   /** current_user on the origin. This role owns the objects that the statement creates. */
   readonly role: string;

@@ -14,7 +14,7 @@ import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
  */
 interface NestedStatement {
   readonly tag: string;
-  /** The call stack from the statement outwards, as PostgreSQL describes it (PG_CONTEXT). */
+  /** The statement's frame of the call stack (PG_CONTEXT). Older versions also send the outer frames. */
   readonly stack: string;
   /** If the statement is part of an SQL function, the body of that function. */
   readonly source?: string;

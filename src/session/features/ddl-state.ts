@@ -1,12 +1,14 @@
 import { renamesWithoutLock } from '../../sql/renames.ts';
 
 const EXPLAIN = /^explain\b/i;
+const RUNS_SCRIPT = /^(?:create|alter)\s+extension\b/i;
 
 /** The schema statements of one transaction (ddl.ts). */
 export class SchemaChanges {
   #count = 0;
   #renames = false;
   #isLastExplained = false;
+  #passwordRole: string | null | undefined;
   #sharedRows: string | undefined;
 
   get any(): boolean {
@@ -27,6 +29,14 @@ export class SchemaChanges {
   }
 
   /**
+   * The role whose password the last statement sets. Null if it may be any role, as with an extension's script, and
+   * undefined if there is none.
+   */
+  get passwordRole(): string | null | undefined {
+    return this.#passwordRole;
+  }
+
+  /**
    * How many row changes in shared catalogs, such as pg_authid, have already been sent to the other nodes. If
    * multimaster.shared_rows() returns a higher count, there is more to send.
    */
@@ -35,7 +45,8 @@ export class SchemaChanges {
   }
 
   /** Records a schema statement that is about to run. Returns its number in the transaction, counted from 1. */
-  add(statement: string): number {
+  add(statement: string, passwordRole?: string | null): number {
+    this.#passwordRole = RUNS_SCRIPT.test(statement) ? null : passwordRole;
     this.#renames ||= renamesWithoutLock(statement);
     this.#isLastExplained = EXPLAIN.test(statement);
     return ++this.#count;

@@ -6,6 +6,7 @@ import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-set
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../sql/grammar.ts';
+import { withoutPassword } from '../../sql/role-password.ts';
 import { readyForBounds } from '../../sql/sequence-bounds.ts';
 import type { Style } from '../backend/injected.ts';
 import type { AnnouncedDdl } from '../../ports/schema.ts';
@@ -41,9 +42,14 @@ const ENCODING_CHANGED = refused(
 
 /**
  * Returns what other nodes need to replay a schema statement: its text, and the session's roles and settings. On
- * failure, returns an ErrorResponse for the client.
+ * failure, returns an ErrorResponse for the client. `bytes` is the text for the other nodes, in the client's encoding.
  */
-export function* describeDdl(context: Context, style: Style, text: ClientText): Coroutine<AnnouncedDdl | Buffer> {
+export function* describeDdl(
+  context: Context,
+  style: Style,
+  text: ClientText,
+  bytes: Buffer = text.bytes,
+): Coroutine<AnnouncedDdl | Buffer> {
   const ascii = isAscii(text.bytes);
   const known = ascii || text.encoding === 'UTF8';
   // Refuse non-ASCII text if client_encoding has changed since the text arrived. The client may have sent the change
@@ -56,7 +62,7 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
   }
   const state = known
     ? context.injectFixed(style, STATE_SQL)
-    : context.inject(style, `${STATE_SQL}, ${inUtf8(asServerReads(text))}`);
+    : context.inject(style, `${STATE_SQL}, ${inUtf8(asServerReads({ ...text, bytes }))}`);
   yield* answered(state);
   if (state.failed !== undefined) return failureOf(context, state.failed);
   const [role, sessionRole, ...values] = state.rows[0].map((value) => (value === null ? null : fromHex(value)));
@@ -65,7 +71,7 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
     const value = values[i];
     if (value !== null) settings[name] = value;
   });
-  let statement = known ? text.bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
+  let statement = known ? bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
   for (const { start, end, expression } of sessionValues(statement, STATEMENT_SETTINGS).reverse()) {
     const query = context.inject(style, `SELECT ${inUtf8(expression)}`);
     yield* answered(query);
@@ -112,12 +118,14 @@ const CALLS_TEMPORARY = refused(
 function* announce(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
-  const ddl = yield* describeDdl(context, style, text);
+  const { standardStrings } = context.link;
+  const redacted = withoutPassword(text.bytes, { encoding: text.encoding, standardStrings });
+  const ddl = yield* describeDdl(context, style, text, redacted?.bytes);
   if (Buffer.isBuffer(ddl)) return ddl;
   const use = temporarySchemaUse(ddl);
   if (use === 'creates') return yield* leaveUnannounced(context, style);
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
-  const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement);
+  const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement, redacted?.role);
   const { message, token } = context.ddl.announce(context.ensureGid(), ordinal, ddl);
   // Hexadecimal is independent of client_encoding and standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
@@ -175,6 +183,9 @@ const END_SQL =
 
 const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
+const sendVerifiers = (role: string | null): string =>
+  `${PROXY_MARK}SELECT multimaster.send_verifiers(${role === null ? 'NULL' : literal(role)})`;
+
 /**
  * Marks the end of a schema statement in the WAL, so that other nodes know which row changes belong to it. Also clears
  * multimaster.ddl, or the event triggers would assume that the next statement has been sent to those nodes too. The
@@ -187,9 +198,11 @@ export function* endDdl(context: Context, style: Style): Coroutine<Buffer | unde
   if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;
+  const { passwordRole } = context.transaction.schema;
+  const verifiers = passwordRole === undefined ? undefined : context.inject(style, sendVerifiers(passwordRole));
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);
   context.transaction.schema.sharedObjectsSent(ended.rows.at(0)?.at(0) ?? undefined);
-  const failed = settled?.failed ?? ended.failed;
+  const failed = settled?.failed ?? verifiers?.failed ?? ended.failed;
   return failed && failureOf(context, failed);
 }

@@ -77,7 +77,7 @@ END
 $function$;
 
 -- Sends a schema statement to the other nodes. This is for statements that the proxy has not sent itself, typically
--- those inside a function. The message contains the call stack, from which replay extracts the SQL. If that SQL has
+-- those inside a function. The message contains the first frame of the call stack (call-stack.sql). If its SQL has
 -- several statements, each gets its own message, with a number that says which statement to replay.
 CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -123,8 +123,11 @@ BEGIN
   ELSIF strpos(stack, E'\n') = 0 THEN
     PERFORM multimaster.refuse_nested(tag);
   ELSIF cardinality(sources) = 1 THEN
-    body := body || jsonb_build_object('source', sources[1]);
-  ELSIF called !~ '^SQL statement "' THEN
+    body := body || jsonb_build_object('source', sources[1], 'stack', split_part(called, E'\n', 1));
+  ELSIF called ~ '^SQL statement "' THEN
+    body := body || jsonb_build_object('stack',
+      multimaster.statement_frame(tag, called, body #>> '{settings,standard_conforming_strings}'));
+  ELSE
     PERFORM multimaster.refuse_nested(tag);
   END IF;
   -- Event triggers do not report the objects of GRANT and REVOKE. Send the names of temporary relations along, so that
