@@ -19,6 +19,7 @@ export interface Invitation {
   readonly supersedes?: readonly string[] | undefined;
   readonly maxConnections?: number;
   readonly offersTls?: boolean;
+  readonly usesProxyProtocol?: boolean;
   /** The node that sent the invitation. */
   readonly node?: number;
   /**
@@ -102,6 +103,7 @@ export class Invitations {
       supersedes: cluster.supersedes,
       maxConnections: this.#config.session.maxConnections,
       offersTls: this.#config.listen.tls !== undefined,
+      usesProxyProtocol: this.#config.listen.proxyProtocolFrom !== undefined,
       challenge: admin.join === 'automatic' ? this.#challenge : undefined,
     };
     const invitation = JSON.stringify(content);

@@ -1,4 +1,5 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import { HEADER_REFUSALS } from '../wire/proxy-header.ts';
 import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { registerTallies, Tally } from './tally.ts';
 
@@ -95,6 +96,7 @@ export class Metrics {
   readonly clients: Gauge;
   readonly workers: Gauge;
   readonly workersLost: Counter;
+  readonly headerRefusals: Counter<'reason'>;
   readonly spoolMemory: Gauge;
   readonly spoolDisk: Gauge;
   readonly writable: Gauge;
@@ -193,6 +195,12 @@ export class Metrics {
     this.clients = gauge('client_connections', 'Open client connections.');
     this.workers = gauge('workers', 'Worker processes that accept clients.');
     this.workersLost = counter('workers_lost_total', 'Worker processes that exited unexpectedly.');
+    this.headerRefusals = counter(
+      'proxy_protocol_refusals_total',
+      'Connections refused because of their PROXY protocol header. See docs/how-to/proxy-protocol.md.',
+      ['reason'],
+    );
+    for (const reason of HEADER_REFUSALS) this.headerRefusals.inc({ reason }, 0);
     this.spoolMemory = gauge('spool_memory_bytes', 'Decoded transactions held in memory.');
     this.spoolDisk = gauge('spool_disk_bytes', 'Decoded transactions held in files.');
     this.writable = gauge('writable', '1 if this node accepts writes.');

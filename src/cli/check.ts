@@ -10,6 +10,7 @@ import { checkWorkers } from './check/extensions.ts';
 import { connectionFix } from './check/connection.ts';
 import { checkMachine, checkPorts } from './check/machine.ts';
 import { checkPeerTls } from './check/peer-tls.ts';
+import { checkProxyProtocol } from './check/proxy-protocol.ts';
 import { checkReferee } from './check/referee.ts';
 import { failed, ok, warning } from './check/result.ts';
 import type { CheckResult } from './check/result.ts';
@@ -36,6 +37,7 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
           ok('configuration', options.config),
           ...(await checkMachine(config)),
           ...(await checkPorts(config)),
+          ...checkProxyProtocol(config),
           ...(await checkPeerTls(config)),
           ...(await checkReferee(config)),
           ...(isWitness(config) ? [ok('PostgreSQL', 'none: a witness needs no server')] : await checkPostgres(config)),

@@ -14,6 +14,7 @@ import { libpqEnvironment } from '../proxy/reclone-parts.ts';
 import { oldName, timeOf } from '../reclone/logical-copy/names.ts';
 import { findTools, toolPaths, type DumpTools } from '../reclone/logical-copy/tools.ts';
 import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
+import { listsThisMachine } from '../session/access/balancers.ts';
 import { configOption } from './config-option.ts';
 import type { Print } from './progress.ts';
 
@@ -40,12 +41,17 @@ export function importCommand(print: Print = console.log): Command {
 function throughProxy({ postgres, listen }: Config): Pick<Config, 'postgres'> {
   const host = ['0.0.0.0', '::'].includes(listen.host) ? '127.0.0.1' : listen.host;
   const password = postgres.password ?? process.env['PGPASSWORD'] ?? '';
+  // pg_restore cannot send a PROXY protocol header, and the Unix-domain socket never requires one.
+  if (listen.socketDirectory !== undefined && listsThisMachine(listen.proxyProtocolFrom))
+    return { postgres: { ...postgres, host: listen.socketDirectory, port: listen.port, password, ssl: 'disable' } };
   return { postgres: { ...postgres, host, port: listen.port, password, ssl: listen.tls ? 'require' : 'disable' } };
 }
 
 async function runThroughProxy(config: Config, statement: string): Promise<void> {
   const client = await connect(throughProxy(config), firstDatabase(config), 'pgmm import').catch((error: unknown) => {
-    const fix = `set PGPASSWORD to the password of role "${config.postgres.user}"`;
+    const fix = (error as Error).message.includes('PROXY protocol')
+      ? 'set listen.socket_directory, and restart the proxy'
+      : `set PGPASSWORD to the password of role "${config.postgres.user}"`;
     throw new Error(`could not log in at the proxy: ${(error as Error).message}: ${fix}`, { cause: error });
   });
   await client.ask(statement).finally(() => client.end());

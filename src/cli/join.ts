@@ -88,6 +88,8 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
   });
   if (welcome?.invitation.offersTls === true && config.listen.tls === undefined)
     print(`warning: the cluster offers TLS to clients, but this node does not: set listen.tls in ${file}`);
+  if (welcome?.invitation.usesProxyProtocol === true && config.listen.proxyProtocolFrom === undefined)
+    print(`warning: the cluster uses the PROXY protocol: set listen.proxy_protocol_from in ${file}`);
   if (node !== undefined && Number(node) !== config.node)
     throw new Error(`${file} belongs to node ${config.node}, not to node ${node}`);
   if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);

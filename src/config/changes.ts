@@ -18,6 +18,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'listen.host': 'restart',
   'listen.port': 'restart',
   'listen.socket_directory': 'restart',
+  'listen.proxy_protocol_from': 'reload',
   'listen.tls.cert_file': 'reload',
   'listen.tls.key_file': 'reload',
   'listen.tls.ca_file': 'reload',

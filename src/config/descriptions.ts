@@ -21,6 +21,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   listen: 'Where applications connect.',
   'listen.socket_directory': 'Where to create a Unix-domain socket, which is named after `port`.',
+  'listen.proxy_protocol_from':
+    'The load balancers that must send a PROXY protocol header, and can claim any client address in it. See ' +
+    'docs/how-to/proxy-protocol.md.',
   'listen.tls.cert_file': 'The certificate chain, in PEM format. Without `listen.tls` the proxy offers no TLS.',
   'listen.tls.key_file': 'The private key.',
   'listen.tls.ca_file': 'The authorities of client certificates, for `require-certificate` in `access`.',

@@ -147,6 +147,7 @@ export const configSchema = group({
   listen: group({
     ...listenAt(DEFAULTS.listen),
     socket_directory: text('the path of a directory').optional(),
+    proxy_protocol_from: list(network(), 'a list of addresses or networks').optional(),
     tls: tls.optional(),
   }).prefault({}),
   peer_listen: group(listenAt(DEFAULTS.peer_listen)).prefault({}),

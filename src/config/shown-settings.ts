@@ -13,7 +13,7 @@ export interface ShownSetting {
  * connect can read the remaining settings.
  */
 const HIDDEN = [
-  /^(cluster\.secret|data_dir|nodes|referee|postgres|access)\b/,
+  /^(cluster\.secret|data_dir|nodes|referee|postgres|access|listen\.proxy_protocol_from)\b/,
   /_file|host|port|endpoint|directory|reclone\.(start|stop|tablespaces)/,
 ];
 

@@ -7,6 +7,7 @@ import type { SessionEvent } from '../session/context.ts';
 import { createListener } from '../session/frontend/listener.ts';
 import type { Listener } from '../session/frontend/listener.ts';
 import { NOTHING_KNOWN } from '../sql/names.ts';
+import { isHeaderRefusal } from '../wire/proxy-header.ts';
 import { workerCount } from '../workers/count.ts';
 import { WorkerPool } from '../workers/pool.ts';
 import { WorkerProgram } from '../workers/program.ts';
@@ -34,6 +35,7 @@ export function createClientListener(config: Config, { log, metrics, failed }: O
   const counted = {
     count: (event: SessionEvent, times = 1): void => {
       if (event === 'read_only') metrics.transactions.read_only.inc(times);
+      else if (isHeaderRefusal(event)) metrics.headerRefusals.inc({ reason: event }, times);
       else metrics.countIntercepted(event, times);
     },
     sessions: (open: number): void => metrics.clients.set(open),
@@ -60,6 +62,7 @@ export function createClientListener(config: Config, { log, metrics, failed }: O
     listen,
     tls,
     log,
+    balancers: () => listen.proxyProtocolFrom,
     server: sessionServer(config, log),
     ddl: { ...ports.ddl, ...signedMessages(config.cluster.secret) },
     safety: (database) => ports.knownSafety(database) ?? NOTHING_KNOWN,

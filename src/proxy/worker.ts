@@ -67,6 +67,7 @@ class Worker {
     return new Reception({
       tls,
       log: this.#log,
+      balancers: () => mirror.settings.config.listen.proxyProtocolFrom,
       server: sessionServer(config, this.#log),
       databases: { find: (name) => core.request('findDatabase', name) },
       accessCheck: { check: (caller) => core.request('checkAccess', caller) },

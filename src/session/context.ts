@@ -23,6 +23,7 @@ import { Transaction } from './transaction.ts';
 import { SessionModes } from './modes.ts';
 import { RetryState } from './query/retry-state.ts';
 import { SequenceFailures } from './features/sequence-state.ts';
+import type { HeaderRefusal } from '../wire/proxy-header.ts';
 import { Activity } from './activity.ts';
 import { TransactionPhase } from './phase.ts';
 
@@ -35,6 +36,7 @@ import { TransactionPhase } from './phase.ts';
  * - 'victim': a rollback after a lost conflict.
  */
 export type SessionEvent =
+  | HeaderRefusal
   | 'read'
   | 'read_only'
   | 'wrapped'

@@ -70,10 +70,13 @@ async function readApplicants(connection: Queries, config: Settings, rules: read
   return await Promise.all(whom.map(async (who) => (await readFacts(connection, who, rules)).applicant));
 }
 
-/** Returns where clients can connect from. A proxy that listens on a loopback address has only loopback clients. */
+/**
+ * Returns where clients can connect from. A proxy that listens on a loopback address has only loopback clients, unless
+ * a load balancer reports their addresses.
+ */
 function clientOriginsOf({ listen }: Settings, networks: ReturnType<typeof networksOf>): ClientOrigins {
   const loopback = { localhost: ['127.0.0.1', '::1'], '127.0.0.1': ['127.0.0.1'], '::1': ['::1'] }[listen.host];
-  if (loopback === undefined) return 'anywhere';
+  if (loopback === undefined || listen.proxyProtocolFrom !== undefined) return 'anywhere';
   const modes = listen.tls === undefined ? [false] : [false, true];
   return loopback.flatMap((address) => modes.map((encrypted) => ({ address, encrypted, networks })));
 }

@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net';
 import type { PgError } from '../../runtime/errors.ts';
 import { fatal } from '../frontend/startup.ts';
+import { plainAddress } from './addresses.ts';
 
 export const TOO_MANY_CLIENTS: PgError = fatal('53300', 'sorry, too many clients already', {
   hint: "The proxy's limit is session.max_connections.",
@@ -24,9 +25,8 @@ export const SESSIONS = '';
 
 const ADDRESS_PREFIX = '\0';
 
-/** Returns the name of the counter for the socket's remote address. It cannot collide with a role's name. */
-export const counterOfAddress = ({ remoteAddress = '[local]' }: Socket): string =>
-  ADDRESS_PREFIX + remoteAddress.replace(/^::ffff:/, '');
+/** Returns the name of the counter for a client's address. It cannot collide with a role's name. */
+export const counterOfAddress = (address = '[local]'): string => ADDRESS_PREFIX + plainAddress(address);
 
 export class LocalConnectionCounters implements ConnectionCounters {
   readonly #open = new Map<string, number>();

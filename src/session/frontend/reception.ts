@@ -9,11 +9,13 @@ import { NOTHING_KNOWN, type SafetyNames } from '../../sql/names.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { startupMessage } from '../../wire/startup-packet.ts';
 import { Authentication } from '../access/authentication.ts';
+import type { Balancers } from '../access/balancers.ts';
 import { bindingPasses } from '../access/channel-binding.ts';
 import type { AccessCheck } from '../access/access-check.ts';
 import { INPUT_TOO_LARGE, SESSIONS, TOO_MANY_CLIENTS, countForRole, counterOfAddress } from '../access/limits.ts';
 import type { ConnectionCounters } from '../access/limits.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
+import type { ClientSource, Refusal } from './client-source.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from '../context.ts';
 import { connectToServer } from '../backend/connect.ts';
@@ -66,6 +68,8 @@ export interface ReceptionOptions {
   /** Returns the error with which all new clients are currently refused, if any. */
   readonly closed?: () => PgError | undefined;
   readonly tls?: ListenerTls | undefined;
+  /** Returns the setting `listen.proxy_protocol_from`, which a reload may change. */
+  readonly balancers?: () => Balancers;
   readonly commits: Commits;
   readonly ddl: DdlAnnouncer;
   readonly locks: LockCarrier;
@@ -174,7 +178,16 @@ export class Reception {
     const settle = (): boolean => this.#connecting.delete(socket);
     socket.once('close', settle);
     socket.on('error', () => undefined);
-    receiveStartup(socket, { secure: this.#secure, timeout: this.#limits.startupTimeout }, (startup) => {
+    const settings = {
+      secure: this.#secure,
+      timeout: this.#limits.startupTimeout,
+      balancers: this.#options.balancers?.(),
+      onRefusal: ({ reason, error }: Refusal, { address, balancer }: ClientSource): void => {
+        this.#options.count(reason);
+        this.#options.log.info({ address, balancer, detail: error.detail }, `client rejected: ${error.message}`);
+      },
+    };
+    receiveStartup(socket, settings, (startup) => {
       this.#begin(startup, settle).catch((error: unknown) => {
         this.#options.log.warn({ err: error }, 'could not connect a client to the server');
         startup.socket.destroy();
@@ -182,7 +195,7 @@ export class Reception {
     });
   }
 
-  async #begin({ socket, packet, rest }: Startup, settle: () => void): Promise<void> {
+  async #begin({ socket, address, packet, rest }: Startup, settle: () => void): Promise<void> {
     socket.on('error', () => undefined);
     if (packet.type === 'cancel') {
       const { pid, key } = packet;
@@ -196,7 +209,7 @@ export class Reception {
     if (this.#refuse(socket, (limit) => !places.isFull(SESSIONS, limit))) return;
     const plan = await this.#plan(socket, packet.parameters);
     if (plan === undefined) return;
-    const admitted = await this.#admit(socket, plan.who);
+    const admitted = await this.#admit(socket, address, plan.who);
     if (admitted === undefined) return;
     const { authenticate, readOnly, serializable } = admitted;
     const server = await this.#connect(socket);
@@ -214,7 +227,7 @@ export class Reception {
       return;
     }
     settle();
-    const session = this.#createSession(socket, server, {
+    const session = this.#createSession(socket, address, server, {
       authentication: authenticate(server),
       database: plan.database,
       readOnly: plan.readOnly ?? readOnly,
@@ -244,12 +257,13 @@ export class Reception {
    */
   async #admit(
     socket: Socket,
+    address: string | undefined,
     who: Login,
   ): Promise<({ readonly authenticate: (server: Socket) => Authentication } & Defaults) | undefined> {
     try {
       const caller = {
         ...who,
-        address: socket.remoteAddress,
+        address,
         encrypted: socket instanceof TLSSocket,
         certifiedName: certifiedName(socket),
       };
@@ -262,7 +276,7 @@ export class Reception {
         return { authenticate, ...defaults };
       }
       const { message, detail } = verdict.error;
-      this.#options.log.info({ address: caller.address, detail }, `client rejected: ${message}`);
+      this.#options.log.info({ address, detail }, `client rejected: ${message}`);
       refuseClient(socket, errorResponse(verdict.error));
     } catch (error) {
       this.#unreachable(socket, error);
@@ -303,13 +317,14 @@ export class Reception {
 
   #createSession(
     socket: Socket,
+    address: string | undefined,
     server: Socket,
     client: Defaults & Pick<EngineOptions, 'database' | 'authentication'>,
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
     const { database } = client;
-    const address = counterOfAddress(socket);
-    places.take(address, Number.MAX_SAFE_INTEGER);
+    const addressCounter = counterOfAddress(address);
+    places.take(addressCounter, Number.MAX_SAFE_INTEGER);
     const backend = new Backend(new BackendSocket(server, this.#options.server));
     const session: Session = new Session(socket, {
       ...client,
@@ -332,7 +347,7 @@ export class Reception {
       onLost: (error) => {
         // Log the reason, because a client that is still sending may see only a connection reset.
         if (error === INPUT_TOO_LARGE)
-          log.warn({ address: socket.remoteAddress, database }, 'terminated a session that exceeded session.max_input');
+          log.warn({ address, database }, 'terminated a session that exceeded session.max_input');
         session.terminate(error);
       },
       onWork: worker?.beforeStep,
@@ -345,7 +360,7 @@ export class Reception {
         this.#sessions.delete(session);
         this.#throttle.delete(session);
         places.leave(SESSIONS);
-        places.leave(address);
+        places.leave(addressCounter);
         if (backend.key === undefined) return;
         this.#keys.delete(keyOf(backend.pid, backend.key.key));
         registry.remove(backend.pid);

@@ -47,6 +47,7 @@ describe('metrics', () => {
         'pgmm_member',
         'pgmm_peer_messages_total',
         'pgmm_phase_seconds',
+        'pgmm_proxy_protocol_refusals_total',
         'pgmm_raft_fsync_seconds',
         'pgmm_reclone_bytes',
         'pgmm_referee_seconds',

@@ -1,6 +1,7 @@
 import { CONFLICTS, Metrics, PHASES } from '../../../src/admin/metrics.ts';
 import type { Conflict, Phase } from '../../../src/admin/metrics.ts';
 import type { SessionEvent } from '../../../src/session/context.ts';
+import type { HeaderRefusal } from '../../../src/wire/proxy-header.ts';
 
 const HEAD = `# Metrics
 
@@ -26,7 +27,7 @@ const CONFLICT_MEANINGS: Readonly<Record<Conflict, string>> = {
   constraint: "Another node's transaction took a key or removed a referenced row.",
 };
 
-const EVENT_MEANINGS: Readonly<Record<Exclude<SessionEvent, 'read_only'>, string>> = {
+const EVENT_MEANINGS: Readonly<Record<Exclude<SessionEvent, 'read_only' | HeaderRefusal>, string>> = {
   read: 'Forwarded as a read.',
   wrapped: 'Run in a transaction that the proxy opened.',
   explicit: "A transaction block ended by the client's COMMIT.",

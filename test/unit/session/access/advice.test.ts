@@ -30,8 +30,9 @@ function serverWith(...lines: string[]): Queries {
   return { serverVersion: 180_000, query, execute };
 }
 
+const postgres = { host: '/run', port: 5432, user: 'postgres', database: 'postgres', ssl: 'disable' } as const;
+
 const advise = (...lines: string[]): Promise<Advice[]> => {
-  const postgres = { host: '/run', port: 5432, user: 'postgres', database: 'postgres', ssl: 'disable' } as const;
   const config = { databases: ['app'], listen: { host: '0.0.0.0', port: 6432 }, postgres };
   return adviseOnRules(serverWith(...lines), config, 'refuse');
 };
@@ -42,6 +43,18 @@ const clients = 'host all all 10.0.0.0 scram-sha-256';
 describe('advice on pg_hba.conf', () => {
   it("has nothing against a line of its own for the proxy's role", async () => {
     expect(await advise(own, 'local all all - scram-sha-256', clients)).toEqual([]);
+  });
+
+  it('covers remote clients of a loopback port if a load balancer reports their addresses', async () => {
+    const server = serverWith(own, 'local all all - trust', clients);
+    const adviseWith = (more: object): Promise<Advice[]> =>
+      adviseOnRules(
+        server,
+        { databases: ['app'], listen: { host: '127.0.0.1', port: 6432, ...more }, postgres },
+        'refuse',
+      );
+    expect(await adviseWith({})).toEqual([]);
+    expect(await adviseWith({ proxyProtocolFrom: ['127.0.0.2'] })).toMatchObject([{ status: 'failed' }]);
   });
 
   it('is a failure where a line for clients would hold for nobody', async () => {
