@@ -16,8 +16,8 @@ data_dir: /var/lib/pgmm
 # Where applications connect.
 listen: { host: 0.0.0.0, port: 6432 }
 
-# How many clients this node accepts. PostgreSQL needs a few more.
-session: { max_connections: 80 }
+# How many clients this node accepts; PostgreSQL needs a few more. For pools, see docs/reference/connections.md.
+session: { max_connections: 80, drain_timeout: 60s, readmission_timeout: 5s }
 
 # Where the other nodes connect. Keep this port behind a firewall.
 peer_listen: { host: 0.0.0.0, port: 6433 }

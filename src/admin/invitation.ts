@@ -2,6 +2,9 @@ import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Config, NodeConfig } from '../config/schema.ts';
 import { verifyHandoverQuery, seal, type Handover, type SealedHandover } from './handover.ts';
 
+/** The settings that move connection pools to other nodes, in milliseconds. */
+export type PoolTimes = Partial<Pick<Config['session'], 'drainDelay' | 'drainTimeout' | 'readmissionTimeout'>>;
+
 /**
  * The description of the cluster that a new node receives: the settings that all nodes share, and the nodes' addresses.
  */
@@ -18,6 +21,7 @@ export interface Invitation {
   readonly hasReferee?: boolean;
   readonly supersedes?: readonly string[] | undefined;
   readonly maxConnections?: number;
+  readonly poolTimes?: PoolTimes;
   readonly offersTls?: boolean;
   readonly usesProxyProtocol?: boolean;
   /** The node that sent the invitation. */
@@ -89,6 +93,7 @@ export class Invitations {
     const nonce = parameters.get('nonce') ?? '';
     if (nonce.length < 16 || !isSame(parameters.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
       return undefined;
+    const { maxConnections, drainDelay, drainTimeout, readmissionTimeout } = this.#config.session;
     const content: Invitation = {
       node,
       cluster: cluster.name,
@@ -101,7 +106,8 @@ export class Invitations {
       guard,
       hasReferee: referee !== undefined,
       supersedes: cluster.supersedes,
-      maxConnections: this.#config.session.maxConnections,
+      maxConnections,
+      poolTimes: { drainDelay, drainTimeout, readmissionTimeout },
       offersTls: this.#config.listen.tls !== undefined,
       usesProxyProtocol: this.#config.listen.proxyProtocolFrom !== undefined,
       challenge: admin.join === 'automatic' ? this.#challenge : undefined,

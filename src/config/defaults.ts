@@ -77,6 +77,7 @@ export const DEFAULTS = {
    * - `max_connections`: PostgreSQL's default of 100, minus three reserved connections, eight apply sessions and the
    *   proxy's other connections.
    * - `startup_timeout`: the default of PostgreSQL's authentication_timeout.
+   * - `drain_delay`: a load balancer that checks every second needs two or three checks to notice a change.
    */
   session: {
     workers: 'auto',
@@ -85,6 +86,7 @@ export const DEFAULTS = {
     statement_retries: 100,
     statement_cache: 5000,
     startup_timeout: '60s',
+    drain_delay: '5s',
   },
   /** A log segment is as large as a WAL segment of PostgreSQL. The entries of 100,000 commits take a few megabytes. */
   raft: { segment_size: '16MB', retain_entries: 100_000 },

@@ -170,6 +170,15 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'have effects outside their transaction, or if notices must not be delayed. See docs/reference/isolation.md.',
   'session.statement_cache': 'Parsed statements of up to 8 kB kept per database. Ordinary queries are not parsed.',
   'session.startup_timeout': 'How long a client can take to log in.',
+  'session.drain_delay':
+    'How long load balancers need to notice a changed health check. A draining node accepts new clients for this ' +
+    'long. Applies only with `session.drain_timeout`.',
+  'session.drain_timeout':
+    'How long pools then get to close their connections, in maintenance and after SIGTERM. `pgmm init` sets `60s`. ' +
+    'If not set, they get one second in maintenance, and no time after SIGTERM. See docs/reference/connections.md.',
+  'session.readmission_timeout':
+    'How long a write waits for this node to rejoin the cluster, before its session ends with 57P03. `pgmm init` ' +
+    'sets `5s`. If not set, the write fails at once and the session stays. A change applies to new sessions.',
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
     "password that the proxy's line requires. If not set, `refuse` applies, unless `data_dir` was created by a " +

@@ -104,6 +104,9 @@ const session = group({
   statement_retries: integer(0, 1000).default(DEFAULTS.session.statement_retries),
   statement_cache: integer(0, 1_000_000).default(DEFAULTS.session.statement_cache),
   startup_timeout: duration('1s', '1h').prefault(DEFAULTS.session.startup_timeout),
+  drain_delay: duration('0s', '10min').prefault(DEFAULTS.session.drain_delay),
+  drain_timeout: duration('1s', '24h').optional(),
+  readmission_timeout: duration('0s', '10min').optional(),
   unlisted_clients: choice(['refuse', 'password']).optional(),
 });
 

@@ -84,6 +84,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
   it('grows by join', async () => {
     await expect(two.pgmm('join', ...member, ...two.options)).rejects.toThrow('requires peer_tls');
     await enter(two, [], 'join');
+    expect(loadConfig(two.config).session).toMatchObject({ drainTimeout: 60_000, readmissionTimeout: 5000 });
     writeFileSync(two.config, readFileSync(two.config, 'utf8').replace('  join: automatic', '  join: manual'));
     await two.pgmm('reload');
     await enter(three, [two], 'join');

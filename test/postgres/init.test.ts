@@ -53,7 +53,8 @@ describe('pgmm init', () => {
     const output = await init('--cluster', 'shop');
     expect(output).toContain('to be set: ALTER SYSTEM SET max_prepared_transactions = 485;');
     expect(output).toMatch(/1\. apply the settings above, and restart PostgreSQL\n2\. /);
-    const { node, cluster, databases, nodes, postgres } = loadConfig(file);
+    const { node, cluster, databases, nodes, postgres, session } = loadConfig(file);
+    expect(session).toMatchObject({ drainTimeout: 60_000, readmissionTimeout: 5000 });
     expect({ node, databases }).toEqual({ node: 1, databases: ['shop', 'postgres', 'template1'] });
     expect(cluster.name).toBe('shop');
     expect(output).not.toContain(cluster.secret);

@@ -1,4 +1,5 @@
 import { stringify } from 'yaml';
+import type { PoolTimes } from '../../admin/invitation.ts';
 import type { Config } from '../../config/schema.ts';
 import type { NodeAddresses } from './addresses.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
@@ -16,6 +17,7 @@ export interface WrittenConfig {
   /** The `postgres.session_*` settings, which override the host or SSL mode for clients' connections to PostgreSQL. */
   readonly sessions?: object;
   readonly maxConnections?: number | undefined;
+  readonly poolTimes?: PoolTimes | undefined;
   /** The value of `listen.tls`. */
   readonly tls?: object | undefined;
   readonly supersedes?: readonly string[] | undefined;
@@ -54,8 +56,8 @@ export function configText(config: WrittenConfig): string {
       { listen: { host: '0.0.0.0', port: own.client.port, tls } },
     ],
     [
-      'How many clients this node accepts. PostgreSQL needs a few more.',
-      { session: { max_connections: maxConnections } },
+      'How many clients this node accepts; PostgreSQL needs a few more. For pools, see docs/reference/connections.md.',
+      { session: { max_connections: maxConnections, ...poolSettings(config.poolTimes ?? {}) } },
     ],
     [
       'Where the other nodes connect. Keep it behind a firewall.',
@@ -76,6 +78,20 @@ export function configText(config: WrittenConfig): string {
     ['All nodes; the same list on every node. With admin.join: automatic, "pgmm join" adds a new one.', { nodes }],
   ];
   return parts.map(([comment, settings]) => `# ${comment}\n${settingsText(settings)}`).join('\n');
+}
+
+function poolSettings({ drainDelay, drainTimeout, readmissionTimeout }: PoolTimes): object {
+  const delay = durationText(drainDelay);
+  return {
+    drain_delay: delay === DEFAULTS.session.drain_delay ? undefined : delay,
+    drain_timeout: durationText(drainTimeout),
+    readmission_timeout: durationText(readmissionTimeout),
+  };
+}
+
+function durationText(milliseconds: number | undefined): string | undefined {
+  if (milliseconds === undefined) return undefined;
+  return milliseconds % 1000 === 0 ? `${milliseconds / 1000}s` : `${milliseconds}ms`;
 }
 
 const settingsText = (settings: object): string => (Object.keys(settings).length === 0 ? '' : stringify(settings));

@@ -62,6 +62,7 @@ export function joiningConfig(
     cluster,
     supersedes: invitation.supersedes,
     maxConnections: invitation.maxConnections,
+    poolTimes: invitation.poolTimes,
     secret,
     dataDir: options.dataDir,
     own,

@@ -23,14 +23,15 @@ describe('config.example.yaml', () => {
     expect(() => parseConfig(read(FILE), FILE)).toThrow('at least 16 characters');
   });
 
-  it('has the default values, except for the databases, the admin port, the guard and the log', () => {
+  it('has the default values, except for the databases, the admin port, the guard, the log and the pools', () => {
     const { node, cluster, nodes, databases, admin, guard, log } = parse(exampleConfig()) as Record<string, unknown>;
-    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin, guard, log });
+    const session = { drain_timeout: '60s', readmission_timeout: '5s' };
+    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin, guard, log, session });
     expect(parseConfig(exampleConfig(), FILE)).toEqual(parseConfig(chosen, FILE));
   });
 
   it('has the settings that "pgmm init" writes', () => {
-    const { node, cluster, dataDir, databases, postgres, admin } = parseConfig(exampleConfig(), FILE);
+    const { node, cluster, dataDir, databases, postgres, admin, session } = parseConfig(exampleConfig(), FILE);
     const own = addressesOf('10.0.0.1', 6432);
     const written = configText({
       node,
@@ -43,9 +44,11 @@ describe('config.example.yaml', () => {
       passwordFile: undefined,
       peerTls: undefined,
       guard: 'on',
+      poolTimes: session,
       admin: { access: admin.access, join: admin.join },
       nodes: [{ id: node, peer: own.peer, postgres: { host: own.peer.host, port: 5432 }, client: own.client }],
     });
     expect(settingsIn(parse(read(FILE))).sort()).toEqual(settingsIn(parse(written)).sort());
+    expect(parseConfig(written, FILE).session).toEqual(session);
   });
 });
