@@ -41,6 +41,9 @@ export function sessionLimits(session: Config['session']): NonNullable<ListenerO
     get startupTimeout() {
       return session.startupTimeout;
     },
+    get readmissionTimeout() {
+      return session.readmissionTimeout;
+    },
     get retryBytes() {
       return session.retryBuffer;
     },

@@ -83,6 +83,8 @@ export interface ContextParts {
   readonly statementRetries: number;
   /** The maximum bytes of a statement, and of its reply, that are buffered so that the statement can be retried. */
   readonly retryBytes: number;
+  /** The value of `session.readmission_timeout`; see features/readmission.ts. */
+  readonly readmissionTimeout?: number | undefined;
   /** Resumes the session after an event that came from neither socket, such as a timer or a reply from the cluster. */
   readonly wake: () => void;
   /** Terminates the session with this error, for example when it has lost its advisory locks in the cluster. */
@@ -104,6 +106,7 @@ export class Context implements ContextParts {
   readonly hooks: SessionHooks;
   readonly statementRetries: number;
   readonly retryBytes: number;
+  readonly readmissionTimeout: number | undefined;
   readonly wake: () => void;
   readonly activity = new Activity();
   readonly phase = new TransactionPhase();
@@ -114,6 +117,8 @@ export class Context implements ContextParts {
   readonly call = new CallState();
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
+  /** True once the session has tried to commit a write. */
+  hasWritten = false;
   #transaction = new Transaction();
   #advisory: SessionLocks | undefined;
 
@@ -129,6 +134,7 @@ export class Context implements ContextParts {
     this.hooks = parts.hooks;
     this.statementRetries = parts.statementRetries;
     this.retryBytes = parts.retryBytes;
+    this.readmissionTimeout = parts.readmissionTimeout;
     this.wake = parts.wake;
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;

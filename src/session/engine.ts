@@ -78,6 +78,7 @@ export interface EngineOptions {
    */
   readonly onLost: (error: PgError) => void;
   readonly statementRetries: number;
+  readonly readmissionTimeout?: number | undefined;
 }
 
 /**
@@ -312,7 +313,7 @@ export class Engine implements ConflictVictim {
     if (this.#pumping) return;
     this.#pumping = true;
     try {
-      while (this.#step());
+      while (this.toClient.finalError === undefined && this.#step());
     } finally {
       this.#pumping = false;
     }

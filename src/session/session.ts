@@ -150,6 +150,7 @@ export class Session implements Reader {
     this.#writeClient();
     this.#regulateClient();
     if (this.#clientFull) this.#regulateServer();
+    this.#terminationError ??= this.engine.toClient.finalError;
     this.#endIfTerminated();
     this.#endWhenPossible();
     this.#endIfDrained();

@@ -225,6 +225,9 @@ export function locksTables(kind: StatementKind): boolean {
   return kind.type === 'ddl' || (kind.type === 'write' && kind.locksTable === true);
 }
 
+/** Whether a call takes an advisory lock, or tries to. */
+export const isTaking = ({ effect }: LockCall): boolean => effect === 'lock' || effect === 'try';
+
 type Write = Extract<StatementKind, { type: 'write' }>;
 
 /** Whether a statement may change rows, and needs no rewriting or other special handling. */

@@ -22,10 +22,11 @@ import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../featur
 import { awaitDecoder, mayBeLarge } from './decoder-backlog.ts';
 import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
-import { failureOf, abortWith, takeAbort } from './rollback.ts';
+import { failureOf, abortWith, rollBack, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 import { redactDetail, showsRow } from './violation.ts';
 import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
+import { awaitReadmission, awaitsReadmission, refuseWrite, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
 
 /**
  * Commits the open transaction, for which `probe` has already been sent. A transaction that wrote nothing gets a plain
@@ -42,6 +43,8 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
   if (result.type === 'written') {
     context.modes.writeProbed(result);
+    context.hasWritten = true;
+    if (awaitsReadmission(context)) return yield* abortUntilReadmitted(context, style);
     if (result.isFastPath) context.hooks.count('confined');
     const error = mayBeLarge(context) ? yield* awaitDecoder(context, style) : undefined;
     if (error !== undefined) return yield* abortWith(context, style, error);
@@ -55,6 +58,13 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
 function refuse(context: Context, style: Style, refusal: PgError): Coroutine<CommitError> {
   context.hooks.count('refused');
   return abortWith(context, style, errorResponse(refusal));
+}
+
+/** Rolls back a write on a node outside the cluster, and delays its error until a retry can succeed. */
+function* abortUntilReadmitted(context: Context, style: Style): Coroutine<CommitError> {
+  context.hooks.count('refused');
+  yield* rollBack(context, style);
+  return errorResponse((yield* awaitReadmission(context)) ?? WAS_OUTSIDE_CLUSTER);
 }
 
 /**
@@ -157,7 +167,7 @@ const WITH_HOLDABLE_CURSOR = refused(
 /** Returns the reason, if any, why a transaction that wrote must not commit. */
 function writeRefusal(context: Context, written: Written): PgError | undefined {
   if (written.hasHoldableCursor) return WITH_HOLDABLE_CURSOR;
-  return (written.isSerializable ? admitSerializable(context) : undefined) ?? context.commits.refusal();
+  return (written.isSerializable ? admitSerializable(context) : undefined) ?? refuseWrite(context);
 }
 
 /**

@@ -22,6 +22,7 @@ import {
   leaveUnannounced,
   temporarySchemaUse,
 } from './temporary-tables.ts';
+import { refuseWrite } from './readmission.ts';
 
 /** Wraps an SQL text expression so that it yields hex-encoded UTF-8, which is independent of client_encoding. */
 export const inUtf8 = (text: string): string => `pg_catalog.encode(multimaster.to_utf8(${text}), 'hex')`;
@@ -55,7 +56,7 @@ export function* describeDdl(
   // Refuse non-ASCII text if client_encoding has changed since the text arrived. The client may have sent the change
   // and the statement in one pipeline, so the proxy cannot know in which encoding the server has read the text.
   const changed = !ascii && text.encoding !== context.link.encoding;
-  const refusal = context.commits.refusal() ?? (changed ? ENCODING_CHANGED : undefined);
+  const refusal = refuseWrite(context) ?? (changed ? ENCODING_CHANGED : undefined);
   if (refusal !== undefined) {
     context.hooks.count('refused');
     return errorResponse(refusal);

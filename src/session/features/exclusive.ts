@@ -14,6 +14,7 @@ import { leaseFor } from './lease.ts';
 import { awaitTables } from './migrations.ts';
 import { retry } from '../query/retry.ts';
 import { readLockTimeout } from '../wait.ts';
+import { refuseWrite } from './readmission.ts';
 
 /** A statement that locks whole tables, and is the only statement of its Query message. */
 export interface ExclusiveStatement {
@@ -95,7 +96,7 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
 
 function* begin(context: Context, { text, kind }: ExclusiveStatement): Coroutine<CommitError> {
   if (kind.type === 'ddl') return yield* announceDdl(context, 'simple', context.clientText(text));
-  const refusal: PgError | undefined = context.commits.refusal();
+  const refusal: PgError | undefined = refuseWrite(context);
   if (refusal === undefined) {
     context.takeConflictPriority();
     return undefined;

@@ -15,6 +15,7 @@ import { fromHex, inUtf8 } from './ddl.ts';
 import { leaseForDeferred } from './lease.ts';
 import { reportToken } from './reads.ts';
 import { waitForResult } from '../wait.ts';
+import { refuseWrite } from './readmission.ts';
 
 const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
 
@@ -30,7 +31,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const { commits, transaction } = context;
   const { twoPhase } = commits;
   if (twoPhase === undefined) return yield* abortWith(context, style, errorResponse(NO_CLUSTER));
-  const refusal = commits.refusal() ?? twoPhase.refusal() ?? (yield* leaseForDeferred(context, style));
+  const refusal = refuseWrite(context) ?? twoPhase.refusal() ?? (yield* leaseForDeferred(context, style));
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
   const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.isMarked('listens')})`);
@@ -95,7 +96,10 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
   });
   const result = yield* waitForResult(context, 'commit protocol', finished);
   context.phase.endCommit();
-  if (result instanceof PgError) return errorResponse(result);
+  if (result instanceof PgError) {
+    if (result.sqlstate === '57P03') refuseWrite(context);
+    return errorResponse(result);
+  }
   reportToken(context, result);
   return undefined;
 }

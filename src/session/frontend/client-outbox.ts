@@ -1,3 +1,4 @@
+import type { PgError } from '../../runtime/errors.ts';
 import { readSqlState } from '../../wire/backend-messages.ts';
 import { Backend, lengthAt } from '../../wire/codes.ts';
 import { Outbox } from '../outbox.ts';
@@ -19,6 +20,7 @@ export class ClientOutbox extends Outbox {
   #buffered: Buffer[] | undefined;
   /** The number of bytes that can still be buffered. */
   #available = 0;
+  #finalError: PgError | undefined;
   /** True once a reply has been too long to buffer. */
   hasOverflowed = false;
   /** Called for each notice that the server sends. */
@@ -33,7 +35,22 @@ export class ClientOutbox extends Outbox {
     this.#available = limit;
   }
 
+  /** The error with which the session must end, once the pending output has been written. */
+  get finalError(): PgError | undefined {
+    return this.#finalError;
+  }
+
+  /**
+   * Ends the session with a FATAL error. Earlier output is still sent, because it may report a commit. Later output is
+   * dropped, because a ReadyForQuery would make a pool keep the connection.
+   */
+  endWith(error: PgError): void {
+    this.release();
+    this.#finalError ??= error;
+  }
+
   override range(bytes: Buffer, start: number, end: number): void {
+    if (this.#finalError !== undefined) return;
     if (this.#buffered === undefined) {
       super.range(bytes, start, end);
       return;

@@ -46,6 +46,8 @@ interface ListenerLimits {
   readonly retryBytes: number;
   /** The number of times that a single-statement implicit transaction is retried after a conflict. */
   readonly statementRetries: number;
+  /** Milliseconds for which a write waits for the node to rejoin the cluster, before its session ends. */
+  readonly readmissionTimeout?: number | undefined;
   /** The number of statement texts per database whose classification is cached. */
   readonly statementCache?: number;
 }
@@ -337,6 +339,7 @@ export class Reception {
       retryBytes: this.#limits.retryBytes,
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
+      readmissionTimeout: this.#limits.readmissionTimeout,
       onKey: ({ pid, key }) => {
         // The session may already have ended. The proxy can refuse a client on receiving AuthenticationOk, and
         // BackendKeyData can arrive in the same read.

@@ -42,6 +42,7 @@ import {
 import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { continuesPipeline, executesOnce } from './look-ahead.ts';
+import { refuseWrite } from '../features/readmission.ts';
 
 /**
  * Runs the statements of a batch (the extended-protocol messages up to a Sync), each according to its kind. First opens
@@ -199,7 +200,7 @@ export class BatchExecutor {
     const context = this.#context;
     if (this.#sender.segment !== undefined) yield* this.#sender.awaitReplies();
     if (this.#sender.failed) return;
-    const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
+    const refusal = kind.type === 'write' && kind.certain ? refuseWrite(context) : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     context.hooks.count('wrapped');
     // Create the temporary schema before BEGIN if the transaction may need it. The later statements of a pipeline are
@@ -340,8 +341,7 @@ export class BatchExecutor {
   }
 
   *#write(kind: Extract<StatementKind, { type: 'write' }>, forward: Forward): Coroutine {
-    const { commits, link } = this.#context;
-    const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
+    const refusal = kind.certain && this.#context.link.status === 'T' ? refuseWrite(this.#context) : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.takeConflictPriority();
     if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;

@@ -13,7 +13,7 @@ import { eraseProxyMark } from './proxy-mark.ts';
 import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
 import { runWithRetries } from './buffered-retry.ts';
-import { failDoomed, refuseNext, refuseQuery } from './fail.ts';
+import { abortBlock, failDoomed, refuseNext, refuseQuery } from './fail.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { awaitReadLevel, warnOfOldData } from '../features/reads.ts';
 import { reportBeforeChange, reportBeforeParse } from '../features/session-state.ts';
@@ -41,6 +41,7 @@ import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
 import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
+import { awaitReadmission, awaitsReadmission, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
@@ -92,6 +93,7 @@ export class Dispatcher {
       // name keeps its old meaning, and this request still runs because it comes after the Sync. Wait for the result,
       // to know which statement the request would execute.
       if (link.queue.length > 0 && this.#context.backend.statements.isAmbiguous) return 'wait';
+      if (awaitsReadmission(this.#context) && this.#isWrite()) return this.#awaitReadmission();
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return this.refuse(refusal);
       warnOfOldData(this.#context);
@@ -125,6 +127,28 @@ export class Dispatcher {
       default:
         return this.#pass();
     }
+  }
+
+  /**
+   * Whether the next request counts as a write on a node outside the cluster. If that node refuses reads too, a writing
+   * application never gets past its BEGIN, so every request of a session that has written counts.
+   */
+  #isWrite(): boolean {
+    const context = this.#context;
+    if (context.link.status === 'E') return false;
+    return (context.hasWritten && context.commits.readRefusal() !== undefined) || lookAhead(context).writes;
+  }
+
+  /** Delays the next request until the node accepts writes. The request is then dispatched again, or refused. */
+  *#awaitReadmission(): Coroutine {
+    const context = this.#context;
+    yield* settled(context);
+    if (context.phase.isAborted() || context.link.status === 'E') return;
+    // The write could be based on outdated rows that the transaction has read.
+    const outdated = context.link.status === 'T' && context.transaction.hasRun ? WAS_OUTSIDE_CLUSTER : undefined;
+    if (outdated !== undefined) yield* abortBlock(context, outdated);
+    const error = (yield* awaitReadmission(context)) ?? outdated;
+    if (error !== undefined) yield* this.refuse(error);
   }
 
   /**

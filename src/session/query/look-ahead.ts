@@ -1,24 +1,35 @@
-import { POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
+import { isTaking, POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { asParsed, classify, readsData } from './classify.ts';
 
-/**
- * Scans the client's next request without consuming it. In the result, `showsData` is true if the request reads data,
- * and `whole` is true if all of it has arrived: a Query, or the messages up to a Sync or Flush.
- */
-export function lookAhead(context: Context): { whole: boolean; extended: boolean; showsData: boolean } {
-  const found = { whole: false, extended: true, showsData: false };
+interface NextRequest {
+  /** Whether all of the request has arrived: a Query, or the messages up to a Sync or Flush. */
+  whole: boolean;
+  extended: boolean;
+  /** Whether the request reads data. */
+  showsData: boolean;
+  /** Whether the request is known to write, or to take an advisory lock. */
+  writes: boolean;
+}
+
+/** Scans the client's next request without consuming it. */
+export function lookAhead(context: Context): NextRequest {
+  const found: NextRequest = { whole: false, extended: true, showsData: false, writes: false };
   const inBlock = context.link.status === 'T';
   const kinds = new Map<string, StatementKind>();
   found.whole = context.stream.lookAhead((type, bytes, start, end) => {
     switch (type) {
-      case Frontend.query:
+      case Frontend.query: {
+        const query = classify(context, bytes, start + 5, end - 1);
         found.extended = false;
-        found.showsData ||= readsData(classify(context, bytes, start + 5, end - 1));
+        found.showsData ||= readsData(query);
+        if (query.type === 'several') found.writes ||= query.statements.some(({ kind }) => needsMembership(kind));
+        else if (query.type !== 'later') found.writes ||= needsMembership(asParsed(query).kind);
         return true;
+      }
       case Frontend.functionCall:
         found.showsData = true;
         return true;
@@ -28,13 +39,16 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
         const query = classify(context, bytes, fields.textStart, fields.textEnd);
         const kind = query.type === 'later' ? POSSIBLE_WRITE : asParsed(query).kind;
         kinds.set(fields.name, kind);
+        found.writes ||= needsMembership(kind);
         // Under REPEATABLE READ, even a Parse may take the transaction's snapshot.
         if (inBlock && takesSnapshot(kind)) found.showsData = true;
         return false;
       }
       case Frontend.bind: {
         const name = readBind(bytes, start, end)?.statement ?? '';
-        if (takesSnapshot(kinds.get(name) ?? context.backend.statements.find(name).kind)) found.showsData = true;
+        const kind = kinds.get(name) ?? context.backend.statements.find(name).kind;
+        found.showsData ||= takesSnapshot(kind);
+        found.writes ||= needsMembership(kind);
         return false;
       }
       case Frontend.describe:
@@ -46,6 +60,13 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
     }
   });
   return found;
+}
+
+/** Whether a node outside the cluster refuses a statement before it runs. */
+function needsMembership(kind: StatementKind): boolean {
+  if (kind.type === 'write') return kind.certain;
+  if (kind.type === 'lock') return kind.locks.calls.some(isTaking);
+  return kind.type === 'ddl' || (kind.type === 'job' && kind.job.action !== 'parallel-vacuum');
 }
 
 /** Whether the client's next request may do more than Parse, Describe and Close. `next` is its first message type. */

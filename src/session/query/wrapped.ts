@@ -20,6 +20,7 @@ import { openIfNeeded } from '../features/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
+import { refuseWrite } from '../features/readmission.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
@@ -48,7 +49,7 @@ export interface WrappedMessage {
 export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine {
   const { message, style, certain, copyIn, skip } = parts;
   yield* settled(context);
-  const refusal = certain ? context.commits.refusal() : undefined;
+  const refusal = certain ? refuseWrite(context) : undefined;
   if (refusal !== undefined) {
     context.hooks.count('refused');
     context.sendError(refusal);

@@ -33,6 +33,7 @@ interface BenchOptions {
   readonly followsLocks?: boolean;
   readonly cut?: (length: number) => number;
   readonly statementRetries?: number;
+  readonly readmissionTimeout?: number;
   /** Whether the fake server completes the client's startup. */
   readonly greets?: boolean;
 }
@@ -77,6 +78,7 @@ export class Bench {
   constructor({
     cut = (length) => length,
     statementRetries = 0,
+    readmissionTimeout,
     greets = true,
     hasLease = false,
     followsLocks = false,
@@ -169,6 +171,7 @@ export class Bench {
       onLost: () => undefined,
       retryBytes: 65536,
       statementRetries,
+      readmissionTimeout,
     };
     this.engine = new Engine(this.options);
     if (greets) this.#feed(this.server.greet(), (part) => this.engine.fromServer(part));

@@ -79,6 +79,11 @@ const CASES: Record<WaitReason, Case> = {
       options.commits.reads.wait = (_needs, wake) => ungranted(wake);
     },
   },
+  readmission: {
+    endsBy: ['cancel'],
+    queries: ['BEGIN', INSERT],
+    arrange: (bench) => (bench.refusal = () => new PgError('57P03', 'cannot write')),
+  },
   'cluster state': {
     endsBy: [],
     queries: ["SELECT multimaster.outcome('pgmm:c:1:1:1:1')"],
@@ -221,7 +226,7 @@ const beginBlocked: Commits['begin'] = ({ onBlocked }) => {
 /** Returns a session that waits for this reason. */
 async function waiting(reason: WaitReason, timeouts: Timeouts = ['0', '0'], idleTimeout = '0'): Promise<Bench> {
   const beginWait = vi.spyOn(Activity.prototype, 'beginWait');
-  const bench = new Bench({ hasLease: true, followsLocks: true });
+  const bench = new Bench({ readmissionTimeout: 600_000, hasLease: true, followsLocks: true });
   bench.server.rows
     .set('SHOW lock_timeout', [timeouts[0]])
     .set('SHOW statement_timeout', [timeouts[1]])

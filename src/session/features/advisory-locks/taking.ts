@@ -1,5 +1,5 @@
 import type { AcquireOptions } from '../../../ports/locks.ts';
-import type { LockCall, LockStatement } from '../../../sql/kinds.ts';
+import { isTaking, type LockCall, type LockStatement } from '../../../sql/kinds.ts';
 import { DENIED_SETTING, keysSql } from '../../../sql/advisory.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { errorResponse, noticeResponse } from '../../../wire/backend-messages.ts';
@@ -15,6 +15,7 @@ import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, unlockDisowned } from './unforeseen.ts';
 import { toMilliseconds, waitFor } from '../../wait.ts';
+import { refuseWrite } from '../readmission.ts';
 
 /** The indexes of the statement's pg_try_advisory_* calls that the cluster has denied, or an ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };
@@ -55,7 +56,7 @@ export function* takeLocks(context: Context, locks: LockStatement, query: Inject
     return {
       error: failureOf(context, query.failed ?? errorResponse(new PgError('XX000', 'could not read lock keys'))),
     };
-  const refusal = locks.calls.some(isTaking) ? context.commits.refusal() : undefined;
+  const refusal = locks.calls.some(isTaking) ? refuseWrite(context) : undefined;
   if (refusal !== undefined) return { error: errorResponse(notMember(refusal)) };
   const [lockTimeout, statementTimeout, deadlockTimeout] = row.slice(-4, -1).map(toMilliseconds);
   const backend = Number(row.at(-1));
@@ -78,8 +79,6 @@ export function* takeLocks(context: Context, locks: LockStatement, query: Inject
   }
   return { denied };
 }
-
-const isTaking = ({ effect }: LockCall): boolean => effect === 'lock' || effect === 'try';
 
 function* take(
   context: Context,

@@ -8,6 +8,7 @@ import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
+import { refuseWrite } from '../readmission.ts';
 
 /**
  * Prepares for a statement that may take "unforeseen" advisory locks. These are locks whose keys cannot be read from
@@ -125,7 +126,7 @@ const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
 
 function* confirmLock(context: Context, lock: HeldLock): Coroutine<PgError | undefined> {
   const { advisory } = context;
-  const refusal = context.commits.refusal();
+  const refusal = refuseWrite(context);
   if (refusal !== undefined) return refusal;
   const wait = advisory.confirm(lock, context.wake);
   if (wait === undefined) return context.classifier.changingSince === undefined ? UNTRACKED_LOCK : conflict(lock);

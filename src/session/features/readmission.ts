@@ -1,0 +1,49 @@
+// Implements `session.readmission_timeout`. A pool's health check succeeds on a node that cannot write, so the pool
+// would keep its connections there. A write therefore waits for the node to rejoin, and otherwise ends its session.
+
+import { PgError } from '../../runtime/errors.ts';
+import type { Context, Coroutine } from '../context.ts';
+import { waitFor } from '../wait.ts';
+
+/** The interval at which a waiting session checks whether the node accepts writes, in milliseconds. */
+const POLL_INTERVAL = 100;
+
+/** The error for a transaction that may have read outdated data before the node rejoined. */
+export const WAS_OUTSIDE_CLUSTER = new PgError(
+  '40001',
+  'could not serialize access because this node was outside the cluster during the transaction',
+  { hint: 'The transaction might succeed if retried.' },
+);
+
+/** Whether the node refuses writes, and this session's writes wait for its readmission. */
+export const awaitsReadmission = ({ readmissionTimeout, commits, gate }: Context): boolean =>
+  readmissionTimeout !== undefined && gate === undefined && commits.refusal() !== undefined;
+
+/**
+ * Returns the error for a write if the node refuses writes. With `session.readmission_timeout`, it also ends the
+ * session. The caller must fail the statement in either case.
+ */
+export function refuseWrite({ commits, readmissionTimeout, client }: Context): PgError | undefined {
+  const refusal = commits.refusal();
+  if (refusal !== undefined && readmissionTimeout !== undefined) {
+    const { sqlstate, message, detail, hint } = refusal;
+    client.endWith(new PgError(sqlstate, message, { severity: 'FATAL', detail, hint }));
+  }
+  return refusal;
+}
+
+/**
+ * Waits until the node accepts writes, and ends the session if the time expires. Returns the statement's error, if any.
+ * Roll back a transaction that has run statements first, because its locks could block the node's catch-up.
+ */
+export function* awaitReadmission(context: Context): Coroutine<PgError | undefined> {
+  const { commits, phase, readmissionTimeout = 0 } = context;
+  const end = performance.now() + readmissionTimeout;
+  const timer = setInterval(context.wake, POLL_INTERVAL).unref();
+  const error = yield* waitFor(context, 'readmission', {
+    isOver: () => commits.refusal() === undefined || performance.now() >= end,
+    onClose: () => clearInterval(timer),
+  });
+  clearInterval(timer);
+  return error ?? (phase.isAborted() ? undefined : refuseWrite(context));
+}

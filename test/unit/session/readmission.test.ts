@@ -1,0 +1,99 @@
+import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { PgError } from '../../../src/runtime/errors.ts';
+import { loadParser } from '../../../src/sql/parser.ts';
+import { send } from '../../postgres/session-raw.ts';
+import { Bench } from './bench.ts';
+
+const INSERT = 'INSERT INTO t DEFAULT VALUES';
+const REFUSAL = new PgError('57P03', 'cannot write');
+const FATAL = { sqlstate: '57P03', severity: 'FATAL' };
+const TIMEOUT = 5000;
+
+let bench: Bench;
+
+beforeAll(loadParser);
+beforeEach(() => {
+  vi.useFakeTimers();
+  bench = new Bench({ readmissionTimeout: TIMEOUT, statementRetries: 1 });
+});
+afterEach(() => void vi.useRealTimers());
+
+const exclude = (): void => void (bench.refusal = () => REFUSAL);
+const readmit = (): void => void (bench.refusal = () => undefined);
+
+/** Reduces a transcript to its errors and ReadyForQuery messages. */
+const results = (lines: string[]): string[] =>
+  lines.flatMap((line) => /^[EZ] \w+/.exec(line.replace('ERROR ', ''))?.[0] ?? []);
+
+async function after(milliseconds: number): Promise<string[]> {
+  await vi.advanceTimersByTimeAsync(milliseconds);
+  return results(await bench.say());
+}
+
+describe.each([
+  ['simple', (sql: string): Buffer => send.query(sql)],
+  ['extended', (sql: string): Buffer => Buffer.concat([send.run(sql), send.sync()])],
+])('a node that cannot write, in the %s protocol', (_, request) => {
+  const run = async (...statements: string[]): Promise<string[]> =>
+    results(await bench.say(...statements.map(request)));
+
+  it('runs a waiting write once after its readmission', async () => {
+    exclude();
+    expect([await run(INSERT), await after(TIMEOUT - 1)]).toEqual([[], []]);
+    readmit();
+    expect(await after(1)).toEqual(['Z I']);
+    expect(bench.begun).toHaveLength(1);
+  });
+
+  it.each([INSERT, 'CREATE TABLE u ()', 'TRUNCATE t', 'COPY t FROM STDIN', 'CREATE INDEX CONCURRENTLY ON t (a)'])(
+    'ends the session at %s, and answers only the earlier statements',
+    async (sql) => {
+      exclude();
+      expect(await run('SELECT 1', sql, 'SELECT 2')).toEqual(['Z I']);
+      expect(bench.engine.toClient.finalError).toBeUndefined();
+      expect(await after(TIMEOUT)).toEqual([]);
+      expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+      expect(bench.server.executed).not.toContain('SELECT 2');
+    },
+  );
+
+  it('fails a transaction that has read, and releases its locks before the wait', async () => {
+    exclude();
+    await run('BEGIN', 'SELECT 1', INSERT);
+    expect(bench.server.executed).toContain('ROLLBACK');
+    readmit();
+    expect(await after(TIMEOUT)).toEqual(['E 40001', 'Z E']);
+    expect(await run('ROLLBACK', INSERT)).toEqual(['Z I', 'Z I']);
+  });
+
+  it('ends the session at the COMMIT of an earlier write', async () => {
+    await run('BEGIN', INSERT);
+    exclude();
+    expect([await run('COMMIT'), await after(TIMEOUT), bench.begun]).toEqual([[], [], []]);
+    expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+  });
+
+  it('keeps a session whose reads it refuses, unless that session has written', async () => {
+    bench.readRefusal = () => bench.refusal();
+    exclude();
+    expect(await run('BEGIN')).toEqual(['E 57P03', 'Z I']);
+    readmit();
+    await run(INSERT);
+    exclude();
+    expect([await run('BEGIN'), await after(TIMEOUT)]).toEqual([[], []]);
+    expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+  });
+
+  it('leaves no timer if the session closes during the wait', async () => {
+    exclude();
+    await run(INSERT);
+    bench.engine.closed();
+    expect(vi.getTimerCount()).toBe(0);
+  });
+});
+
+it('reports an earlier commit of the same Query before it ends the session', async () => {
+  bench.refusal = () => (bench.begun.length > 0 ? REFUSAL : undefined);
+  expect(await bench.say(send.query(`BEGIN; ${INSERT}; COMMIT; CREATE TABLE u ()`))).toContain('C COMMIT');
+  expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+});
