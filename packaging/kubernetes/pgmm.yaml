@@ -11,6 +11,7 @@ data:
     postgres: { host: 127.0.0.1, password_file: /secrets/password }
     databases: [app]
     guard: 'on'
+    session: { drain_timeout: 60s, readmission_timeout: 5s }
     nodes:
       - { id: 1, peer: { host: pgmm-0.pgmm-peers, port: 6433 }, postgres: { host: pgmm-0.pgmm-peers, port: 5432 } }
       - { id: 2, peer: { host: pgmm-1.pgmm-peers, port: 6433 }, postgres: { host: pgmm-1.pgmm-peers, port: 5432 } }
@@ -47,17 +48,23 @@ spec:
   replicas: 3
   serviceName: pgmm-peers
   podManagementPolicy: Parallel
+  # A restarted pod must receive clients before the next pod drains.
+  minReadySeconds: 10
   selector: { matchLabels: { app: pgmm } }
   template:
     metadata: { labels: { app: pgmm } }
     spec:
+      # The proxy drains for up to 65 seconds and stops within another 9. The rest is for PostgreSQL's shutdown.
+      terminationGracePeriodSeconds: 120
       securityContext: { fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch }
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: pgmm } } }
-      containers:
+      # PostgreSQL is a sidecar container, so that it keeps running until the proxy has drained and stopped.
+      initContainers:
         - name: postgres
+          restartPolicy: Always
           image: postgres:18
           args: [-c, wal_level=logical, -c, max_prepared_transactions=240]
           env:
@@ -68,6 +75,7 @@ spec:
           volumeMounts:
             - { name: postgres, mountPath: /var/lib/postgresql }
             - { name: secrets, mountPath: /secrets, readOnly: true }
+      containers:
         - name: pgmm
           image: pg-multimaster
           command:
@@ -76,7 +84,7 @@ spec:
             - |
               echo "node: $(expr "${HOSTNAME##*-}" + 1)" | cat - /config/common.yaml >/tmp/pgmm.yaml
               exec pgmm run --config /tmp/pgmm.yaml
-          readinessProbe: { httpGet: { path: /readyz, port: 6434 }, periodSeconds: 2 }
+          readinessProbe: { httpGet: { path: /readyz, port: 6434 }, periodSeconds: 1, failureThreshold: 2 }
           livenessProbe: { httpGet: { path: /healthz, port: 6434 }, periodSeconds: 10, failureThreshold: 30 }
           volumeMounts:
             - { name: pgmm, mountPath: /var/lib/pgmm }

@@ -40,10 +40,18 @@ function adviseElection({ nodes, witnesses, voiceless, voicelessPeers }: Cluster
   );
 }
 
-function adviseMaintenance({ maintenance, clients }: ClusterStatus): string[] {
-  if (maintenance === undefined || maintenance === null) return [];
-  const left = clients === 0 ? 'No client is left.' : `Transactions of ${clients} clients are still open.`;
+function adviseMaintenance(status: ClusterStatus): string[] {
+  const { maintenance = null, drain = null } = status;
+  const left = describeDrain(status);
+  if (maintenance === null) return drain === null ? [] : [`This node is shutting down. ${left}`];
   return [`This node is in maintenance. ${left} "${commandText('maintenance off')}" admits clients again.`];
+}
+
+function describeDrain({ drain, clients }: ClusterStatus): string {
+  if (drain?.phase === 'announcing') return `It accepts new clients for another ${drain.secondsLeft} s.`;
+  if (clients === 0) return 'No client is left.';
+  if (drain?.phase === 'waiting') return `${clients} clients have another ${drain.secondsLeft} s to disconnect.`;
+  return `Transactions of ${clients} clients are still open.`;
 }
 
 /** Returns advice about this node's own PostgreSQL server and its data. */

@@ -45,6 +45,9 @@ const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/lag', '/invitation', '/
  * - `/readyz`: 200 if this node accepts writes. On 503, which lists the reasons, send clients elsewhere.
  * - `/writer`: 200 if this node is ready and holds the write lease. Use it to send all clients to one node.
  *
+ * With `?graceful`, a failed `/lag`, `/readyz` or `/writer` answers 404 if existing sessions can still write. HAProxy's
+ * `disable-on-404` then sends no new clients, but keeps the open connections.
+ *
  * `pgmm join` uses the remaining paths:
  *
  * - `/invitation`: the settings that all nodes share. Requires the cluster's secret.
@@ -150,13 +153,13 @@ export class AdminServer {
         return;
       case '/readyz': {
         const { writable, reasons, node } = source.readiness();
-        sendJson(response, writable ? 200 : 503, { ready: writable, node, reasons });
+        sendJson(response, this.#checkStatus(writable, query), { ready: writable, node, reasons });
         return;
       }
       case '/writer': {
         const { writable, holdsLease = false, node } = source.readiness();
         const isWriter = writable && holdsLease;
-        sendJson(response, isWriter ? 200 : 503, { writer: isWriter, node });
+        sendJson(response, this.#checkStatus(isWriter, query), { writer: isWriter, node });
         return;
       }
       case '/handover':
@@ -168,7 +171,7 @@ export class AdminServer {
         return;
       }
       case '/lag':
-        this.#answerLag(new URLSearchParams(query).getAll('max'), response);
+        this.#answerLag(query, response);
         return;
       default:
         send(
@@ -199,14 +202,22 @@ export class AdminServer {
     return buildStatusResponse(source.status(), { events: events.list, totals: await metrics.totals() }, brief);
   }
 
-  #answerLag(given: readonly string[], response: ServerResponse): void {
+  /** Returns the HTTP status for the result of a health check. */
+  #checkStatus(hasPassed: boolean, query: string): number {
+    if (hasPassed) return 200;
+    const isGraceful = new URLSearchParams(query).has('graceful');
+    return isGraceful && this.#options.source.readiness().sessionsCanWrite === true ? 404 : 503;
+  }
+
+  #answerLag(query: string, response: ServerResponse): void {
+    const given = new URLSearchParams(query).getAll('max');
     const max = given.length === 1 && /^\d{1,15}$/.test(given[0]) ? Number(given[0]) : undefined;
     if (max === undefined) {
       send(response, 400, 'text/plain', 'max must be given once, as a whole number of log entries: /lag?max=100\n');
       return;
     }
     const { node, lag, reason } = this.#options.source.lag();
-    sendJson(response, lag !== null && lag <= max ? 200 : 503, { node, lag, max, reason });
+    sendJson(response, this.#checkStatus(lag !== null && lag <= max, query), { node, lag, max, reason });
   }
 }
 

@@ -82,7 +82,20 @@ export interface ClusterStatus {
    * proxies omit this field.
    */
   readonly maintenance?: string | null;
+  /** Null unless the node is in maintenance or drains before a shutdown. Witnesses and older proxies omit it. */
+  readonly drain?: DrainStatus | null;
   readonly startedAt: string;
+}
+
+export interface DrainStatus {
+  /**
+   * - `announcing`: health checks fail, but new clients are accepted until load balancers have noticed.
+   * - `waiting`: new clients are refused, and pools have time to close their connections.
+   * - `closing`: each session is terminated when its transaction ends.
+   */
+  readonly phase: 'announcing' | 'waiting' | 'closing';
+  /** The time until the next phase; null in the last phase. */
+  readonly secondsLeft: number | null;
 }
 
 type LinkStatus = LinkProtection & Pick<NodeStatus, 'id'>;
@@ -171,4 +184,8 @@ export interface StatusSource {
 }
 
 /** Whether this node accepts writes, with the reasons if it does not. */
-export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'> & { readonly holdsLease?: boolean };
+export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'> & {
+  readonly holdsLease?: boolean;
+  /** Whether existing sessions can write. Unlike `writable`, this stays true during a drain. */
+  readonly sessionsCanWrite?: boolean;
+};

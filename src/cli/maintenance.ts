@@ -1,5 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Argument, Command } from 'commander';
 import type { ClusterStatus } from '../admin/status.ts';
 import { loadConfig } from '../config/load.ts';
@@ -50,14 +51,14 @@ interface Step {
 }
 
 async function begin(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
-  const { node } = config;
+  const { node, session } = config;
   if (running !== undefined) for (const line of describeAvailableMembers(running)) print(line);
   if (dryRun) {
     print(
       running === undefined
         ? `node ${node} would accept no clients when its proxy is started`
         : `node ${node} would accept no new clients, and end the sessions of ${running.clients} when their ` +
-            'transactions end',
+            `transactions end${session.drainTimeout === undefined ? '' : ', after session.drain_timeout'}`,
     );
     return;
   }
@@ -69,6 +70,10 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
     return;
   }
   const begun = await untilApplied(config, (since) => since !== null);
+  if (begun.drain?.phase === 'announcing') {
+    print(`waiting for load balancers to notice the drain${timeLeft(begun.drain.secondsLeft)}`);
+    while ((await statusInMaintenance(config)).drain?.phase === 'announcing') await sleep(POLL_INTERVAL_MS);
+  }
   print(
     `node ${node} is in maintenance since ${begun.maintenance}, until "${commandText('maintenance off')}": ` +
       'new clients are refused',
@@ -77,7 +82,7 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
 }
 
 async function end(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
-  const { node, dataDir } = config;
+  const { node, dataDir, session } = config;
   const path = join(dataDir, MAINTENANCE_FILE);
   const isOn = statSync(path, { throwIfNoEntry: false }) !== undefined;
   if (dryRun) {
@@ -87,6 +92,11 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
   if (wait && isOn && running !== undefined) await untilReady(config, print);
   await removeDurably(path);
   if (running !== undefined) await untilApplied(config, (since) => since === null);
+  if (wait && isOn && running !== undefined && session.drainTimeout !== undefined) {
+    // If the next node were drained at once, a load balancer could be left without any node.
+    print(`waiting for load balancers to notice node ${node}${timeLeft(session.drainDelay / 1000)}`);
+    await sleep(session.drainDelay);
+  }
   if (!isOn) print(`node ${node} is not in maintenance`);
   else print(`node ${node} accepts clients again${running === undefined ? ' when its proxy is started' : ''}`);
 }
@@ -110,17 +120,25 @@ async function untilApplied(config: Config, isApplied: (since: string | null) =>
   return await poll(`the proxy of node ${config.node} has applied the change`, probe, { timeoutMs: PROXY_TIMEOUT_MS });
 }
 
+async function statusInMaintenance(config: Config): Promise<ClusterStatus> {
+  const status = await askOwnStatus(config);
+  if (status.maintenance === null) throw new Error('maintenance was ended meanwhile');
+  return status;
+}
+
 async function untilDrained(config: Config, begun: ClusterStatus, print: (line: string) => void): Promise<void> {
-  let lastPrinted: number | undefined;
+  let lastPrinted: string | undefined;
   const probe = async (): Promise<boolean> => {
-    const { clients, maintenance } = await askOwnStatus(config);
-    if (maintenance === null) throw new Error('maintenance was ended meanwhile');
-    if (clients !== lastPrinted && clients > 0) print(`waiting for the transactions of ${clients} clients to end`);
-    lastPrinted = clients;
+    const { clients, drain } = await statusInMaintenance(config);
+    const awaitsPools = drain?.phase === 'waiting' && config.session.drainTimeout !== undefined;
+    const awaited = awaitsPools ? `${clients} clients to disconnect` : `the transactions of ${clients} clients to end`;
+    if (awaited !== lastPrinted && clients > 0)
+      print(`waiting for ${awaited}${awaitsPools ? timeLeft(drain.secondsLeft) : ''}`);
+    lastPrinted = awaited;
     return clients === 0;
   };
   // There is no timeout. The operator can interrupt the command, and the node then stays in maintenance.
-  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+  while (!(await probe())) await sleep(POLL_INTERVAL_MS);
   // Repeat the quorum check from the start of the command. Another node may have failed while the clients were leaving,
   // or --force may have skipped that check.
   const verdict = await refuseToBreakQuorum(config, {}).then(
@@ -143,7 +161,7 @@ async function untilReady(config: Config, print: (line: string) => void): Promis
     lastPrinted = others;
     return others === '';
   };
-  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+  while (!(await probe())) await sleep(POLL_INTERVAL_MS);
 }
 
 /** Returns the reasons, other than maintenance, why the node does not accept writes, or '' if there are none. */

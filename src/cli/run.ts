@@ -21,12 +21,15 @@ import { commandText } from '../runtime/command-text.ts';
 import { readServerSetup } from '../proxy/operations/server-setup.ts';
 
 /**
- * The time limit for a shutdown, in milliseconds. It is just below the ten seconds after which a supervisor such as
+ * The time limit for a shutdown after its drain, in milliseconds. It is just below the ten seconds after which
  * `pgmm dev` kills the proxy. The next start recovers any unfinished work, as after a crash.
  */
 export const STOP_LIMIT = 9000;
 
-/** `pgmm run` runs a proxy or a witness until SIGTERM or SIGINT. SIGHUP reloads the configuration. */
+/**
+ * `pgmm run` runs a proxy or a witness until SIGTERM or SIGINT. Only SIGTERM waits for `session.drain_timeout`. SIGHUP
+ * reloads the configuration.
+ */
 export function runCommand(): Command {
   return new Command('run')
     .description('run a proxy or a witness')
@@ -52,7 +55,7 @@ export function runCommand(): Command {
 async function run(config: Config, file: string, log: Logger): Promise<void> {
   tuneV8();
   let proxy: Proxy | Witness | undefined;
-  const life = { isOver: false };
+  const life = { isDraining: false, isOver: false };
   const failed = (error: Error): void => {
     // Exit at once, so as not to act on state that may not be durable. The next start recovers from disk.
     log.fatal({ err: error }, 'the proxy cannot continue');
@@ -73,6 +76,12 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       },
     );
   };
+  const drainAndStop = (signal: NodeJS.Signals): void => {
+    if (life.isDraining || life.isOver) return;
+    life.isDraining = true;
+    if (proxy instanceof Proxy) proxy.drain().then(() => stop(signal), failed);
+    else stop(signal);
+  };
   const keepalive = checkKeepalive();
   if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
   const { host, access } = config.admin;
@@ -91,7 +100,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup);
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
-    process.on('SIGTERM', stop).on('SIGINT', stop);
+    process.on('SIGTERM', drainAndStop).on('SIGINT', stop);
     refuseUnfinishedRestore(config.dataDir);
     refuseUnfinishedDecision(config.dataDir);
     log.info(startLine(config));
@@ -105,7 +114,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, { failed, restart: over, invitations });
       await proxy.start();
       const reason = await end;
-      if (life.isOver) return;
+      if (life.isDraining || life.isOver) return stop('SIGTERM');
       log.info(`stopping, to start again: ${reason}`);
       await proxy.stop();
       proxy = undefined;

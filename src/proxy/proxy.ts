@@ -282,7 +282,12 @@ export class Proxy {
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
     this.#comparing = createComparison(config, { ...jobParts, links: this.#links, replica: this.#replica });
     this.#accessCheck = createAccessCheck(config, log);
-    this.#maintenance = new Maintenance({ config, log, listener: () => this.#listener });
+    this.#maintenance = new Maintenance({
+      config,
+      log,
+      listener: () => this.#listener,
+      canMoveClients: () => commits.isWritable && node.core.logState.members.size > 1,
+    });
     this.#listener = this.#createListener(log, registry, failed);
     const workers = this.#workers;
     if (workers !== undefined) commits.onProgress = () => workers.progressed();
@@ -346,9 +351,10 @@ export class Proxy {
     services.add({ stop: () => this.#catchUp.stop() });
     services.add(this.#node);
     services.every(Math.max(heartbeat.interval, 500), () => this.#status.sample());
+    services.add(this.#maintenance);
     services.every(500, () => {
       this.#maintenance.poll();
-      if (this.#maintenance.since !== null) this.#node.step({ type: 'lease-yield' });
+      if (this.#maintenance.drainingSince !== null) this.#node.step({ type: 'lease-yield' });
       this.#nodes.poll();
       // Send this node's status report to the peers in the same tick as the maintenance check above. When `pgmm
       // maintenance` sees the new state on this node, the report has then already been sent.
@@ -574,6 +580,11 @@ export class Proxy {
       .catch((error: unknown) => {
         this.#log.error({ err: error }, "could not record this node's position");
       });
+  }
+
+  /** Gives the clients time to move to other nodes. Call `stop` afterwards. */
+  drain(): Promise<void> {
+    return this.#maintenance.drainForShutdown();
   }
 
   stop(): Promise<void> {

@@ -82,7 +82,8 @@ export class NodeStatusSource implements StatusSource {
       describe: () => ({
         version: VERSION,
         startedAt: this.#startedAt,
-        maintenance: maintenance.since,
+        // Report a shutdown like maintenance, so that commands on other nodes do not count on this node's vote.
+        maintenance: maintenance.drainingSince,
         clients: listener.addresses.slice(0, SHOWN_ADDRESSES),
         retainedWal: Math.max(0, ...replica.retainedWal.values()),
       }),
@@ -99,7 +100,13 @@ export class NodeStatusSource implements StatusSource {
   readiness(): Readiness {
     const { config, commits, maintenance } = this.#parts;
     const reasons = [maintenance.reason, commits.unwritable].filter((reason) => reason !== undefined);
-    return { node: config.node, writable: reasons.length === 0, reasons, holdsLease: commits.lease.isHeld };
+    return {
+      node: config.node,
+      writable: reasons.length === 0,
+      reasons,
+      holdsLease: commits.lease.isHeld,
+      sessionsCanWrite: commits.isWritable,
+    };
   }
 
   /**
@@ -160,6 +167,7 @@ export class NodeStatusSource implements StatusSource {
       reclone: this.#parts.recloner.status,
       clients: listener.sessions,
       maintenance: this.#parts.maintenance.since,
+      drain: this.#parts.maintenance.drain,
       startedAt: this.#startedAt,
     };
   }

@@ -170,7 +170,8 @@ export class Machine {
     await waitFor(`${this.admin}${path} says yes`, async () => (await fetch(this.admin + path)).ok, patience);
   }
 
-  async stopProxy(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+  /** By default, stops the proxy cleanly, without the drain that `pgmm init` configures for SIGTERM. */
+  async stopProxy(signal: NodeJS.Signals = 'SIGINT'): Promise<void> {
     if (this.#proxy?.kill(signal) === true) await once(this.#proxy, 'exit');
     this.#proxy = undefined;
   }

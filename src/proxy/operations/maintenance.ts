@@ -1,5 +1,6 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
+import type { DrainStatus } from '../../admin/status.ts';
 import type { Config } from '../../config/schema.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -16,61 +17,136 @@ export const MAINTENANCE_FILE = 'maintenance';
 export const IN_MAINTENANCE = 'it is in maintenance';
 
 /**
- * The delay between the start of maintenance and the draining of sessions, in milliseconds. It lets short sessions end
- * normally, and lets a client that has just connected be served.
+ * The time that sessions get without `session.drain_timeout`, in milliseconds. It lets short sessions end normally, and
+ * lets a client that has just connected be served.
  */
 const GRACE_PERIOD = 1000;
 
 export interface MaintenanceOptions {
-  readonly config: Pick<Config, 'node' | 'nodes' | 'dataDir'>;
-  readonly listener: () => Pick<Listener, 'drain'>;
+  readonly config: Pick<Config, 'node' | 'nodes' | 'dataDir'> & {
+    readonly session: Pick<Config['session'], 'drainDelay' | 'drainTimeout'>;
+  };
+  readonly listener: () => Pick<Listener, 'drain' | 'sessions'>;
+  /** Whether this node's sessions can write, and the cluster has another member to which they can move. */
+  readonly canMoveClients: () => boolean;
   readonly log: Logger;
 }
 
-/** Implements maintenance mode: the node refuses clients, but stays a member and replays other nodes' transactions. */
+interface Drain {
+  readonly phase: DrainStatus['phase'];
+  /** The end of the phase, in monotonic milliseconds, and the timer that then begins the next phase. */
+  readonly end?: { readonly at: number; readonly timer: NodeJS.Timeout };
+}
+
+/**
+ * Drains the node's clients, in maintenance mode and before a shutdown (docs/reference/connections.md). The node stays
+ * a member, and replays other nodes' transactions.
+ */
 export class Maintenance {
   readonly #options: MaintenanceOptions;
   /** The time at which maintenance began, in ISO 8601 format; null outside maintenance. */
   #since: string | null;
-  #draining: NodeJS.Timeout | undefined;
+  #drain: Drain | undefined;
+  #shutdown: { readonly since: string; readonly proceed: () => void } | undefined;
 
   constructor(options: MaintenanceOptions) {
     this.#options = options;
     this.#since = this.#read();
+    if (this.#since !== null) this.#drain = { phase: 'closing' };
   }
 
   get since(): string | null {
     return this.#since;
   }
 
-  /** The explanation that operators and load balancers see during maintenance; otherwise undefined. */
+  /** Like `since`, but also set during the drain before a shutdown. */
+  get drainingSince(): string | null {
+    return this.#since ?? this.#shutdown?.since ?? null;
+  }
+
+  get drain(): DrainStatus | null {
+    if (this.#drain === undefined) return null;
+    const { phase, end } = this.#drain;
+    const secondsLeft = end === undefined ? null : Math.max(0, Math.ceil((end.at - performance.now()) / 1000));
+    return { phase, secondsLeft };
+  }
+
+  /** The explanation that operators and load balancers see from the start of a drain; otherwise undefined. */
   get reason(): string | undefined {
+    if (this.#shutdown !== undefined) return 'its proxy is draining its clients before it stops';
     return this.#since === null
       ? undefined
       : `${IN_MAINTENANCE} since ${this.#since}, until "${commandText('maintenance off')}"`;
   }
 
-  /** The error that a connecting client receives during maintenance; otherwise undefined. */
+  /** The error that a connecting client receives, if the drain refuses new clients. */
   get refusal(): PgError | undefined {
-    if (this.#since === null) return undefined;
+    if (this.#drain === undefined || this.#drain.phase === 'announcing') return undefined;
     return this.#error('57P03', 'the database system is not accepting connections');
   }
 
-  /** Checks whether the maintenance file has been created or removed, and acts on the change. Called periodically. */
+  /** Acts on a change of the maintenance file, and on the completion of a drain. Called periodically. */
   poll(): void {
-    const since = this.#read();
-    if (since === this.#since) return;
-    const { log, listener } = this.#options;
-    const hasBegun = this.#since === null;
-    this.#since = since;
-    if (since === null) {
-      clearTimeout(this.#draining);
+    this.#followFile();
+    if (this.#shutdown !== undefined && this.#mayStop) this.#shutdown.proceed();
+  }
+
+  /** Resolves when the pools have left or their time is over. A drain that maintenance has begun is continued. */
+  async drainForShutdown(): Promise<void> {
+    const { config, log, listener } = this.#options;
+    if (config.session.drainTimeout === undefined || this.#mayStop) return;
+    log.info({ clients: listener().sessions }, 'draining the clients before the shutdown; SIGINT skips this wait');
+    await new Promise<void>((proceed) => {
+      this.#shutdown = { since: new Date().toISOString(), proceed };
+      this.#beginDrain();
+    });
+  }
+
+  /** Abandons a drain in progress. */
+  stop(): void {
+    clearTimeout(this.#drain?.end?.timer);
+    this.#shutdown?.proceed();
+  }
+
+  get #mayStop(): boolean {
+    const { listener, canMoveClients } = this.#options;
+    const phase = this.#drain?.phase;
+    return phase === 'closing' || (phase === 'waiting' && listener().sessions === 0) || !canMoveClients();
+  }
+
+  #followFile(): void {
+    const before = this.#since;
+    this.#since = this.#read();
+    if ((before === null) === (this.#since === null) || this.#shutdown !== undefined) return;
+    const { log } = this.#options;
+    if (this.#since === null) {
+      this.stop();
+      this.#drain = undefined;
       log.warn('maintenance has ended: this node accepts clients again');
-    } else if (hasBegun) {
-      log.warn('maintenance has begun: sessions end with their transactions, and new ones are refused');
-      const error = this.#error('57P01', 'terminating connection due to administrator command');
-      this.#draining = setTimeout(() => listener().drain(error), GRACE_PERIOD);
+    } else {
+      log.warn('maintenance has begun: draining the clients');
+      this.#beginDrain();
     }
+  }
+
+  #beginDrain(): void {
+    if (this.#drain !== undefined) return;
+    const { drainDelay, drainTimeout } = this.#options.config.session;
+    const wait = (): void => this.#enter('waiting', drainTimeout ?? GRACE_PERIOD, () => this.#closeSessions());
+    if (drainTimeout === undefined) wait();
+    else this.#enter('announcing', drainDelay, wait);
+  }
+
+  #enter(phase: Drain['phase'], duration: number, next: () => void): void {
+    this.#drain = { phase, end: { at: performance.now() + duration, timer: setTimeout(next, duration) } };
+  }
+
+  #closeSessions(): void {
+    const { log, listener } = this.#options;
+    this.#drain = { phase: 'closing' };
+    const clients = listener().sessions;
+    if (clients > 0) log.warn({ clients }, 'closing the remaining sessions when their transactions end');
+    listener().drain(this.#error('57P01', 'terminating connection due to administrator command'));
   }
 
   #read(): string | null {
@@ -85,7 +161,7 @@ export class Maintenance {
     );
     return new PgError(sqlstate, message, {
       severity: 'FATAL',
-      detail: `Node ${node} is in maintenance.`,
+      detail: `Node ${node} is ${this.#shutdown === undefined ? 'in maintenance' : 'shutting down'}.`,
       hint: `Connect to another node${others.length === 0 ? '' : `: ${others.join(' or ')}`}.`,
     });
   }
