@@ -147,6 +147,11 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       await one.run(block(NODES, 'leave --removed'), 'postgres');
     }));
 
+  it('restarts a node', () =>
+    underLoad([two, three, four], async () => {
+      await two.run(block(NODES, 'restart postgresql'));
+    }));
+
   it('upgrades each proxy', () =>
     underLoad([two, three, four], async () => {
       for (const host of [two, three, four]) await host.run(block(UPGRADE, '0.2.0.tgz'));
