@@ -106,6 +106,10 @@ export const SCHEMA_CHANGES: readonly Case[] = [
   ['DROP INDEX', 'CREATE INDEX dropped ON plain (n)', 'DROP INDEX dropped'],
   ['ALTER COLUMN', 'CREATE TABLE retyped_# (n int)', 'ALTER TABLE retyped_# ALTER n TYPE bigint'],
   ['a composite type and a domain', 'CREATE TYPE pair_# AS (n int)', 'CREATE DOMAIN domain_# int CHECK (VALUE > 0)'],
+  [
+    'a type and its table',
+    ...block('CREATE TYPE state_# AS ENUM ()', 'CREATE TABLE typed_# (id serial PRIMARY KEY, s state_#, body text)'),
+  ],
   ['GRANT', 'GRANT SELECT ON emptied TO PUBLIC'],
   [
     'a type, a function and a view',

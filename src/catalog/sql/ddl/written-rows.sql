@@ -54,10 +54,14 @@ DECLARE
 BEGIN
   IF locked_writes <> '{0,0}' THEN
     -- Above READ COMMITTED, the snapshot can hide a C function that the transaction has called.
-    IF current_setting('transaction_isolation') <> 'read committed' OR multimaster.has_unknown_code() OR EXISTS (
-      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
-        AND l.relation IN ('pg_class'::regclass, 'pg_type'::regclass)
-    ) THEN locked_writes := '{0,0}'; END IF;
+    IF current_setting('transaction_isolation') <> 'read committed' OR multimaster.has_unknown_code() THEN
+      locked_writes := '{0,0}';
+    ELSE
+      -- A direct write voids only the count of its own catalog. CREATE TYPE ends with such a write to pg_type.
+      SELECT ARRAY[CASE WHEN bool_or(l.relation = 'pg_class'::regclass) THEN 0 ELSE locked_writes[1] END,
+        CASE WHEN bool_or(l.relation = 'pg_type'::regclass) THEN 0 ELSE locked_writes[2] END]
+      INTO locked_writes FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock';
+    END IF;
   END IF;
   {{find_written(classes, pg_class, locked || reported, locked_writes[1], repeated[1], true)}}
   {{find_written(types, pg_type, ARRAY(
