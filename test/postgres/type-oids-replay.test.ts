@@ -34,15 +34,19 @@ afterAll(async () => {
 const message = (prefix: string, text: string): string =>
   `SELECT pg_logical_emit_message(true, '${prefix}', $$${text}$$)`;
 
-async function replay(end: 'commit' | 'rollback', ...statements: string[]): Promise<void> {
+/** Replays a transaction `times` times, and commits the last replay. */
+async function replay(times: number, ...statements: string[]): Promise<void> {
   const gid = await pair.prepare(statements);
   const source = await pair.decoded(gid);
-  const result = await new Promise((resolve) => {
-    onApplied = (_, applied) => resolve(applied);
-    pool.apply(gid, source);
-  });
-  expect(result).toEqual({ type: 'prepared', rows: 0 });
-  await pair[end](gid);
+  for (let time = 1; time <= times; time++) {
+    const result = await new Promise((resolve) => {
+      onApplied = (_, applied) => resolve(applied);
+      pool.apply(gid, source);
+    });
+    expect(result).toEqual({ type: 'prepared', rows: 0 });
+    if (time < times) await pair.b.query(`ROLLBACK PREPARED '${gid}'`);
+  }
+  await pair.commit(gid);
 }
 
 it('replaces an apply session whose type cache describes a range from a rolled-back replay', async () => {
@@ -51,11 +55,10 @@ it('replaces an apply session whose type cache describes a range from a rolled-b
     message(DDL_PREFIX, 'CREATE TABLE word (letters text)'),
     message(DDL_PREFIX, 'CREATE TYPE words AS RANGE (subtype = word)'),
     message(TYPE_PREFIX, JSON.stringify({ schema: 'public', name: 'words', kind: 'r', oids, inScript: false })),
-    message(DDL_PREFIX, 'SELECT isempty(words(NULL, NULL))'),
+    message(DDL_PREFIX, `SELECT 'empty'::words`),
   ];
-  await replay('rollback', ...create);
-  await replay('commit', ...create);
-  await replay('commit', message(DDL_PREFIX, `SELECT 'empty'::words`));
+  await replay(2, ...create);
+  await replay(1, message(DDL_PREFIX, `SELECT 'empty'::words`));
   expect((await pair.b.query(`SELECT 'words'::regtype::oid`)).rows).toEqual([{ oid: 1e9 }]);
   expect(errors).toEqual([]);
 });

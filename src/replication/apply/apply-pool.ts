@@ -4,7 +4,7 @@ import type { CommitHelper } from '../commit/commit-connection.ts';
 import type { GroupMembers } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
-import { ApplySession, type ApplyResult, type ApplySessionOptions } from './apply-session.ts';
+import { ApplySession, type ApplyResult, type ApplySessionOptions, type NextAttempt } from './apply-session.ts';
 import type { RecordSource } from './pieces.ts';
 import { StandInSessions } from './stand-in-sessions.ts';
 import type { StandIns } from './stand-ins.ts';
@@ -29,6 +29,7 @@ export interface ApplyPoolOptions extends ApplySessionOptions {
 interface Queued {
   readonly gid: Gid;
   readonly source: RecordSource;
+  readonly next?: NextAttempt;
 }
 
 interface Running {
@@ -320,7 +321,8 @@ export class ApplyPool {
     }
     this.#sessions[this.#sessions.indexOf(idle)] = standIn;
     this.#running.set(standIn, this.#running.get(idle)!).delete(idle);
-    if (idle.needsReplacement) idle.end();
+    // A spare session would not be replaced when its type cache becomes outdated.
+    if (idle.cachedTypes.transactions.size > 0) idle.end();
     else this.standInSessions.keep(idle);
     return standIn;
   }
@@ -335,9 +337,10 @@ export class ApplyPool {
     }
   }
 
-  async #run(idle: ApplySession, { gid, source }: Queued): Promise<void> {
+  async #run(idle: ApplySession, { gid, source, next }: Queued): Promise<void> {
+    for (const { cachedTypes } of this.#sessions) cachedTypes.beforeReplay(gid);
     const standIn = this.#options.standIns.take(gid);
-    const successor = standIn ?? (idle.needsReplacement ? this.#connectReplacement() : undefined);
+    const successor = standIn ?? (idle.cachedTypes.needsNewSession ? this.#connectReplacement() : undefined);
     const running: Running = {
       gid,
       since: performance.now(),
@@ -352,7 +355,7 @@ export class ApplyPool {
     this.#running.set(idle, running);
     const session = successor === undefined ? idle : await this.#takeOver(idle, successor);
     running.isTakingOver = false;
-    running.finished = session.apply(gid, source);
+    running.finished = session.apply(gid, source, next);
     if (running.isCancelled) this.cancel(gid);
     let result = await running.finished;
     running.done = true;
@@ -360,7 +363,9 @@ export class ApplyPool {
     if (result.type === 'failed' && source.isDecided === true && hasDependents(result.error))
       result = { type: 'failed', error: await this.#dropBlockingTemporaries(result.error) };
     this.#running.delete(session);
-    if (running.isPostponed && result.type === 'failed' && !running.isCancelled && !this.#stopping) {
+    if (result.type !== 'failed' || running.isCancelled || this.#stopping) this.#options.applied(gid, result);
+    else if (result.next !== undefined) this.#queue.unshift({ gid, source, next: result.next });
+    else if (running.isPostponed) {
       this.#postponed.push({ gid, source });
       this.#resumeLater();
     } else this.#options.applied(gid, result);

@@ -11,7 +11,7 @@ import { CommitStatements, type GroupMembers } from '../commit/commit-statements
 import type { ReplicaEvents } from '../events.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
-import { NewTypes } from './new-types.ts';
+import { CachedTypes, NewTypes } from './new-types.ts';
 import { bufferOf, pieces, type RecordSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import type { ReplayMode } from './replay-context.ts';
@@ -25,10 +25,18 @@ import { divergence, TransactionReplay } from './transaction-replay.ts';
 import { VerifiedChanges } from './verified-changes.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
+/** The state with which another session continues the attempts to replay a transaction. */
+export interface NextAttempt {
+  /** An index into ATTEMPTS. */
+  readonly at: number;
+  readonly waived: WaivedChecks;
+  readonly expectsSessions: boolean;
+}
+
 export type ApplyResult =
   | { readonly type: 'prepared'; readonly rows: number }
-  /** The transaction was rolled back, and the session can be used again. */
-  | { readonly type: 'failed'; readonly error: PgError }
+  /** The transaction was rolled back, and the session can be used again. With `next`, another session must retry. */
+  | { readonly type: 'failed'; readonly error: PgError; readonly next?: NextAttempt }
   /** The connection was lost. The caller must check whether the transaction is prepared. */
   | { readonly type: 'lost'; readonly error: PgError };
 
@@ -105,12 +113,12 @@ const slotOf = (origin: string | undefined): string =>
 
 /** One connection that replays one transaction at a time and prepares it under its gid. */
 export class ApplySession {
+  readonly cachedTypes = new CachedTypes();
   readonly #options: ApplySessionOptions;
   readonly #connection: ServerConnection;
   readonly #pipeline: RolePipeline;
   readonly #role: ReplayRole;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
-  readonly #types = new NewTypes();
   readonly #commitStatements: CommitStatements;
   /**
    * The replication origin that marks this session's writes, so that the decoder skips them. PostgreSQL allows only one
@@ -237,11 +245,6 @@ export class ApplySession {
     return this.#isEnded || this.#connection.closed !== undefined;
   }
 
-  /** Whether the backend's type cache may be outdated, so that a new session must take over. */
-  get needsReplacement(): boolean {
-    return this.#types.needsNewSession;
-  }
-
   get pid(): number {
     return this.#connection.pid;
   }
@@ -270,10 +273,12 @@ export class ApplySession {
   }
 
   /** Replays and prepares a transaction, making the attempts that attempts.ts lists. Never rejects. */
-  async apply(gid: Gid, source: RecordSource): Promise<ApplyResult> {
+  async apply(gid: Gid, source: RecordSource, next?: NextAttempt): Promise<ApplyResult> {
     this.#cancelled = undefined;
-    const waived = new WaivedChecks(this.#role.asProxy, source.isNext === true);
-    for (let at = 0; ;) {
+    const waived = next?.waived ?? new WaivedChecks(this.#role.asProxy, source.isNext === true);
+    next?.waived.moveTo(this.#role.asProxy);
+    this.#expectsSessions ||= next?.expectsSessions === true;
+    for (let at = next?.at ?? 0; ;) {
       if (this.#slotChanges > 0) await this.#changeSlot();
       if (this.#stale) this.#clearCaches();
       const changes = new VerifiedChanges(gid, source, this.#options.requiresChecksums());
@@ -283,7 +288,14 @@ export class ApplySession {
         if (outcome.retry === 'next') at += 1;
         const cancelled = this.#cancellation();
         if (cancelled !== undefined) return { type: 'failed', error: cancelled };
-        if (at < ATTEMPTS.length) continue;
+        if (at < ATTEMPTS.length) {
+          if (!this.cachedTypes.transactions.has(gid)) continue;
+          return {
+            type: 'failed',
+            error: SCHEMA_CHANGED,
+            next: { at, waived, expectsSessions: this.#expectsSessions },
+          };
+        }
       }
       const error = await changes.causeOf(outcome.error, () => this.#onPiece(gid));
       if (error !== outcome.error) this.#options.log?.warn({ err: outcome.error, gid }, ERROR_REPLACED);
@@ -378,7 +390,7 @@ export class ApplySession {
         pipeline: this.#pipeline,
         waived,
         cache: this.#cache,
-        types: this.#types,
+        types: new NewTypes(gid, this.cachedTypes),
         ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
         nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
         sequences: (content) => this.#options.statements.sequences(gid, content, !mode.isDecided),

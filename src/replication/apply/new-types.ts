@@ -1,17 +1,17 @@
 // Replays the messages that carry the OIDs of new types; see catalog/sql/ddl/new-types.sql.
 import { END_PREFIX, TYPE_PREFIX } from '../../postgres/message-prefixes.ts';
+import type { Gid } from '../../runtime/ids.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
 /** The fields of a message that the proxy reads. */
 interface SentType {
   readonly kind: string;
-  readonly oids: readonly string[];
   readonly inScript: boolean;
 }
 
 /** The most bytes of changes that are buffered for one script. Types that the script creates later keep their OIDs. */
 const MAX_BUFFERED = 32 * 1024 * 1024;
-/** The number of types that a session remembers. It is then replaced, which bounds the proxy's memory. */
+/** The number of transactions that a session remembers. It is then replaced, which bounds the proxy's memory. */
 const MAX_REMEMBERED = 1000;
 
 const read = (content: Buffer): SentType => JSON.parse(content.toString()) as SentType;
@@ -46,18 +46,34 @@ export class ScriptRecords {
   }
 }
 
-/** Builds the statements with which one apply session gives new types the origin's OIDs. */
-export class NewTypes {
-  /** The OIDs of the ranges and domains that the session has created. */
-  readonly #created = new Set<string>();
-  #hasRepeated = false;
+/**
+ * Tracks whether an apply session's type cache may be outdated. PostgreSQL caches a range's functions and a domain's
+ * base type until the backend exits. If a replay is rolled back and repeated, in any session, the type gets the same
+ * OID, but those objects may not.
+ */
+export class CachedTypes {
+  /** The transactions for which the session has created a range or a domain. */
+  readonly transactions = new Set<Gid>();
+  #isOutdated = false;
 
-  /**
-   * Whether the session must be replaced. PostgreSQL caches a range's functions and a domain's base type until the
-   * backend exits. If a replay is rolled back and repeated, the type gets the same OID, but those objects may not.
-   */
+  /** Call this before any session of the pool replays the transaction. */
+  beforeReplay(gid: Gid): void {
+    this.#isOutdated ||= this.transactions.has(gid);
+  }
+
   get needsNewSession(): boolean {
-    return this.#hasRepeated || this.#created.size > MAX_REMEMBERED;
+    return this.#isOutdated || this.transactions.size > MAX_REMEMBERED;
+  }
+}
+
+/** Builds the statements with which one replay gives new types the origin's OIDs. */
+export class NewTypes {
+  readonly #gid: Gid;
+  readonly #cached: CachedTypes;
+
+  constructor(gid: Gid, cached: CachedTypes) {
+    this.#gid = gid;
+    this.#cached = cached;
   }
 
   /** Returns the statements to run when the replay reaches a message. */
@@ -79,9 +95,8 @@ export class NewTypes {
 
   /** Remembers a type, and returns the check that its OIDs are free. A decided transaction cannot be refused. */
   #register(content: Buffer, isDecided: boolean): string[] {
-    const { kind, oids } = read(content);
-    this.#hasRepeated ||= this.#created.has(oids[0]);
-    if (kind === 'r' || kind === 'd') this.#created.add(oids[0]);
+    const { kind } = read(content);
+    if (kind === 'r' || kind === 'd') this.#cached.transactions.add(this.#gid);
     return isDecided ? [] : [call('require_free_type_oids', content)];
   }
 }

@@ -10,7 +10,7 @@ const NOT_NULL_VIOLATION = '23502';
  * already passed them on the origin; see catalog/sql/replay/waived-checks.sql.
  */
 export class WaivedChecks {
-  readonly #sink: StatementSink;
+  #sink: StatementSink;
   /** The first violation in each table, by the table's qualified and quoted name. */
   readonly #failures = new Map<string, PgError>();
   readonly #open = new Set<string>();
@@ -26,6 +26,11 @@ export class WaivedChecks {
   constructor(sink: StatementSink, isNext: boolean) {
     this.#sink = sink;
     this.#isNext = isNext;
+  }
+
+  /** Sends the statements of later attempts to another session. */
+  moveTo(sink: StatementSink): void {
+    this.#sink = sink;
   }
 
   /** Marks the violated CHECK or NOT NULL constraint to be disabled. Returns whether a retry may now succeed. */
