@@ -64,6 +64,22 @@ describe.each(BOTH_VERSIONS)('type OIDs on one server of $name', ({ postgresBin:
     await run('DROP DOMAIN own');
   });
 
+  it("stay as they are if the domain's own default contains them", async () => {
+    await run(`CREATE FUNCTION set_default() RETURNS event_trigger LANGUAGE plpgsql
+        AS 'BEGIN ALTER DOMAIN own SET DEFAULT 1::own; END';
+      CREATE EVENT TRIGGER a ON ddl_command_end WHEN TAG IN ('CREATE DOMAIN') EXECUTE FUNCTION set_default();
+      CREATE DOMAIN own AS int; DROP DOMAIN own; DROP FUNCTION set_default CASCADE`);
+    expect(details).toEqual([expect.stringContaining('already used by type')]);
+  });
+
+  it('are not mistaken for a change of owners, for which COMMIT scans the catalogs', async () => {
+    await client.query('BEGIN');
+    await run('CREATE ROLE other SUPERUSER; SET LOCAL ROLE other; CREATE TYPE owned AS ENUM ()');
+    const hasChanged = await valueOf<boolean>(client, 'multimaster.owners_changed()');
+    await client.query('ROLLBACK');
+    expect(hasChanged).toBe(false);
+  });
+
   it('stay as they are for an existing type that a message names', async () => {
     const sent = { schema: 'public', name: 'existing', oids: [1e9, 1e9 + 1] };
     await run(

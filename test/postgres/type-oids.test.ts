@@ -106,6 +106,34 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
     await expectSameOids();
   });
 
+  it('are equal if the replay needs a second attempt', async () => {
+    await c.run(
+      'CREATE TABLE word (letters text)',
+      'CREATE TYPE words AS RANGE (subtype = word)',
+      `CREATE VIEW no_words AS SELECT 'empty'::words`,
+      `CREATE TABLE attempted (n int CHECK (current_setting('session_replication_role') = 'origin'))`,
+      'INSERT INTO attempted VALUES (1)',
+    );
+    await expectSameOids();
+    expect(await c.rows('SELECT * FROM attempted, no_words')).toEqual([['1', 'empty']]);
+  });
+
+  it('let a transaction use the added values of its new enum, as PostgreSQL does', async () => {
+    const use = (label: string): string => `INSERT INTO graded VALUES ('${label}')`;
+    const add = (label: string): string => `ALTER TYPE grade ADD VALUE '${label}' BEFORE 'z'`;
+    const create = ['SET LOCAL ROLE owner', `CREATE TYPE grade AS ENUM ('z')`, 'CREATE TABLE graded (g grade UNIQUE)'];
+    expect((await c.refusal(1, ...create, 'SAVEPOINT s', add('a'), use('a')))?.code).toBe('55P04');
+    const error = await c.refusal(1, ...create, add('a'), use('a'), add('b'), use('z'), use('b'));
+    if (Number(await c.rows('SHOW server_version_num')) < 170_000) {
+      expect(error?.code).toBe('55P04');
+      return;
+    }
+    expect(error).toBeUndefined();
+    expect(await c.rows('TABLE graded ORDER BY g')).toEqual([['a'], ['b'], ['z']]);
+    expect((await c.refusal(1, 'ALTER TYPE grade OWNER TO pg_monitor', add('c'), use('c')))?.code).toBe('55P04');
+    await expectSameOids();
+  });
+
   it('are equal for concurrent, client-prepared and stepwise definitions', async () => {
     await c.on(1, `BEGIN; CREATE TYPE pending AS ENUM (); PREPARE TRANSACTION 'types'`);
     await c.on(2, `COMMIT PREPARED 'types'`);

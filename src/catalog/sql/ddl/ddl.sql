@@ -446,6 +446,8 @@ BEGIN
     only_partition := multimaster.only_changed_partition(called);
   ELSIF tg_tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
     PERFORM multimaster.adopt_script_type();
+  ELSIF tg_tag = 'ALTER TYPE' THEN
+    PERFORM multimaster.allow_new_enum_values();
   END IF;
   -- On the origin, refuse unsupported objects, and send the other nodes the object names that PostgreSQL has generated.
   -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.

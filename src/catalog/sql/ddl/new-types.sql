@@ -69,10 +69,13 @@ DECLARE
     FROM unnest({{renumberable_writes}}, {{repeated_writes}}) u (total, repeated));
 BEGIN
   {{begin_statement}}
+  PERFORM multimaster.tell_owners();
   -- This lock mode is the mark that explain_locks() describes. That function would also explain locks on the indexes.
   EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', array_to_string(multimaster.renumber_type(type, chosen), ', '));
   PERFORM multimaster.note_catalog_locks(), multimaster.set_sealed('repeated_writes', transaction_timestamp(),
     ARRAY(SELECT u.total - u.other FROM unnest({{renumberable_writes}}, others) u (total, other))::text);
+  -- The update of pg_shdepend would otherwise be taken for a REASSIGN OWNED (roles/owners.sql).
+  PERFORM multimaster.note_owners();
   {{return_if_many_reported}}
   PERFORM set_config('multimaster.reported_objects',
     ({{reported_objects}} || chosen || {{dependents_in(pg_proc, chosen)}})::text, true);
@@ -164,6 +167,40 @@ BEGIN
   ELSIF {{assigns_type_oids}} THEN
     {{warn_of_local_oid(created.schema_name, created.typname)}}
   END IF;
+END
+$function$;
+
+-- Called after ALTER TYPE, also during replay. From version 17 on, PostgreSQL lets a transaction use the values that it
+-- adds to its own new enum, but it remembers that enum by its first OID. So it marks the values of a renumbered enum as
+-- unsafe, by their OIDs. This function gives them other OIDs. An unsafe value cannot have been stored.
+CREATE OR REPLACE FUNCTION multimaster.allow_new_enum_values() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+DECLARE
+  created record;
+  label record;
+  chosen oid;
+BEGIN
+  IF current_setting('server_version_num')::integer < 170000 OR NOT {{can_renumber_types}} THEN RETURN; END IF;
+  {{find_created_type}}
+  -- Neither the enum nor the value may come from a subtransaction, so that an index cannot outlive the value. Only
+  -- CREATE TYPE writes the dependency of the enum's array type.
+  IF created.typtype <> 'e' OR NOT {{assigns_type_oids}} OR NOT EXISTS (
+    SELECT FROM pg_depend d WHERE d.classid = 'pg_type'::regclass AND d.objid = created.typarray AND d.deptype = 'i'
+      AND d.xmin = pg_current_xact_id()::xid AND {{is_own_row(d)}}
+  ) THEN RETURN; END IF;
+  FOR label IN SELECT * FROM pg_enum e WHERE e.enumtypid = created.oid AND e.xmin = pg_current_xact_id()::xid LOOP
+    BEGIN
+      PERFORM enum_in(nameout(label.enumlabel), created.oid) IS NULL;
+    EXCEPTION WHEN unsafe_new_enum_value_usage THEN
+      -- PostgreSQL compares even OIDs numerically, and looks up the sort order of odd ones.
+      LOOP
+        chosen := pg_nextoid('pg_enum', 'oid', 'pg_enum_oid_index');
+        EXIT WHEN chosen::bigint % 2 = 1;
+      END LOOP;
+      UPDATE pg_enum e SET oid = chosen WHERE e.oid = label.oid;
+      PERFORM multimaster.explain_locks('{pg_enum}');
+    END;
+  END LOOP;
 END
 $function$;
 

@@ -41,7 +41,8 @@ BEGIN
     SELECT * FROM pg_depend f WHERE f.refclassid = 'pg_proc'::regclass AND f.refobjid = ANY (functions)
   ) d
   WHERE CASE d.classid
-    WHEN 'pg_type'::regclass THEN d.objid = ANY (family)
+    -- A domain has a normal dependency on itself if its default names the domain.
+    WHEN 'pg_type'::regclass THEN d.objid = ANY (family) AND (d.deptype = 'i' OR d.refclassid = 'pg_proc'::regclass)
     WHEN 'pg_class'::regclass THEN d.deptype = 'i'
     WHEN 'pg_cast'::regclass THEN d.deptype = 'i'
     -- A domain's constraint has a second, normal dependency if its expression names the domain.
