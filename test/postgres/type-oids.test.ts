@@ -165,8 +165,9 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
     `DELETE FROM pg_depend WHERE objid = 'mood'::regtype`,
     `INSERT INTO pg_depend SELECT * FROM pg_depend LIMIT 1`,
   ])('do not hide a later %s', async (write) => {
-    const error = await c.refusal(1, 'CREATE TYPE hiding AS (n int)', `DO $$ BEGIN ${write}; END $$`);
-    expect(error?.message).toContain('cannot be repeated on the other nodes');
+    const hidden = `DO $$ BEGIN EXECUTE reverse($sql$${write.split('').reverse().join('')}$sql$); END $$`;
+    const error = await c.refusal(1, 'DISCARD PLANS', 'CREATE TYPE hiding AS (n int)', hidden);
+    expect(error?.message).toContain(`this change of system catalog "${/pg_\w+/.exec(write)?.[0]}"`);
   });
 
   const withTrigger = (name: string, action: string, ...statements: string[]) =>
