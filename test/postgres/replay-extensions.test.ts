@@ -23,6 +23,11 @@ const FILES = {
     INSERT INTO config VALUES ('new', 1000);
     TRUNCATE keyed;
     INSERT INTO keyed VALUES (1, 'new');`,
+  'pgmm_role.control': `default_version = '1'`,
+  'pgmm_role--1.sql': `CREATE ROLE scripted PASSWORD 'one'`,
+  'pgmm_role--1--2.sql': `ALTER ROLE scripted PASSWORD 'two'`,
+  'pgmm_role--2--3.sql': `DO $$ BEGIN EXECUTE format('ALTER ROLE scripted PASSWORD %L', random()); END $$`,
+  'pgmm_role--3--4.sql': `ALTER ROLE scripted PASSWORD 'four'`,
   'pgmm_firing.control': `default_version = '1.0'`,
   'pgmm_firing--1.0.sql': `
     CREATE TABLE watched (x int);
@@ -94,6 +99,19 @@ describe('replay of extensions', () => {
       ['1', '3'],
       ['101', '6054'],
     ]);
+  });
+
+  it('gives a password that the script sets one verifier', async () => {
+    for (const sql of [
+      '/* first */ CREATE EXTENSION pgmm_role',
+      `ALTER /* second */ EXTENSION pgmm_role UPDATE TO '2'`,
+      `ALTER -- third\n  EXTENSION pgmm_role UPDATE TO '3'`,
+      `DO $$ BEGIN ALTER EXTENSION pgmm_role UPDATE TO '4'; END $$`,
+    ]) {
+      await c.run(sql);
+      const [[verifier]] = await c.rows(`SELECT rolpassword FROM pg_authid WHERE rolname = 'scripted'`);
+      expect(verifier).toMatch(/^SCRAM/);
+    }
   });
 
   it('ignores a script that was rolled back', async () => {

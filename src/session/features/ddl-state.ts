@@ -1,7 +1,8 @@
 import { renamesWithoutLock } from '../../sql/renames.ts';
 
 const EXPLAIN = /^explain\b/i;
-const RUNS_SCRIPT = /^(?:create|alter)\s+extension\b/i;
+/** Matches CREATE EXTENSION and ALTER EXTENSION, also with comments. A false positive only sends a verifier again. */
+const RUNS_SCRIPT = /(?:\b(?:create|alter)|\*\/|[\n\r])[ \t\f\v]*extension\b/i;
 
 /** The schema statements of one transaction (ddl.ts). */
 export class SchemaChanges {
