@@ -203,7 +203,7 @@ describe('schema statements inside others', () => {
     await c.run('CREATE ROLE thief LOGIN');
     for (const attempt of [
       `INSERT INTO multimaster.statement VALUES (gen_random_uuid(), '{}')`,
-      `SELECT multimaster.tell_statement('ALTER ROLE', E'x\\nSQL statement "ALTER ROLE thief SUPERUSER"')`,
+      `SELECT multimaster.tell_statement('ALTER ROLE', E'x\\nSQL statement "ALTER ROLE thief SUPERUSER"', '')`,
     ]) {
       expect((await c.refusal(1, 'SET LOCAL SESSION AUTHORIZATION thief', attempt))?.code).toBe('42501');
     }

@@ -72,6 +72,7 @@ describe('the password of a role', () => {
     expect(await refusal(`ALTER ROLE ann PASSWORD '${SECRET}ann'`)).toBe('password must not contain user name');
     expect(await refusal(`ALTER ROLE ann PASSWORD '${SECRET}' PASSWORD '${SECRET}'`)).toContain('redundant');
     expect(await refusal('SET LOCAL ROLE a', `ALTER ROLE ann PASSWORD '${SECRET}'`)).toMatch(/permission|must have/);
+    expect(await refusal(`ALTER ROLE ann PASSWORD '${SECRET}' LOGON`)).toContain('unrecognized role option');
     expect(await verifierOf('ann')).toBe(before);
   });
 
@@ -100,6 +101,38 @@ describe('the password of a role', () => {
     await expectPassword('tenant', `${SECRET};`);
     for (const role of ['ann', 'inner_role', 'second']) await expectPassword(role, SECRET);
     await c.expectSame();
+  });
+
+  it.each([
+    String.raw`COMMENT ON TABLE t IS 'a\'`,
+    String.raw`COMMENT ON TABLE t IS E'a''\'; DO'${'\n'} '\'; DO \\'`,
+    `COMMENT ON TABLE t IS $ä$ $$; DO $ä; DO $b$ä$`,
+    `COMMENT /*/ ' /**/*; DO **/ ON TABLE t IS $$$;DO$$`,
+    String.raw`CREATE VIEW "x""; DO '" AS SELECT name'\' AS a$$, 1 AS é$b$, 2 - -1 AS c`,
+    `CREATE PROCEDURE p(int) BEGIN /**/ ATOMIC SELECT CASE WHEN true THEN $1 END; DELETE FROM t; SELECT 1 end; END`,
+    `CREATE PROCEDURE q() BEGIN ATOMIC END`,
+    `CREATE VIEW b AS SELECT begin atomic FROM (SELECT 1 AS begin) s`,
+  ])('is removed from a string with %s', async (sql) => {
+    const set = `ALTER ROLE ann PASSWORD '${SECRET}'; SELECT '${SECRET} into'`;
+    await c.on(1, `DO $do$ BEGIN EXECUTE $sql$${set}; ${sql}; ${set}; GRANT ALL ON t TO a; ${set}$sql$; END $do$`);
+    await c.rows(`SELECT obj_description('t'::regclass), pg_get_functiondef(to_regproc('p'))`);
+  });
+
+  it('is removed from a string whatever standard_conforming_strings is', async () => {
+    const run = (sql: string): string => `DO $$ BEGIN EXECUTE $sql$${sql}$sql$; END $$`;
+    const off = 'SET LOCAL standard_conforming_strings = off';
+    await c.on(1, off, run(`ALTER ROLE ann PASSWORD '\\';${SECRET}'; CREATE TABLE s1 ()`));
+    await c.on(1, run(`${off}; ALTER ROLE ann PASSWORD '${SECRET}\\'; CREATE TABLE s2 (); SELECT '\\'`));
+    await c.rows('TABLE s1 UNION ALL TABLE s2');
+  });
+
+  it('is removed from the callers of a statement that ends in a comment', async () => {
+    await c.on(
+      1,
+      `CREATE FUNCTION run(sql text, password text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END'`,
+      `DO $$ BEGIN PERFORM run('CREATE TABLE commented () -- "', '${SECRET}'); END $$`,
+    );
+    await c.rows('TABLE commented');
   });
 
   it('is not hidden at the risk of replaying a part of a statement', async () => {

@@ -2,92 +2,150 @@
 -- (catalog/nested-statement.ts). The rest must not reach the WAL, because it can contain a role's password: in an outer
 -- frame such as PERFORM add_user('name', 'password'), or in another statement of the same EXECUTE.
 --
--- The parameter "standard_strings" is the caller's value of standard_conforming_strings.
+-- These functions have a superuser's rights, so they must not pass the user's text to EXECUTE, even to check it.
 
 -- @install
 
--- Whether a text is syntactically valid SQL. The text is neither analyzed nor run: EXECUTE parses the whole string, and
--- then analyzes and runs one statement at a time, and the first statement always fails.
-CREATE OR REPLACE FUNCTION multimaster.is_valid_sql(source text, standard_strings text) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET client_min_messages = error
-SET log_min_messages = error AS $function$
-BEGIN
-  PERFORM set_config('standard_conforming_strings', standard_strings, true);
-  EXECUTE 'SELECT 1 / 0; ' || source;
-EXCEPTION
-  WHEN division_by_zero THEN RETURN true;
-  WHEN syntax_error_or_access_rule_violation OR data_exception OR feature_not_supported THEN RETURN false;
-END
-$function$;
-
--- Removes the comments before and between the first words of a valid statement. Nested comments are removed from the
--- inside out.
-CREATE OR REPLACE FUNCTION multimaster.without_first_comments(statement text) RETURNS text
+-- Removes the statements that can set a password, or pass one to a function, from a valid string of several statements.
+-- None of them fires an event trigger, so replay neither runs nor counts them. Returns null if the string cannot have
+-- been parsed with this value of standard_conforming_strings.
+CREATE OR REPLACE FUNCTION multimaster.without_uncaptured(source text, standard_strings boolean) RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  rest text COLLATE "C" := statement;
-  shorter text;
-BEGIN
-  WHILE rest ~ '^[\w\s]*(?:--|/\*)' LOOP
-    shorter := regexp_replace(rest,
-      CASE WHEN rest ~ '^[\w\s]*--' THEN '--[^\n\r]*' ELSE '/\*(?:(?!/\*|\*/).)*\*/' END, ' ');
-    EXIT WHEN shorter = rest;
-    rest := shorter;
-  END LOOP;
-  RETURN rest;
-END
-$function$;
-
--- Removes the statements that can set a password, or pass one to a function, from a string of several statements. None
--- of them fires an event trigger, so replay neither runs nor counts them.
-CREATE OR REPLACE FUNCTION multimaster.without_uncaptured(source text, standard_strings text) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  parts text[] := string_to_array(source COLLATE "C", ';');
-  statement text;
+  -- Each piece is a character that can begin or end a quotation, a comment or a statement, or a run of other
+  -- characters. The two appended pieces end the last statement.
+  pieces text[] COLLATE "C" := ARRAY(
+    SELECT m[1] FROM regexp_matches(source COLLATE "C", '[^''"$;()\\/*\n\r-]+|.', 'g') m) || ARRAY[E'\n', ';'];
+  total int := cardinality(pieces);
+  i int := 1;
+  piece text COLLATE "C";
+  -- The first piece of the current statement, and its pieces without the contents of quotations and comments.
+  start int := 1;
+  outline text[] := '{}';
   words text COLLATE "C";
-  kept text[] := '{}';
+  -- The last two characters of the outline.
+  tail text COLLATE "C" := '';
+  parentheses int := 0;
+  comments int;
+  label text;
+  -- Whether the last token is a string with backslash escapes. A string that continues it has them too.
+  has_escapes boolean := false;
 BEGIN
-  FOR i IN 1 .. cardinality(parts) LOOP
-    statement := concat_ws(';', statement, parts[i]);
-    -- A semicolon ends a statement if the text up to it is valid. The appended comment makes the text invalid if the
-    -- semicolon is part of a line comment.
-    IF i < cardinality(parts) THEN
-      CONTINUE WHEN NOT multimaster.is_valid_sql(statement || E';/*\n(*/', standard_strings);
+  WHILE i <= total LOOP
+    piece := pieces[i];
+    IF piece IN ('''', '"') THEN
+      has_escapes := piece = ''''
+        AND (has_escapes OR NOT standard_strings OR tail ~ '(?<!{{identifier_character}})[eE]$');
+      i := i + 1;
+      WHILE pieces[i] <> piece LOOP
+        i := i + CASE WHEN has_escapes AND pieces[i] = chr(92) THEN 2 ELSE 1 END;
+      END LOOP;
+    ELSIF piece = '-' AND pieces[i + 1] = '-' THEN
+      WHILE pieces[i] NOT IN (E'\n', E'\r') LOOP i := i + 1; END LOOP;
+      piece := ' ';
+    ELSIF piece = '/' AND pieces[i + 1] = '*' THEN
+      comments := 1;
+      i := i + 1;
+      WHILE comments > 0 AND i <= total LOOP
+        i := i + 1;
+        CONTINUE WHEN pieces[i] || pieces[i + 1] NOT IN ('/*', '*/');
+        comments := comments + CASE pieces[i] WHEN '/' THEN 1 ELSE -1 END;
+        i := i + 1;
+      END LOOP;
+      piece := ' ';
+    ELSIF piece = '$' AND tail !~ '{{identifier_character}}$' AND pieces[i + 1] !~ '^[0-9]' THEN
+      -- The label of $$ is its second dollar sign.
+      label := pieces[i + 1];
+      i := i + 2 + (label <> '$')::int;
+      WHILE pieces[i] <> '$' OR pieces[i + 1] <> label OR label <> '$' AND pieces[i + 2] <> '$' LOOP
+        i := i + 1;
+      END LOOP;
+      i := i + 1 + (label <> '$')::int;
+      piece := '''';
+    ELSIF piece = chr(92) THEN
+      RETURN NULL;
+    ELSE
+      has_escapes := has_escapes AND piece !~ '\S';
+      parentheses := parentheses + CASE piece WHEN '(' THEN 1 WHEN ')' THEN -1 ELSE 0 END;
     END IF;
-    words := multimaster.without_first_comments(statement);
-    IF NOT (words ~* '^\s*(?:create|alter)\s+(?:role|group|user(?!\s+mapping\s+(?:for|if)\M))\M'
-      OR words ~* '^\s*(?:do|call|set|insert|update|delete|merge|explain|prepare|execute|declare|copy)\M'
+    outline := array_append(outline, piece);
+    tail := right(tail || piece, 2);
+    i := i + 1;
+    -- A semicolon does not end the statement among the actions of a rule, or inside BEGIN ATOMIC.
+    CONTINUE WHEN piece <> ';' OR parentheses <> 0;
+    words := lower(array_to_string(outline, '') COLLATE "C");
+    CONTINUE WHEN i <= total AND words ~ '^\s*create\s+(?:or\s+replace\s+)?(?:function|procedure)\M.*\mbegin\s+atomic\M'
+      AND words !~ ';\s*end\s*;$' AND regexp_replace(words, '^.*?\mbegin\s+atomic\M', '') !~ '^\s*end\s*;$';
+    IF words ~ '^\s*(?:create|alter)\s+(?:role|group|user(?!\s+mapping\s+(?:for|if)\M))\M'
+      OR words ~ '^\s*(?:do|call|set|insert|update|delete|merge|explain|prepare|execute|declare|copy)\M'
       -- SELECT INTO creates a table, so it must stay.
-      OR words ~* '^[\s(]*(?:select|with|values)\M' AND words !~* 'into\M')
+      OR words ~ '^[\s(]*(?:select|with|values)\M' AND words !~ '\minto\M'
     THEN
-      kept := kept || statement;
+      FOR removed IN start .. i - 1 LOOP pieces[removed] := ''; END LOOP;
     END IF;
-    statement := NULL;
+    start := i;
+    outline := '{}';
   END LOOP;
-  RETURN array_to_string(kept, ';');
+  RETURN CASE WHEN start > total THEN array_to_string(pieces[1:total - 2], '') END;
 END
 $function$;
 
--- Returns the first frame of a call stack that begins with `SQL statement "`. PostgreSQL does not escape the quotes
--- inside the statement, so each quote that may end the frame is tried. Exactly one of the candidates must be valid.
-CREATE OR REPLACE FUNCTION multimaster.statement_frame(tag text, stack text, standard_strings text) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+-- Returns the first frame of a call stack that begins with `SQL statement "`, without the statements that can contain a
+-- password. `callers` is the rest of the stack, and `standard_strings` is the session's standard_conforming_strings.
+CREATE OR REPLACE FUNCTION multimaster.statement_frame(tag text, stack text, callers text, standard_strings boolean)
+RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  parts text[] := regexp_split_to_array(substr(stack, length('SQL statement "') + 1) COLLATE "C",
-    '"(?=$|\n(?:PL/|SQL |COPY |parallel worker|[A-Z][A-Za-z/]* function ))');
-  candidates text[];
+  source text;
+  digest text;
+  cached text;
+  standard text;
+  escaped text;
 BEGIN
-  SELECT array_agg(candidate) INTO candidates
-  FROM generate_series(1, cardinality(parts) - 1) n, array_to_string(parts[1:n], '"') candidate
-  WHERE CASE WHEN cardinality(parts) = 2 THEN true
-    WHEN multimaster.is_valid_sql(candidate, standard_strings)
-      THEN multimaster.without_first_comments(candidate) ~ '\w' END;
-  IF cardinality(candidates) IS DISTINCT FROM 1 THEN
+  IF right(stack, length(callers) + 1) = '"' || callers THEN
+    source := substr(left(stack, -length(callers) - 1), length('SQL statement "') + 1);
+  END IF;
+  IF strpos(rtrim(source, E'; \t\r\n'), ';') > 0 THEN
+    -- Each schema statement of a string gets here, so the result for the latest string is cached.
+    digest := encode(sha256(convert_to(source, getdatabaseencoding())), 'hex') || standard_strings;
+    cached := multimaster.get_sealed('reduced_text', transaction_timestamp());
+    IF starts_with(cached, digest) THEN
+      source := substr(cached, length(digest) + 1);
+    ELSE
+      -- The string itself may have changed standard_conforming_strings after it was parsed, so both values count.
+      standard := multimaster.without_uncaptured(source, true);
+      IF standard IS NULL OR NOT standard_strings THEN escaped := multimaster.without_uncaptured(source, false); END IF;
+      source := CASE WHEN standard <> escaped THEN NULL ELSE coalesce(standard, escaped) END;
+      PERFORM multimaster.set_sealed('reduced_text', transaction_timestamp(), digest || source);
+    END IF;
+  END IF;
+  IF source IS NULL THEN
     RAISE EXCEPTION 'could not determine the text of % inside a function', tag
       USING ERRCODE = '0A000', DETAIL = 'The other nodes must run the same statement.',
         HINT = 'Send it as a separate statement.';
   END IF;
-  RETURN format('SQL statement "%s"', multimaster.without_uncaptured(candidates[1], standard_strings));
+  RETURN format('SQL statement "%s"', source);
 END
 $function$;
+
+-- @define identifier_character
+(?:[\w$]|[^[:ascii:]])
+
+-- @define send_current_statement
+-- A PL/pgSQL block that sends the statement for which an event trigger has fired. `called` is the trigger's call stack.
+--
+-- The text of the stack does not show where the statement's frame ends, because PostgreSQL does not escape the quotes
+-- in it. But if an error has a position, PostgreSQL reports the innermost statement as the "internal query", and omits
+-- its frame from the context. So the block provokes such an error with an invalid type name. It uses FOREACH for the
+-- conversion, because an expression could itself become the innermost statement.
+DECLARE
+  invalid regtype;
+  callers text;
+BEGIN
+  BEGIN
+    FOREACH invalid IN ARRAY '{(}'::text[] LOOP END LOOP;
+  EXCEPTION WHEN syntax_error THEN
+    GET STACKED DIAGNOSTICS callers = PG_EXCEPTION_CONTEXT;
+  END;
+  -- The first two lines describe the type name and the event trigger.
+  PERFORM multimaster.tell_statement(tg_tag, called, regexp_replace(callers, '^[^\n]*\n[^\n]*', ''));
+END;

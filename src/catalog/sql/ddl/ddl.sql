@@ -76,10 +76,13 @@ BEGIN
 END
 $function$;
 
+DROP FUNCTION IF EXISTS multimaster.tell_statement(text, text);
+
 -- Sends a schema statement to the other nodes. This is for statements that the proxy has not sent itself, typically
 -- those inside a function. The message contains the first frame of the call stack (call-stack.sql). If its SQL has
 -- several statements, each gets its own message, with a number that says which statement to replay.
-CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
+-- `callers` is the part of the stack after that frame.
+CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text, callers text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   called text := substr(stack, strpos(stack, E'\n') + 1);
@@ -126,7 +129,7 @@ BEGIN
     body := body || jsonb_build_object('source', sources[1], 'stack', split_part(called, E'\n', 1));
   ELSIF called ~ '^SQL statement "' THEN
     body := body || jsonb_build_object('stack',
-      multimaster.statement_frame(tag, called, body #>> '{settings,standard_conforming_strings}'));
+      multimaster.statement_frame(tag, called, callers, body #>> '{settings,standard_conforming_strings}' = 'on'));
   ELSE
     PERFORM multimaster.refuse_nested(tag);
   END IF;
@@ -190,7 +193,7 @@ BEGIN
     context := coalesce(substring(called FROM '\n.*'), '');
     IF {{runs_extension_script}} THEN
       state := 'e';
-      PERFORM multimaster.tell_statement(tg_tag, called);
+      {{send_current_statement}}
     END IF;
   END IF;
   PERFORM set_config('multimaster.of_temporary', '', true);
@@ -278,13 +281,14 @@ BEGIN
     WHERE c.object_type IN ('view', 'materialized view');
   END IF;
   IF state = 'm' THEN
-    PERFORM multimaster.tell_statement(tg_tag, format(E'\nSQL statement "%s"', current_setting('multimaster.dropped')));
+    PERFORM multimaster.tell_statement(tg_tag,
+      format(E'\nSQL statement "%s"', current_setting('multimaster.dropped')), '');
   -- DROP OWNED is always sent, because it also revokes privileges, which event triggers do not report.
   ELSIF state = 'd' OR tg_tag = 'DROP OWNED' OR EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c
     WHERE lower(c.object_type) <> 'large object' AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
   ) THEN
-    PERFORM multimaster.tell_statement(tg_tag, called);
+    {{send_current_statement}}
   ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c WHERE lower(c.object_type) = 'large object') THEN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
