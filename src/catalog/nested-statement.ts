@@ -187,6 +187,17 @@ function firesEventTriggers(statement: RawStatement): boolean {
   return !UNCAPTURED_STATEMENTS.has(statement.name) && !isOneOf(objectTypeOf(statement), UNCAPTURED_OBJECTS);
 }
 
+/**
+ * Whether the replay of a top-level statement repeats the changes of roles that happened during it. Otherwise a
+ * function or an event trigger has made those changes, and may not run on the other nodes.
+ */
+export function replaysRoleChanges(sql: string): boolean {
+  const statement = parse(sql)?.at(0);
+  if (statement === undefined) return true;
+  if (isOneOf(statement.name, ['CreateExtensionStmt', 'AlterExtensionStmt', 'DropOwnedStmt'])) return true;
+  return statement.name !== 'ExplainStmt' && !firesEventTriggers(statement);
+}
+
 /** Returns the text of the statement, with `user` substituted wherever SESSION_USER is used as a role name. */
 function withSessionUser(source: string, { node, start, end }: RawStatement, user: string): string {
   const bytes = Buffer.from(source);

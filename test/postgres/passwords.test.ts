@@ -135,6 +135,31 @@ describe('the password of a role', () => {
     await c.rows('TABLE commented');
   });
 
+  it('is set by a function that a schema statement calls', async () => {
+    await c.on(
+      1,
+      `CREATE FUNCTION renew() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+         EXECUTE format('ALTER ROLE ann PASSWORD %L', gen_random_uuid()); RETURN 1;
+       END $$`,
+      `CREATE FUNCTION on_schema() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM renew(); END'`,
+      `CREATE EVENT TRIGGER renew ON ddl_command_end WHEN tag IN ('CREATE SCHEMA') EXECUTE FUNCTION on_schema()`,
+    );
+    for (const run of [
+      () => c.on(1, 'CREATE TABLE filled AS SELECT renew()'),
+      () => c.on(1, 'EXPLAIN ANALYZE CREATE TABLE explained AS SELECT renew()'),
+      () => c.batch(1, 'CREATE MATERIALIZED VIEW renewed AS SELECT public.renew()'),
+      () => c.on(1, 'REFRESH MATERIALIZED VIEW renewed'),
+      () => c.on(1, 'ALTER TABLE filled ADD b int DEFAULT renew()'),
+      () => c.on(1, 'CREATE ROLE shop', 'CREATE SCHEMA shop AUTHORIZATION shop'),
+      () =>
+        c.on(1, 'SET LOCAL search_path = pg_temp, public', 'CREATE TABLE passing AS SELECT renew()', 'DELETE FROM t'),
+    ]) {
+      const before = await verifierOf('ann');
+      await run();
+      expect(await verifierOf('ann')).not.toBe(before);
+    }
+  });
+
   it('is not hidden at the risk of replaying a part of a statement', async () => {
     const sql = `DO $$ BEGIN CREATE VIEW ambiguous AS SELECT 1 "\nPL/pgSQL" WHERE false; END $$`;
     expect((await c.refusal(1, sql))?.message).toContain('could not determine the text');

@@ -1,6 +1,8 @@
 import { answered, refused } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
+import { replaysRoleChanges } from '../../catalog/nested-statement.ts';
+import { ROLE_ROWS } from '../../catalog/sql/commit/row-counts.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-settings.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -117,6 +119,7 @@ const CALLS_TEMPORARY = refused(
 );
 
 function* announce(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
+  context.transaction.schema.running = undefined;
   context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const { standardStrings } = context.link;
@@ -139,7 +142,7 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
   const calls = [WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)];
   const announced = context.inject(
     style,
-    `${PROXY_MARK}SELECT ${calls.join(', ')}, multimaster.tell_owners(), ` +
+    `${PROXY_MARK}SELECT ${calls.join(', ')}, multimaster.tell_owners(), ${ROLE_ROWS}, ` +
       `CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ` +
       `ELSE ${announcement} IS NULL OR ${setToken} IS NULL END`,
   );
@@ -152,6 +155,7 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
     yield* answered(late);
     if (late.failed !== undefined) return failureOf(context, late.failed);
   }
+  context.transaction.schema.running = { statement: ddl.statement, roleRows: announced.rows[0].at(-2) };
   context.takeConflictPriority();
   return undefined;
 }
@@ -180,7 +184,7 @@ const END_SQL =
   'SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), ' +
   `pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), ` +
   `CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' ` +
-  `THEN multimaster.switch_triggers('replica') END`;
+  `THEN multimaster.switch_triggers('replica') END, ${ROLE_ROWS}`;
 
 const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
@@ -199,11 +203,13 @@ export function* endDdl(context: Context, style: Style): Coroutine<Buffer | unde
   if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;
-  const { passwordRole } = context.transaction.schema;
+  const { passwordRole, running } = context.transaction.schema;
   const verifiers = passwordRole === undefined ? undefined : context.inject(style, sendVerifiers(passwordRole));
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);
   context.transaction.schema.sharedObjectsSent(ended.rows.at(0)?.at(0) ?? undefined);
-  const failed = settled?.failed ?? verifiers?.failed ?? ended.failed;
+  let failed = settled?.failed ?? verifiers?.failed ?? ended.failed;
+  const changedRoles = running !== undefined && running.roleRows !== ended.rows.at(0)?.at(5);
+  if (changedRoles && !replaysRoleChanges(running.statement)) failed ??= yield* sendSharedObjects(context, style);
   return failed && failureOf(context, failed);
 }

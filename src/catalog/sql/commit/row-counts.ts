@@ -23,6 +23,9 @@ export const LARGE_OBJECT_ROWS = changedRows(...LARGE_OBJECT_CATALOGS);
 const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
 export const SHARED_ROWS = changedRows(...SHARED);
 
+/** The changed rows of pg_authid, pg_auth_members and pg_db_role_setting. */
+export const ROLE_ROWS = changedRows(1260, 1261, 2964);
+
 /** The catalogs that the probe checks for changes in addition to the schema catalogs. 1214 is pg_shdepend. */
 const UNSEEN_CATALOGS = [...LARGE_OBJECT_CATALOGS, ...SHARED, 1214];
 
