@@ -14,7 +14,7 @@ import { libpqEnvironment } from '../proxy/reclone-parts.ts';
 import { oldName, timeOf } from '../reclone/logical-copy/names.ts';
 import { findTools, toolPaths, type DumpTools } from '../reclone/logical-copy/tools.ts';
 import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
-import { listsThisMachine } from '../session/access/balancers.ts';
+import { localHostOf, needsHeaderLocally } from '../session/access/balancers.ts';
 import { configOption } from './config-option.ts';
 import type { Print } from './progress.ts';
 
@@ -39,10 +39,10 @@ export function importCommand(print: Print = console.log): Command {
 
 /** Returns the settings for connecting to the proxy's client port as the proxy's own role. */
 function throughProxy({ postgres, listen }: Config): Pick<Config, 'postgres'> {
-  const host = ['0.0.0.0', '::'].includes(listen.host) ? '127.0.0.1' : listen.host;
+  const host = localHostOf(listen);
   const password = postgres.password ?? process.env['PGPASSWORD'] ?? '';
   // pg_restore cannot send a PROXY protocol header, and the Unix-domain socket never requires one.
-  if (listen.socketDirectory !== undefined && listsThisMachine(listen.proxyProtocolFrom))
+  if (listen.socketDirectory !== undefined && needsHeaderLocally(listen))
     return { postgres: { ...postgres, host: listen.socketDirectory, port: listen.port, password, ssl: 'disable' } };
   return { postgres: { ...postgres, host, port: listen.port, password, ssl: listen.tls ? 'require' : 'disable' } };
 }

@@ -1,6 +1,7 @@
 import { isIPv4 } from 'node:net';
 import type { Config } from '../../config/schema.ts';
-import { isLoopback, listsThisMachine } from '../../session/access/balancers.ts';
+import { plainAddress } from '../../session/access/addresses.ts';
+import { isLoopback, listsThisMachine, needsHeaderLocally } from '../../session/access/balancers.ts';
 import { ok, warning, type CheckResult } from './result.ts';
 
 const NAME = 'listen.proxy_protocol_from';
@@ -10,7 +11,7 @@ export function checkProxyProtocol({ listen }: Pick<Config, 'listen'>): CheckRes
   const { proxyProtocolFrom: balancers, socketDirectory } = listen;
   if (balancers === undefined) return [];
   const results = balancers.flatMap(checkEntry);
-  if (listsThisMachine(balancers) && socketDirectory === undefined) {
+  if (needsHeaderLocally(listen) && socketDirectory === undefined) {
     const found = '"pgmm import" and other local clients send no header, and are refused from a listed address';
     results.push(warning(NAME, found, 'Set listen.socket_directory, and let them use that socket.'));
   }
@@ -19,6 +20,8 @@ export function checkProxyProtocol({ listen }: Pick<Config, 'listen'>): CheckRes
 
 function checkEntry(entry: string): CheckResult[] {
   const [address, prefix = '128'] = entry.split('/');
+  if (plainAddress(address) !== address)
+    return [warning(NAME, `the IPv4-mapped entry ${entry} matches no connection`, 'Write it in IPv4 notation.')];
   if (Number(prefix) < (isIPv4(address) ? 24 : 64))
     return [warning(NAME, `every host in ${entry} can claim any client address`, 'List only the load balancers.')];
   if (!isLoopback(address) && !listsThisMachine([entry])) return [];

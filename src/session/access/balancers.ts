@@ -1,4 +1,6 @@
+import { isIP, isIPv4 } from 'node:net';
 import { networkInterfaces } from 'node:os';
+import type { Config } from '../../config/schema.ts';
 import { parseNetwork } from '../../runtime/networks.ts';
 import { plainAddress } from './addresses.ts';
 
@@ -21,6 +23,18 @@ export const isBalancer = (balancers: Balancers, address: string): boolean =>
 export const listsThisMachine = (balancers: Balancers): boolean =>
   balancers !== undefined &&
   Object.values(networkInterfaces()).some((found) => found?.some(({ address }) => isBalancer(balancers, address)));
+
+/** Returns the host at which a command on the proxy's machine reaches the client port. */
+export const localHostOf = ({ host }: Config['listen']): string =>
+  ['0.0.0.0', '::'].includes(host) ? '127.0.0.1' : host;
+
+/** Whether a connection from this machine to `localHostOf(listen)` may count as a load balancer's. */
+export function needsHeaderLocally(listen: Config['listen']): boolean {
+  const host = localHostOf(listen);
+  if (isIP(host) === 0) return listsThisMachine(listen.proxyProtocolFrom);
+  // The source of a local connection is its destination, except that Linux uses 127.0.0.1 for all of 127.0.0.0/8.
+  return isBalancer(listen.proxyProtocolFrom, isIPv4(host) && isLoopback(host) ? '127.0.0.1' : host);
+}
 
 /**
  * Returns the address of a client whose header names `source`, or undefined if that identifies no client. A loopback

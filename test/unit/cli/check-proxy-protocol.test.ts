@@ -10,6 +10,12 @@ describe('the check of listen.proxy_protocol_from', () => {
     [{ proxyProtocolFrom: ['127.0.0.2'] }, /^warning every user .*$/],
     [{ proxyProtocolFrom: ['127.0.0.1'] }, /^warning every user .*\nwarning "pgmm import"/],
     [{ proxyProtocolFrom: ['127.0.0.1'], socketDirectory: '/run/pgmm' }, /^warning every user .*$/],
+    [{ proxyProtocolFrom: ['::1'] }, /^warning every user .*$/],
+    [{ proxyProtocolFrom: ['127.0.0.1'], host: '203.0.113.1' }, /^warning every user .*$/],
+    [{ proxyProtocolFrom: ['127.0.0.1'], host: '127.0.0.5' }, /warning "pgmm import"/],
+    [{ proxyProtocolFrom: ['127.0.0.1'], host: 'localhost' }, /warning "pgmm import"/],
+    [{ proxyProtocolFrom: ['203.0.113.1'], host: '203.0.113.1' }, /warning "pgmm import"/],
+    [{ proxyProtocolFrom: ['::ffff:203.0.113.9'] }, /^warning the IPv4-mapped entry .*$/],
   ])('of %j reports %s', (listen, expected) => {
     const results = checkProxyProtocol({ listen: { host: '0.0.0.0', port: 6432, ...listen } });
     expect(results.map(({ status, found }) => `${status} ${found}`).join('\n')).toMatch(expected);
