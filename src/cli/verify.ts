@@ -13,7 +13,14 @@ import { checkState } from './verify/state.ts';
 import { compareTables } from './verify/tables.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/targets.ts';
 import type { Targets } from './verify/targets.ts';
-import { compareTypeOids, readNodeTypes, TYPE_OID_RISK, typeOidFix, type NodeTypes } from './verify/type-oids.ts';
+import {
+  compareTypeOids,
+  readNodeTypes,
+  RECLONE_CAUTIONS,
+  TYPE_OID_RISK,
+  typeOidFix,
+  type NodeTypes,
+} from './verify/type-oids.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
 export type { Difference, VerifyReport } from './verify/report.ts';
@@ -137,7 +144,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
   const cures = fixesFor(differences, all.playground);
   // While the data differs, the operator must choose the donor, because a reclone discards a node's version.
   if (warnings.length > 0 && differences.length === 0)
-    cures.push(`${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
+    cures.push(...RECLONE_CAUTIONS, `${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
   if (passwords.length > 0) cures.push(PASSWORD_FIX);
   return {
     same: differences.length === 0,

@@ -1,6 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { CheckResult } from '../../src/cli/check.ts';
+import { checkTypeOids } from '../../src/cli/check/type-oids.ts';
 import { targetsOfConfig, verify } from '../../src/cli/verify.ts';
+import { loadConfig } from '../../src/config/load.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
 import { makeTempDir, ON_DISK, removeTempDir } from '../support/temp-dir.ts';
@@ -46,11 +48,23 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
     expect(cures.join()).not.toContain('type OIDs');
   });
 
+  it.each([
+    [1, 'ok'],
+    [2, 'warning'],
+  ])('is checked as far as possible with the addresses of %i servers', async (known, status) => {
+    const config = loadConfig(all[0].config);
+    const nodes = config.nodes.map((node) => (node.id <= known ? node : { ...node, postgres: undefined }));
+    const [checked] = await checkTypeOids({ ...config, nodes }, all[0].config);
+    expect(checked.status).toBe(status);
+    expect(checked.cure ?? '').not.toContain('reclone');
+  });
+
   it('gets warnings from check and verify, until it has run the reclones that they print', async () => {
     const [checked, verified] = [await check(), await all[0].pgmm('verify')];
     expect(checked?.status).toBe('warning');
     expect(checked?.found).toContain('for public.citext in postgres, public.mood in postgres:');
     expect(verified).toMatch(/^WARNING {2}postgres: type OID: public.mood\n {2}node 1: \d+, array \d+$/m);
+    for (const advice of [checked?.cure, verified]) expect(advice).toMatch(/unlogged tables.*unreplicated databases/);
     expect(reclonesIn(checked?.cure)).toEqual(reclonesIn(verified));
     for (const [node, ...words] of reclonesIn(verified)) await all[Number(node) - 1].pgmm(...words);
     expect(await all[0].pgmm('verify')).not.toMatch(/WARNING|cure/);
@@ -59,8 +73,10 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
     expect(new Set(binary.flat()).size).toBe(1);
   });
 
-  it('passes check with a warning while another server is down', async () => {
+  it('passes check without a warning while another server is down', async () => {
     await all[2].stopPostgres();
-    expect((await check())?.found).toMatch(/^not compared: node 3, /);
+    const checked = await check();
+    expect(checked?.status).toBe('ok');
+    expect(checked?.found).toMatch(/^not compared: node 3, /);
   });
 });

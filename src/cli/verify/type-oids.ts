@@ -15,6 +15,12 @@ export interface NodeTypes {
 
 export const TYPE_OID_RISK = 'a driver that caches type OIDs for a pool over several nodes can misread values';
 
+/** The steps before `typeOidFix`. Nodes count as the same although each may have data that is not replicated. */
+export const RECLONE_CAUTIONS: readonly string[] = [
+  'before you reclone a node, save its rows of unlogged tables and its unreplicated databases, which it can lose',
+  'for a logical copy, first upgrade all proxies and make sure that none has "type_oids: local"',
+];
+
 const OID_LABELS = ['', 'array ', 'multirange ', 'multirange array '];
 
 export async function readNodeTypes(node: string, client: pg.Client): Promise<NodeTypes> {
@@ -38,12 +44,14 @@ export function compareTypeOids(database: string, nodes: readonly NodeTypes[]): 
 
 /**
  * Returns the fewest reclones that give all nodes the same type OIDs. The donor has the oldest major version, because
- * no server can load a copy from a newer version.
+ * no server can load a copy from a newer version. The applications move to the donor first, because a pool would keep
+ * a recloned node's former OIDs.
  */
 export function typeOidFix(warnings: readonly Warning[], nodes: readonly NodeTypes[], playground?: string): string {
   const groups = groupAlike(warnings);
   const [donor] = nodes
     .map(({ node, major }) => ({ node, major, others: groups.filter((group) => !group.includes(node)).flat() }))
     .sort((a, b) => a.major - b.major || a.others.length - b.others.length);
-  return `${recloneSteps(donor.others, donor.node, playground)}, then restart the applications`;
+  const reclones = recloneSteps(donor.others, donor.node, playground);
+  return `restart the applications with connections to ${donor.node} only, then ${reclones}, then use all nodes again`;
 }

@@ -17,11 +17,14 @@ it('does not warn of a type that has one OID, or that a node lacks', () => {
 
 it('reclones as few nodes as possible', () => {
   expect(fixFor(nodesWith(['1', '2', '2']))).toBe(
-    'on node 1 run "pgmm reclone --from 2 --wait", then restart the applications',
+    'restart the applications with connections to node 2 only, then on node 1 run "pgmm reclone --from 2 --wait", ' +
+      'then use all nodes again',
   );
 });
 
 it('chooses a donor of the oldest major version', () => {
-  expect(fixFor(nodesWith(['1', '1', '2'], [18, 18, 15]))).toMatch(/^on node 1 .*--from 3 .*on node 2 .*--from 3 /);
-  expect(fixFor(nodesWith(['1', '1', '2'], [18, 15, 15]))).toMatch(/^on node 3 run "pgmm reclone --from 2 /);
+  expect(fixFor(nodesWith(['1', '1', '2'], [18, 18, 15]))).toMatch(
+    /only, then on node 1 .*--from 3 .*on node 2 .*--from 3 /,
+  );
+  expect(fixFor(nodesWith(['1', '1', '2'], [18, 15, 15]))).toMatch(/only, then on node 3 run "pgmm reclone --from 2 /);
 });
