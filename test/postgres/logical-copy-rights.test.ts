@@ -4,6 +4,7 @@ import { installCatalog } from '../../src/catalog/install.ts';
 import { copyName } from '../../src/reclone/logical-copy/names.ts';
 import { loadCopy } from '../support/logical-copy.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { has } from '../support/programs.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /**
@@ -75,6 +76,26 @@ describe.skipIf(installedBin === undefined)('rights in a logical copy', () => {
     await loader.finish();
     await expectSame(acl);
   });
+
+  it.runIf(has('postgresql-15-postgis-3'))(
+    'copies postgis_topology, and keeps no search_path of its script',
+    async () => {
+      await admin.query('ALTER ROLE postgres SET search_path = "g is", public');
+      const { loader, copied, expectSame } = await load(
+        'mapped',
+        `ALTER ROLE postgres RESET search_path; CREATE SCHEMA "g is" AUTHORIZATION owner;
+       CREATE EXTENSION postgis_topology CASCADE; SELECT topology.CreateTopology('city', 4326);
+       SELECT topology.TopoGeo_AddPolygon('city', ST_MakeEnvelope(0, 0, 1, 1, 4326));
+       CREATE VIEW public.v AS SELECT cardinality(ARRAY[1]);
+       SET ROLE owner; CREATE FUNCTION "g is".cardinality(int[]) RETURNS int RETURN -1`,
+      );
+      await loader.finish();
+      await expectSame('TABLE public.v');
+      await expectSame(`SELECT *, 'topology.topogeometry'::regtype::oid FROM topology.topology, city.edge`);
+      const settings = 'SELECT setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase';
+      expect((await copied.query(`${settings} WHERE datname = current_database()`)).rows).toEqual([]);
+    },
+  );
 
   it("refuses GRANT in an index's function", async () => {
     const index = `CREATE INDEX ON t (in_copy(i, 'GRANT SELECT ON public.t TO reader'))`;

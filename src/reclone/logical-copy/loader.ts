@@ -3,11 +3,13 @@ import type { UserType } from '../../catalog/user-types.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
+import type { OwnSettings } from '../../postgres/own-session.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { markPostgres } from '../../replication/postgres-identity.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { BEGIN_RENUMBERING, END_RENUMBERING, reserveOids } from './copied-types.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
+import { createdExtension, initialSearchPath } from './extensions.ts';
 import { FrameSplitter, type CopiedTable, type CopyFrame, type CopyHeader, type DatabaseDefinition } from './frames.ts';
 import { validateHeader } from './validate-header.ts';
 import { copyName } from './names.ts';
@@ -136,7 +138,7 @@ export class CopyLoader {
    * Connects to a staging database. As in a replay, triggers do not fire. Asynchronous commit is safe, because a crash
    * discards the whole copy anyway.
    */
-  async #connect(database: string): Promise<ServerConnection> {
+  async #connect(database: string, settings: OwnSettings = {}): Promise<ServerConnection> {
     const { server } = this.#target;
     const connection = await ServerConnection.connect({
       ...server,
@@ -148,6 +150,7 @@ export class CopyLoader {
         row_security: 'off',
         // The catalogs' statistics describe an empty database, and would lead to a catalog scan for each object.
         enable_seqscan: 'off',
+        ...settings,
       },
     });
     this.#track(connection);
@@ -164,9 +167,34 @@ export class CopyLoader {
 
   /** Runs the queries of a script. It gets its own session, because a dump changes session settings. */
   async #run(database: string, queries: Iterable<string>): Promise<void> {
-    const connection = await this.#connect(database);
+    await this.#inSession(database, {}, async (connection) => {
+      for (const sql of queries) {
+        const extension = createdExtension(sql);
+        if (extension === undefined) await connection.query(sql);
+        else await this.#createExtension(database, sql, await initialSearchPath(connection, extension));
+      }
+    });
+  }
+
+  /**
+   * Runs CREATE EXTENSION in its own session, because the script may leave a search_path under which the dump's names
+   * would resolve to an ordinary role's objects. The script may also change the database's settings, which must be
+   * the donor's alone.
+   */
+  async #createExtension(database: string, sql: string, searchPath: string): Promise<void> {
+    await this.#inSession(database, { search_path: searchPath }, async (connection) => {
+      await connection.query(`${sql}\n; ALTER DATABASE ${quote(copyName(database))} RESET ALL`);
+    });
+  }
+
+  async #inSession(
+    database: string,
+    settings: OwnSettings,
+    work: (connection: ServerConnection) => Promise<void>,
+  ): Promise<void> {
+    const connection = await this.#connect(database, settings);
     try {
-      for (const sql of queries) await connection.query(sql);
+      await work(connection);
     } finally {
       this.#open.delete(connection);
       connection.end();

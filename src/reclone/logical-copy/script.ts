@@ -1,4 +1,5 @@
 import { split } from '../../sql/split.ts';
+import { createdExtension } from './extensions.ts';
 
 /** The approximate length of a query string of `inOwnTransactions`. */
 const QUERY_LENGTH = 32 * 1024;
@@ -27,7 +28,7 @@ function* withOwners(statements: Iterable<string>): Generator<string> {
 
 /**
  * Yields query strings that run each statement in its own transaction, as psql does. One transaction would keep a lock
- * on every object that it creates, and overflow the lock table.
+ * on every object that it creates, and overflow the lock table. CREATE EXTENSION is yielded alone and unchanged.
  *
  * The strings must not be pipelined, because no statement may run after an error. If ALTER FUNCTION ... OWNER TO has
  * failed, for example, a later statement could run an ordinary role's function as a superuser.
@@ -35,6 +36,11 @@ function* withOwners(statements: Iterable<string>): Generator<string> {
 export function* inOwnTransactions(statements: Iterable<string>): Generator<string> {
   let query = '';
   for (const statement of withOwners(statements)) {
+    if (createdExtension(statement) !== undefined) {
+      yield* [query, statement];
+      query = '';
+      continue;
+    }
     query += `BEGIN; ${statement}\n; COMMIT;\n`;
     if (query.length < QUERY_LENGTH) continue;
     yield query;
