@@ -1,8 +1,10 @@
+import { isUtf8 } from 'node:buffer';
 import { callsUserFunction } from '../../catalog/sql/fragments.ts';
 import { USER_TYPES, type UserType } from '../../catalog/user-types.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
+import { InvalidText } from './invalid-text.ts';
 import { grantStatements, type Acl, type CopiedRole, type Membership, type RoleSetting } from './roles.ts';
 import type { SchemaDump } from './schema-dump.ts';
 
@@ -13,9 +15,18 @@ import type { SchemaDump } from './schema-dump.ts';
 
 type Row = Readonly<Record<string, unknown>>;
 
+/** Returns a query's rows. They are read as bytes, because decoding would silently replace invalid UTF-8. */
 async function ask<T = Row>(connection: ServerConnection, sql: string): Promise<T[]> {
-  const rows = await connection.query(`SELECT pg_catalog.to_json(q.*)::pg_catalog.text FROM (${sql}) q`);
-  return rows.map(([text]) => JSON.parse(text ?? 'null') as T);
+  const rows = await connection.query(
+    `SELECT pg_catalog.textsend(pg_catalog.to_json(q.*)::pg_catalog.text) FROM (${sql}) q`,
+  );
+  return rows.map(([bytea]) => {
+    const bytes = Buffer.from((bytea ?? '').slice(2), 'hex');
+    const text = connection.codec?.toUtf8(bytes) ?? bytes;
+    const row = JSON.parse(text.toString()) as T & { name?: string; oid?: string };
+    if (!isUtf8(text)) throw new InvalidText(`object ${row.name ?? row.oid ?? text.toString()}`);
+    return row;
+  });
 }
 
 const USER_SCHEMA = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster')
@@ -294,7 +305,7 @@ const aclOf = (column: string): string =>
 export async function readDatabase(connection: ServerConnection, name: string): Promise<DatabaseDefinition> {
   const [row] = await ask<Row & Omit<DatabaseDefinition, 'name' | 'options'>>(
     connection,
-    `SELECT pg_catalog.pg_encoding_to_char(d.encoding) AS encoding, pg_catalog.to_jsonb(d) AS all,
+    `SELECT d.datname AS name, pg_catalog.pg_encoding_to_char(d.encoding) AS encoding, pg_catalog.to_jsonb(d) AS all,
        pg_catalog.pg_get_userbyid(d.datdba) AS owner, ${aclOf('d.datacl')} AS acl,
        pg_catalog.shobj_description(d.oid, 'pg_database') AS comment,
        EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'public') AS "hasPublic"

@@ -5,6 +5,7 @@ import { COPY_READER } from '../../replication/apply/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { PausedRead } from '../../replication/commit/commit-pauses.ts';
 import { listTables, readEmptyTables, readTables, type SourceTable } from './contents.ts';
+import { InvalidText } from './invalid-text.ts';
 
 export interface CutOptions {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
@@ -62,6 +63,7 @@ export async function takeCut({ server, databases, pauseCommits }: CutOptions): 
       return { index, databases: await Promise.all(cuts) };
     } catch (error) {
       for (const connection of [...readers, ...holders]) connection.destroy();
+      if (error instanceof InvalidText) throw error;
       const { message } = error as Error;
       // Each further attempt would fill the lock table again, which makes the statements of clients fail too.
       if (errorCode(error) === OUT_OF_MEMORY)

@@ -159,7 +159,7 @@ export class LogicalCopy implements CopySource {
 
   async #dump({ name: database, snapshot, reader }: CutDatabase): Promise<SchemaDump> {
     const { signal } = this.#stopping;
-    const dump = await dumpSchema(this.#tools, this.#options.environment, { database, snapshot, signal }, reader.codec);
+    const dump = await dumpSchema(this.#tools, this.#options.environment, { database, snapshot, signal }, reader);
     const invalid = await invalidIndexes(reader);
     const generated = await sentGeneratedColumns(reader);
     return {

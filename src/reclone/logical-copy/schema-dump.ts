@@ -1,9 +1,11 @@
+import { isUtf8 } from 'node:buffer';
 import { execFile } from 'node:child_process';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { Codec } from '../../postgres/encoding/codec.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
+import { InvalidText } from './invalid-text.ts';
 import type { DumpTools } from './tools.ts';
 
 /** The libpq environment variables with which pg_dump connects to the server. */
@@ -29,30 +31,42 @@ export async function dumpSchema(
   tools: DumpTools,
   environment: LibpqEnvironment,
   { database, snapshot, signal }: { database: string; snapshot: string; signal: AbortSignal },
-  codec: Codec | undefined,
+  reader: ServerConnection,
 ): Promise<SchemaDump> {
+  const [[encoding]] = await reader.query('SHOW server_encoding');
   const directory = await mkdtemp(join(tmpdir(), 'pgmm-copy-'));
   const archive = join(directory, 'archive');
   const list = join(directory, 'list');
-  const run = async (program: string, args: readonly string[]): Promise<string> => {
+  const run = async (program: string, args: readonly string[]): Promise<Buffer> => {
     const output = await runTool(program, args, { ...environment, PGDATABASE: database }, signal);
-    return (codec?.toUtf8(output) ?? output).toString();
+    return reader.codec?.toUtf8(output) ?? output;
   };
   try {
     await run(tools.dump, [
       ...['--format=custom', '--compress=0', '--schema-only', '--exclude-schema=multimaster'],
-      ...[`--encoding=${codec?.encoding ?? 'UTF8'}`, '--no-password', ...OMIT_OPTIONS],
+      ...[`--encoding=${encoding}`, '--no-password', ...OMIT_OPTIONS],
       ...[`--snapshot=${snapshot}`, `--lock-wait-timeout=${LOCK_WAIT}`, `--file=${archive}`],
     ]);
-    await writeFile(list, wantedEntries(await run(tools.restore, ['--list', archive])));
+    await writeFile(list, wantedEntries((await run(tools.restore, ['--list', archive])).toString()));
     const section = async (name: string) =>
       withoutRestriction(
-        await run(tools.restore, [`--section=${name}`, `--use-list=${list}`, '--file=-', ...OMIT_OPTIONS, archive]),
+        decodeScript(
+          database,
+          await run(tools.restore, [`--section=${name}`, `--use-list=${list}`, '--file=-', ...OMIT_OPTIONS, archive]),
+        ),
       );
     return { before: await section('pre-data'), after: await section('post-data') };
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
+}
+
+/** Decodes a dump's script. If it is not valid UTF-8, the error names the object from the heading of its entry. */
+function decodeScript(database: string, script: Buffer): string {
+  if (isUtf8(script)) return script.toString();
+  const entries = script.toString('latin1').split('\n-- Name: ');
+  const invalid = entries.map((entry) => Buffer.from(entry, 'latin1')).find((entry) => !isUtf8(entry));
+  throw new InvalidText(`object ${String(invalid).split(/[;\n]/, 1)[0]} in database "${database}"`);
 }
 
 async function runTool(
