@@ -1,3 +1,6 @@
+import { execFileSync } from 'node:child_process';
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
@@ -5,6 +8,7 @@ import { copyName } from '../../src/reclone/logical-copy/names.ts';
 import type { TargetServer } from '../../src/reclone/logical-copy/target-server.ts';
 import { loadCopy } from '../support/logical-copy.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { DEBIAN_BIN } from '../support/programs.ts';
 
 /** The dump creates these objects in another order, and the receiver creates schema multimaster first. */
 const TYPES = String.raw`
@@ -77,6 +81,31 @@ describe.skipIf(installedBin === undefined)('the OIDs of types in a logical copy
     ])
       expect(await rows(copied, sql), sql).toEqual(await rows(source, sql));
     await expect(copied.query('SELECT 0::positive')).rejects.toMatchObject({ code: '23514' });
+  });
+
+  async function setDonorCounter(oid: number): Promise<void> {
+    const client = await donor.connect();
+    const [{ data_directory: cwd }] = (await client.query<{ data_directory: string }>('SHOW data_directory')).rows;
+    const { uid, gid } = statSync(cwd);
+    await donor.server.stop();
+    execFileSync(join(DEBIAN_BIN, 'pg_resetwal'), ['-o', String(oid), cwd], { uid, gid, cwd });
+    await donor.start();
+  }
+
+  it.each([31, 32])("are the donor's on both sides of 2^%i, which the receiver's counter crosses", async (bits) => {
+    const database = `aged${bits}`;
+    await setDonorCounter(2 ** bits - 20);
+    const contents = `CREATE TYPE e AS ENUM ('a'); CREATE TYPE r AS RANGE (subtype = e); CREATE EXTENSION hstore;
+      CREATE DOMAIN d AS r[]; CREATE TYPE c AS (d d, h hstore); CREATE TABLE t AS SELECT '{"({empty},a=>1)"}'::c[]`;
+    const source = await create(database, contents);
+    const read = async (client: pg.Client): Promise<unknown> => [
+      await rows(client, OIDS),
+      await rows(client, 'SELECT array_send(c) FROM t'),
+    ];
+    const expected = await read(source);
+    await setDonorCounter(2 ** bits - 200);
+    await (await loadCopy(donor, donor, database)).finish();
+    expect(await read(await donor.connect({ database: copyName(database) }))).toEqual(expected);
   });
 
   it("are the server's own with type_oids: local", async () => {
