@@ -1,5 +1,6 @@
 import type { ClusterStatus } from './status.ts';
 import { commandText, FENCED } from '../runtime/command-text.ts';
+import { plural } from '../runtime/plural.ts';
 
 /** A transaction that is in doubt for this many milliseconds is considered stuck. */
 const LONG_IN_DOUBT = 30_000;
@@ -50,8 +51,9 @@ function adviseMaintenance(status: ClusterStatus): string[] {
 function describeDrain({ drain, clients }: ClusterStatus): string {
   if (drain?.phase === 'announcing') return `It accepts new clients for another ${drain.secondsLeft} s.`;
   if (clients === 0) return 'No client is left.';
-  if (drain?.phase === 'waiting') return `${clients} clients have another ${drain.secondsLeft} s to disconnect.`;
-  return `Transactions of ${clients} clients are still open.`;
+  if (drain?.phase === 'waiting')
+    return `It waits another ${drain.secondsLeft} s for ${plural(clients, 'client')} to disconnect.`;
+  return `Transactions of ${plural(clients, 'client')} are still open.`;
 }
 
 /** Returns advice about this node's own PostgreSQL server and its data. */

@@ -14,6 +14,7 @@ import { askOwnStatus, tryAskOwnStatus } from './status/ask.ts';
 import { configOption } from './config-option.ts';
 import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
 import { commandText } from '../runtime/command-text.ts';
+import { plural } from '../runtime/plural.ts';
 
 interface Options extends ForceOptions {
   readonly config: string;
@@ -131,7 +132,8 @@ async function untilDrained(config: Config, begun: ClusterStatus, print: (line: 
   const probe = async (): Promise<boolean> => {
     const { clients, drain } = await statusInMaintenance(config);
     const awaitsPools = drain?.phase === 'waiting' && config.session.drainTimeout !== undefined;
-    const awaited = awaitsPools ? `${clients} clients to disconnect` : `the transactions of ${clients} clients to end`;
+    const left = plural(clients, 'client');
+    const awaited = awaitsPools ? `${left} to disconnect` : `the transactions of ${left} to end`;
     if (awaited !== lastPrinted && clients > 0)
       print(`waiting for ${awaited}${awaitsPools ? timeLeft(drain.secondsLeft) : ''}`);
     lastPrinted = awaited;

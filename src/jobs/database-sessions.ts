@@ -1,4 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
+import { plural } from '../runtime/plural.ts';
 import type { WorkSession } from './work-session.ts';
 
 /** Milliseconds to wait for other sessions to leave a database. PostgreSQL itself waits equally long. */
@@ -40,13 +41,11 @@ async function pause(session: WorkSession): Promise<void> {
   if (session.isStopped) throw new PgError('57014', 'canceling statement due to user request');
 }
 
-const count = (number: number, what: string): string => `${number} ${what}${number === 1 ? '' : 's'}`;
-
 /** Builds the error for a database in use, with the same DETAIL as PostgreSQL. */
 function inUseError(message: string, { sessions, prepared }: Users): PgError {
   const who = [
-    ...(sessions > 0 ? [count(sessions, 'other session')] : []),
-    ...(prepared > 0 ? [count(prepared, 'prepared transaction')] : []),
+    ...(sessions > 0 ? [plural(sessions, 'other session')] : []),
+    ...(prepared > 0 ? [plural(prepared, 'prepared transaction')] : []),
   ];
   const verb = sessions + prepared === 1 ? 'is' : 'are';
   return new PgError('55006', message, { detail: `There ${verb} ${who.join(' and ')} using the database.` });

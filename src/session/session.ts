@@ -58,8 +58,8 @@ export class Session implements Reader {
     if (rest.length > 0) this.#fromClient(rest);
   }
 
-  /** Ends the session with an error as soon as no transaction is open. */
-  drain(error: PgError): void {
+  /** Ends the session with an error as soon as no transaction is open. Undefined cancels that. */
+  drain(error: PgError | undefined): void {
     this.#draining = error;
     this.#endIfDrained();
   }

@@ -219,7 +219,7 @@ type CoreCalls = LifecycleCalls & StateCalls & ClientCalls & CommitCalls & LockC
 
 /** The calls that the core makes to a worker. The interfaces above list the calls in the other direction. */
 export interface WorkerCalls {
-  drain(error: PgError): void;
+  drain(error: PgError | undefined): void;
   /** Ends the worker's sessions; see `Listener.stop`. */
   stop(drain: number): Promise<void>;
   cancel(pid: number, key: Buffer): Promise<void>;

@@ -108,7 +108,7 @@ export class WorkerPool implements Listener {
     this.#stamp.close();
   }
 
-  drain(error: PgError): void {
+  drain(error: PgError | undefined): void {
     for (const { channel, isReady } of this.#workers) if (isReady) channel.notify('drain', error);
   }
 

@@ -167,4 +167,19 @@ describe('a node in maintenance', () => {
         );
     },
   );
+
+  it('keeps a session whose transaction outlasts the maintenance', { timeout: 200_000 }, async () => {
+    const open = await connect(AWAY);
+    await open.query('BEGIN');
+    const drained = expect(maintenance('on')).rejects.toThrow('maintenance was ended meanwhile');
+    const isClosing = async (): Promise<boolean> =>
+      (await askStatus(cluster.node(AWAY).metrics)).drain?.phase === 'closing';
+    await waitFor('sessions are being closed', isClosing, PATIENCE);
+    await waitFor('one client is left', () => printed.some((line) => line.endsWith('of 1 client to end')), PATIENCE);
+    await maintenance('off');
+    await drained;
+    await open.query('COMMIT');
+    expect((await open.query('SELECT 1')).rowCount).toBe(1);
+    await open.end();
+  });
 });

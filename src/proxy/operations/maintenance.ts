@@ -118,8 +118,9 @@ export class Maintenance {
     const before = this.#since;
     this.#since = this.#read();
     if ((before === null) === (this.#since === null) || this.#shutdown !== undefined) return;
-    const { log } = this.#options;
+    const { log, listener } = this.#options;
     if (this.#since === null) {
+      if (this.#drain?.phase === 'closing') listener().drain(undefined);
       this.stop();
       this.#drain = undefined;
       log.warn('maintenance has ended: this node accepts clients again');

@@ -20,8 +20,11 @@ export interface Listener {
    * after `drain` milliseconds are closed.
    */
   stop(drain: number): Promise<void>;
-  /** Terminates each existing session with this error once it has no open transaction, without a time limit. */
-  drain(error: PgError): void;
+  /**
+   * Terminates each existing session with this error once it has no open transaction, without a time limit. Undefined
+   * cancels the terminations that are still pending, except those of `stop`.
+   */
+  drain(error: PgError | undefined): void;
   /** Replaces the certificate for new connections. Undefined turns TLS off for them. */
   renewTls(tls: ListenerTls | undefined): void;
   readonly sessions: number;

@@ -148,7 +148,8 @@ export class Reception {
     clearTimeout(end);
   }
 
-  drain(error: PgError): void {
+  drain(error: PgError | undefined): void {
+    if (error === undefined && this.#shutdown !== undefined) return;
     for (const session of [...this.#sessions]) session.drain(error);
   }
 
