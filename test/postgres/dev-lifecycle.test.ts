@@ -69,7 +69,7 @@ describe('the life of a playground', () => {
       expect(before.length).toBeGreaterThan(8);
       expect(await first.end(signal)).toBe(0);
       expect(before.filter(isAlive)).toEqual([]);
-      expect(first.log(1, 'proxy')).toContain('node 1: SIGTERM');
+      expect(first.log(1, 'proxy')).toContain('node 1: SIGINT');
       expect(first.log(1, 'postgres')).toContain('received fast shutdown request');
       expect(first.node(1).pids).toEqual({ proxy: null, postgres: null });
       expect(existsSync(join(dir, 'control.path'))).toBe(false);

@@ -37,8 +37,8 @@ createHttpServer((request, response) => {
   response.writeHead(['/healthz', '/readyz'].includes(request.url ?? '') ? 200 : 404).end('ok\n');
 }).listen(admin.port, admin.host);
 
-process.on('SIGTERM', () => {
-  console.log(`node ${node}: SIGTERM`);
+process.on('SIGINT', () => {
+  console.log(`node ${node}: SIGINT`);
   process.exit(0);
 });
 console.log(`node ${node}: ready`);

@@ -55,10 +55,10 @@ export async function stopLeftovers(leftovers: readonly Leftover[]): Promise<voi
   }
 }
 
-async function end({ name, kind, process }: Leftover): Promise<void> {
+async function end({ name, process }: Leftover): Promise<void> {
   const family = descendants(process.pid);
   for (const member of [...family, process]) sendSignal(member, 'SIGCONT');
-  sendSignal(process, kind === 'proxy' ? 'SIGTERM' : 'SIGINT');
+  sendSignal(process, 'SIGINT');
   const started = performance.now();
   await poll(
     `${name} ends`,

@@ -4,7 +4,7 @@ import { HOST } from './ports.ts';
 import { poll } from './poll.ts';
 import { Service } from './service.ts';
 
-/** How long a proxy has between SIGTERM and SIGKILL, as under Docker. */
+/** How long a proxy has to stop before it gets SIGKILL, as under Docker. */
 export const STOP_GRACE_MS = 10_000;
 
 export interface ProxyProcessOptions {
@@ -20,7 +20,8 @@ export interface ProxyProcessOptions {
 export class ProxyProcess extends Service {
   readonly #options: ProxyProcessOptions;
 
-  protected readonly stopSteps = [{ signal: 'SIGTERM', waitMs: STOP_GRACE_MS }] as const;
+  /** SIGINT skips the wait for `session.drain_timeout`, which could outlast the grace period. */
+  protected readonly stopSteps = [{ signal: 'SIGINT', waitMs: STOP_GRACE_MS }] as const;
 
   constructor(options: ProxyProcessOptions) {
     super(options.name, options.logFile);
