@@ -1,5 +1,6 @@
 import type { ClientName } from '../commit/core/types.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
+import { takesSnapshot, type StatementKind } from '../sql/kinds.ts';
 import type { HashedSideEffects, WordHashes } from '../sql/side-effects.ts';
 import type { InjectedSegment } from './backend/segments.ts';
 import { FastPath } from './commit/fast-path.ts';
@@ -62,6 +63,7 @@ export class Transaction {
   #startLsn: Lsn | undefined;
   #startedAt: number | undefined;
   #hasRun = false;
+  #hasParsedOrBound = false;
   #hasTableLockPriority = false;
   #clientPrepared: ClientPrepared | undefined;
   #beforeProbe: BeforeProbe | undefined;
@@ -84,6 +86,11 @@ export class Transaction {
   /** True after a statement other than SET: the transaction may have written, and may have a snapshot. */
   get hasRun(): boolean {
     return this.#hasRun;
+  }
+
+  /** Like `hasRun`, but also true after the Parse or Bind of a query, either of which can take the snapshot. */
+  get mayHaveSnapshot(): boolean {
+    return this.#hasRun || this.#hasParsedOrBound;
   }
 
   /** True if the transaction locks whole tables, which protects it from being aborted by younger transactions. */
@@ -128,6 +135,11 @@ export class Transaction {
   willRun(sideEffects: HashedSideEffects | undefined, words: WordHashes | undefined): void {
     this.#hasRun = true;
     this.fastPath.add(sideEffects, words);
+  }
+
+  /** Records that a Parse or Bind is about to be sent. */
+  willParseOrBind(kind: StatementKind): void {
+    this.#hasParsedOrBound ||= takesSnapshot(kind);
   }
 
   willLockTables(): void {

@@ -50,7 +50,7 @@ function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefi
     isOver: () => ticket?.state !== 'waiting',
     timed: { style, mayQuery: false, hurry: () => ticket?.hurry() },
   });
-  if (!context.transaction.hasRun) context.link.idleAt = performance.now();
+  if (!context.transaction.mayHaveSnapshot) context.link.idleAt = performance.now();
   return error;
 }
 

@@ -70,7 +70,7 @@ export function* awaitSequences(context: Context): Coroutine<PgError | undefined
   const { transaction } = context;
   const isOver = (): boolean => transaction.sequenceFetch.state !== 'in progress';
   const error = yield* waitFor(context, 'sequence handover', { isOver });
-  if (!transaction.hasRun) context.link.idleAt = performance.now();
+  if (!transaction.mayHaveSnapshot) context.link.idleAt = performance.now();
   return error;
 }
 

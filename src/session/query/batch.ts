@@ -130,6 +130,7 @@ export class Batch {
         if (this.#sender.failed) return;
         if (this.#block.state !== 'none')
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
+        this.#context.transaction.willParseOrBind(prepared.kind);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
       }
@@ -166,6 +167,7 @@ export class Batch {
       this.#context.backend.statements.withdraw(prepared);
       return;
     }
+    this.#context.transaction.willParseOrBind(prepared.kind);
     this.#sender.open().parses.push(prepared);
     if (replacement === undefined) this.#sender.forward(bytes, start, end);
     else this.#context.link.toServer.push(replacement);

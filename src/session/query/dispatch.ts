@@ -145,7 +145,8 @@ export class Dispatcher {
     yield* settled(context);
     if (context.phase.isAborted() || context.link.status === 'E') return;
     // The write could be based on outdated rows that the transaction has read.
-    const outdated = context.link.status === 'T' && context.transaction.hasRun ? WAS_OUTSIDE_CLUSTER : undefined;
+    const outdated =
+      context.link.status === 'T' && context.transaction.mayHaveSnapshot ? WAS_OUTSIDE_CLUSTER : undefined;
     if (outdated !== undefined) yield* abortBlock(context, outdated);
     const error = (yield* awaitReadmission(context)) ?? outdated;
     if (error !== undefined) yield* this.refuse(error);
@@ -507,6 +508,7 @@ export class Dispatcher {
           statements.withdraw(registered.prepared);
           return new Batch(context, context.link.open).run(true);
         }
+        context.transaction.willParseOrBind(registered.prepared.kind);
         this.#openSegment().parses.push(registered.prepared);
         if (registered.replacement === undefined) break;
         context.link.toServer.push(registered.replacement);
@@ -517,6 +519,7 @@ export class Dispatcher {
         const prepared = statements.find(names?.statement ?? '');
         if (this.#lacksLease(boundDemand(prepared, bytes.subarray(start, end))))
           return new Batch(context, context.link.open).run(true);
+        context.transaction.willParseOrBind(prepared.kind);
         context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;

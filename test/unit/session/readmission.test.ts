@@ -66,6 +66,24 @@ describe.each([
     expect(await run('ROLLBACK', INSERT)).toEqual(['Z I', 'Z I']);
   });
 
+  it('runs the first statement of a block after its readmission', async () => {
+    exclude();
+    await run('BEGIN', INSERT);
+    readmit();
+    expect(await after(TIMEOUT)).toEqual(['Z T']);
+  });
+
+  it.each([
+    ['Parse', send.parse('SELECT 1')],
+    ['Bind', send.bind([], 'known')],
+  ])('fails a transaction whose snapshot a %s has taken', async (_, message) => {
+    await bench.say(send.parse('SELECT 1', 'known'), send.sync());
+    exclude();
+    await bench.say(request('BEGIN ISOLATION LEVEL REPEATABLE READ'), message, send.sync(), request(INSERT));
+    readmit();
+    expect(await after(TIMEOUT)).toEqual(['E 40001', 'Z E']);
+  });
+
   it('ends the session at the COMMIT of an earlier write', async () => {
     await run('BEGIN', INSERT);
     exclude();
@@ -96,4 +114,20 @@ it('reports an earlier commit of the same Query before it ends the session', asy
   bench.refusal = () => (bench.begun.length > 0 ? REFUSAL : undefined);
   expect(await bench.say(send.query(`BEGIN; ${INSERT}; COMMIT; CREATE TABLE u ()`))).toContain('C COMMIT');
   expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+});
+
+it('dates a SERIALIZABLE transaction from its Parse, even if it gets the lease later', async () => {
+  bench = new Bench({ hasLease: true });
+  const admit = vi.spyOn(bench.options.commits.lease, 'admit');
+  exclude();
+  await bench.say(send.query('BEGIN ISOLATION LEVEL SERIALIZABLE'), send.parse('SELECT 1'), send.sync());
+  const parsedAt = performance.now();
+  readmit();
+  bench.lease = 'waiting';
+  await bench.say(send.query(INSERT));
+  await after(1);
+  bench.tickets[0].state = 'granted';
+  bench.wake();
+  await bench.say(send.query('COMMIT'));
+  expect(admit.mock.calls).toEqual([[parsedAt]]);
 });
