@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { maintenanceCommand } from '../../src/cli/maintenance.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
+import { RawClient, describe as transcript, send } from '../postgres/session-raw.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { freePort } from '../support/free-ports.ts';
 import { blocksOf } from '../unit/docs/pages.ts';
@@ -154,6 +155,22 @@ it('serves its sessions after SIGTERM, and stops on SIGINT', LONG, async () => {
   await waitFor('the node is ready', () => isReady(cluster, 2), PATIENCE);
 });
 
+it('refuses write skew if the lease has moved since a Parse took the snapshot', LONG, async () => {
+  const other = await connect(2);
+  await other.query('CREATE TABLE single (id int PRIMARY KEY)');
+  const begin = 'BEGIN ISOLATION LEVEL SERIALIZABLE';
+  const insert = (id: number): string => `INSERT INTO single SELECT ${id} WHERE NOT EXISTS (SELECT FROM single)`;
+  const client = await RawClient.connect(Number(new URL(cluster.node(1).uri).port), { user: cluster.role });
+  client.send(send.query(begin), send.parse('SELECT 1'), send.sync());
+  await client.ready(2);
+  await other.query(`${begin}; ${insert(2)}; COMMIT`);
+  client.send(send.query(insert(1)), send.query('COMMIT'));
+  const reply = transcript(await client.ready(2));
+  client.send(send.terminate());
+  expect((await other.query('SELECT id FROM single')).rows).toEqual([{ id: 2 }]);
+  expect(reply.join()).toContain('40001');
+});
+
 it('ends the writing sessions of a node that is cut off, unless it rejoins in time', LONG, async () => {
   const writes = [
     "INSERT INTO t (what) VALUES ('waited')",
@@ -180,4 +197,23 @@ it('ends the writing sessions of a node that is cut off, unless it rejoins in ti
   const waiting = await Promise.all(writes.map(() => connect(3)));
   await Promise.all([...writes.map((write, at) => waiting[at].query(write)), cluster.dev('heal')]);
   expect((await reader.query("SELECT FROM t WHERE what = 'waited'")).rowCount).toBe(5);
+});
+
+it('ends sessions whose writes could otherwise fail with another error', LONG, async () => {
+  await queryOnce(cluster.node(1).uri, 'CREATE TABLE fresh (id serial PRIMARY KEY)');
+  const cases = [
+    ['SET multimaster.read_level = strict; SELECT 1; BEGIN', 'SELECT n FROM counter'],
+    ['BEGIN', `INSERT INTO t (what) VALUES ('${'long'.repeat(100_000)}'); SELECT 1`],
+    [
+      "SET default_transaction_isolation = 'repeatable read'",
+      '/* tagged */ INSERT INTO fresh SELECT FROM generate_series(1, 100000)',
+    ],
+  ];
+  const sessions = await Promise.all(cases.map(() => connect(3)));
+  await Promise.all(cases.map(([first], at) => sessions[at].query(first)));
+  await cluster.dev('partition', '3', '1,2');
+  await waitFor('node 3 refuses writes', async () => !(await isReady(cluster, 3)), PATIENCE);
+  const results = await Promise.allSettled(cases.map(([, second], at) => sessions[at].query(second)));
+  await cluster.dev('heal');
+  expect(results).toMatchObject(cases.map(() => ({ reason: { code: '57P03', severity: 'FATAL' } })));
 });

@@ -40,11 +40,13 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   const cursors = result.type === 'written' ? undefined : readCursors(probe);
   const cursorError = cursors && (yield* cursorRefusal(context, cursors));
   if (cursorError !== undefined) return yield* refuse(context, style, cursorError);
-  if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
-  if (result.type === 'written') {
-    context.modes.writeProbed(result);
+  if (result.type === 'written') context.modes.writeProbed(result);
+  if (result.type !== 'read-only' && result.type !== 'inconclusive') {
     context.hasWritten = true;
     if (awaitsReadmission(context)) return yield* abortUntilReadmitted(context, style);
+  }
+  if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
+  if (result.type === 'written') {
     if (result.isFastPath) context.hooks.count('confined');
     const error = mayBeLarge(context) ? yield* awaitDecoder(context, style) : undefined;
     if (error !== undefined) return yield* abortWith(context, style, error);

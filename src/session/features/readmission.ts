@@ -2,8 +2,11 @@
 // would keep its connections there. A write therefore waits for the node to rejoin, and otherwise ends its session.
 
 import { PgError } from '../../runtime/errors.ts';
+import { isTaking, type StatementKind } from '../../sql/kinds.ts';
 import type { Context, Coroutine } from '../context.ts';
+import type { NextRequest } from '../query/look-ahead.ts';
 import { waitFor } from '../wait.ts';
+import { LOCKS_LOST } from './advisory-locks/session-locks.ts';
 
 /** The interval at which a waiting session checks whether the node accepts writes, in milliseconds. */
 const POLL_INTERVAL = 100;
@@ -18,6 +21,30 @@ export const WAS_OUTSIDE_CLUSTER = new PgError(
 /** Whether the node refuses writes, and this session's writes wait for its readmission. */
 export const awaitsReadmission = ({ readmissionTimeout, commits, gate }: Context): boolean =>
   readmissionTimeout !== undefined && gate === undefined && commits.refusal() !== undefined;
+
+/**
+ * Whether a request counts as a write on a node outside the cluster. If the session cannot read there either, it fails
+ * before it reaches a statement that is known to write, so every request that may lead to a write counts.
+ */
+export function countsAsWrite(context: Context, { statements, showsData }: NextRequest): boolean {
+  const { commits, reads, link, transaction } = context;
+  if (statements.some(needsMembership)) return true;
+  const canRead = commits.readRefusal() === undefined && !(showsData && reads.level === 'strict');
+  if (canRead) return false;
+  if (context.hasWritten) return true;
+  if (link.clientReadOnly) return false;
+  if (link.status === 'T') return !transaction.isMarked('read only');
+  const begin = statements.find((kind) => kind.type === 'begin');
+  if (begin !== undefined) return !begin.unchanged.includes('READ ONLY');
+  return statements.some(({ type }) => type === 'write' || type === 'locking' || type === 'finish-prepared');
+}
+
+/** Whether a node outside the cluster refuses a statement before it runs. */
+function needsMembership(kind: StatementKind): boolean {
+  if (kind.type === 'write') return kind.certain;
+  if (kind.type === 'lock') return kind.locks.calls.some(isTaking);
+  return kind.type === 'ddl' || (kind.type === 'job' && kind.job.action !== 'parallel-vacuum');
+}
 
 /**
  * Returns the error for a write if the node refuses writes. With `session.readmission_timeout`, it also ends the
@@ -45,5 +72,10 @@ export function* awaitReadmission(context: Context): Coroutine<PgError | undefin
     onClose: () => clearInterval(timer),
   });
   clearInterval(timer);
+  // The session's advisory locks may have expired during the wait, and the report of their loss may still be queued.
+  if (context.advisoryIfUsed?.areLocksValid === false) {
+    context.client.endWith(LOCKS_LOST);
+    return LOCKS_LOST;
+  }
   return error ?? (phase.isAborted() ? undefined : refuseWrite(context));
 }

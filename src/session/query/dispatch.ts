@@ -41,7 +41,7 @@ import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
 import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
-import { awaitReadmission, awaitsReadmission, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
+import { awaitReadmission, awaitsReadmission, countsAsWrite, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
@@ -129,14 +129,11 @@ export class Dispatcher {
     }
   }
 
-  /**
-   * Whether the next request counts as a write on a node outside the cluster. If that node refuses reads too, a writing
-   * application never gets past its BEGIN, so every request of a session that has written counts.
-   */
+  /** Whether the next request counts as a write on a node outside the cluster. */
   #isWrite(): boolean {
     const context = this.#context;
-    if (context.link.status === 'E') return false;
-    return (context.hasWritten && context.commits.readRefusal() !== undefined) || lookAhead(context).writes;
+    const parsed = this.#classified?.message === context.stream.taken + 1 ? this.#classified.query : undefined;
+    return context.link.status !== 'E' && countsAsWrite(context, lookAhead(context, parsed));
   }
 
   /** Delays the next request until the node accepts writes. The request is then dispatched again, or refused. */

@@ -1,33 +1,33 @@
-import { isTaking, POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
+import { POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context, Coroutine } from '../context.ts';
-import { asParsed, classify, readsData } from './classify.ts';
+import { asParsed, classify, readsData, type Classified } from './classify.ts';
 
-interface NextRequest {
+export interface NextRequest {
   /** Whether all of the request has arrived: a Query, or the messages up to a Sync or Flush. */
   whole: boolean;
   extended: boolean;
   /** Whether the request reads data. */
   showsData: boolean;
-  /** Whether the request is known to write, or to take an advisory lock. */
-  writes: boolean;
+  /** The statements that the request parses, binds or runs. */
+  readonly statements: StatementKind[];
 }
 
-/** Scans the client's next request without consuming it. */
-export function lookAhead(context: Context): NextRequest {
-  const found: NextRequest = { whole: false, extended: true, showsData: false, writes: false };
+/** Scans the client's next request without consuming it. `parsed` is the parser thread's result for a Query. */
+export function lookAhead(context: Context, parsed?: Classified): NextRequest {
+  const found: NextRequest = { whole: false, extended: true, showsData: false, statements: [] };
   const inBlock = context.link.status === 'T';
   const kinds = new Map<string, StatementKind>();
   found.whole = context.stream.lookAhead((type, bytes, start, end) => {
     switch (type) {
       case Frontend.query: {
-        const query = classify(context, bytes, start + 5, end - 1);
+        const query = parsed ?? classify(context, bytes, start + 5, end - 1);
         found.extended = false;
         found.showsData ||= readsData(query);
-        if (query.type === 'several') found.writes ||= query.statements.some(({ kind }) => needsMembership(kind));
-        else if (query.type !== 'later') found.writes ||= needsMembership(asParsed(query).kind);
+        if (query.type === 'several') for (const { kind } of query.statements) found.statements.push(kind);
+        else found.statements.push(query.type === 'later' ? POSSIBLE_WRITE : asParsed(query).kind);
         return true;
       }
       case Frontend.functionCall:
@@ -39,7 +39,7 @@ export function lookAhead(context: Context): NextRequest {
         const query = classify(context, bytes, fields.textStart, fields.textEnd);
         const kind = query.type === 'later' ? POSSIBLE_WRITE : asParsed(query).kind;
         kinds.set(fields.name, kind);
-        found.writes ||= needsMembership(kind);
+        found.statements.push(kind);
         // Under REPEATABLE READ, even a Parse may take the transaction's snapshot.
         if (inBlock && takesSnapshot(kind)) found.showsData = true;
         return false;
@@ -48,7 +48,7 @@ export function lookAhead(context: Context): NextRequest {
         const name = readBind(bytes, start, end)?.statement ?? '';
         const kind = kinds.get(name) ?? context.backend.statements.find(name).kind;
         found.showsData ||= takesSnapshot(kind);
-        found.writes ||= needsMembership(kind);
+        found.statements.push(kind);
         return false;
       }
       case Frontend.describe:
@@ -60,13 +60,6 @@ export function lookAhead(context: Context): NextRequest {
     }
   });
   return found;
-}
-
-/** Whether a node outside the cluster refuses a statement before it runs. */
-function needsMembership(kind: StatementKind): boolean {
-  if (kind.type === 'write') return kind.certain;
-  if (kind.type === 'lock') return kind.locks.calls.some(isTaking);
-  return kind.type === 'ddl' || (kind.type === 'job' && kind.job.action !== 'parallel-vacuum');
 }
 
 /** Whether the client's next request may do more than Parse, Describe and Close. `next` is its first message type. */

@@ -1,5 +1,7 @@
-import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
+import { Context } from '../../../src/session/context.ts';
+import { LOCKS_LOST, SessionLocks } from '../../../src/session/features/advisory-locks/session-locks.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench } from './bench.ts';
@@ -94,12 +96,33 @@ describe.each([
   it('keeps a session whose reads it refuses, unless that session has written', async () => {
     bench.readRefusal = () => bench.refusal();
     exclude();
-    expect(await run('BEGIN')).toEqual(['E 57P03', 'Z I']);
+    for (const sql of ['SELECT 1', 'BEGIN READ ONLY']) expect(await run(sql)).toEqual(['E 57P03', 'Z I']);
     readmit();
     await run(INSERT);
     exclude();
-    expect([await run('BEGIN'), await after(TIMEOUT)]).toEqual([[], []]);
+    expect([await run('SELECT 1'), await after(TIMEOUT)]).toEqual([[], []]);
     expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+  });
+
+  it.each(['BEGIN', `/* tagged */ ${INSERT}`, 'CALL p()', 'SELECT * FROM t FOR UPDATE', "COMMIT PREPARED 'p'"])(
+    'ends a session that has never written at %s, if it refuses reads',
+    async (sql) => {
+      bench.readRefusal = () => bench.refusal();
+      exclude();
+      expect([await run(sql), await after(TIMEOUT)]).toEqual([[], []]);
+      expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+    },
+  );
+
+  it('does not run a write whose advisory locks have expired during the wait', async () => {
+    exclude();
+    await run(INSERT);
+    const locks = new SessionLocks(undefined, 'app', () => undefined);
+    vi.spyOn(locks, 'areLocksValid', 'get').mockReturnValue(false);
+    const used = vi.spyOn(Context.prototype, 'advisoryIfUsed', 'get').mockReturnValue(locks);
+    onTestFinished(() => used.mockRestore());
+    readmit();
+    expect([await after(TIMEOUT), bench.begun, bench.engine.toClient.finalError]).toEqual([[], [], LOCKS_LOST]);
   });
 
   it('leaves no timer if the session closes during the wait', async () => {
@@ -114,20 +137,4 @@ it('reports an earlier commit of the same Query before it ends the session', asy
   bench.refusal = () => (bench.begun.length > 0 ? REFUSAL : undefined);
   expect(await bench.say(send.query(`BEGIN; ${INSERT}; COMMIT; CREATE TABLE u ()`))).toContain('C COMMIT');
   expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
-});
-
-it('dates a SERIALIZABLE transaction from its Parse, even if it gets the lease later', async () => {
-  bench = new Bench({ hasLease: true });
-  const admit = vi.spyOn(bench.options.commits.lease, 'admit');
-  exclude();
-  await bench.say(send.query('BEGIN ISOLATION LEVEL SERIALIZABLE'), send.parse('SELECT 1'), send.sync());
-  const parsedAt = performance.now();
-  readmit();
-  bench.lease = 'waiting';
-  await bench.say(send.query(INSERT));
-  await after(1);
-  bench.tickets[0].state = 'granted';
-  bench.wake();
-  await bench.say(send.query('COMMIT'));
-  expect(admit.mock.calls).toEqual([[parsedAt]]);
 });
