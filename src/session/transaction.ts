@@ -63,7 +63,7 @@ export class Transaction {
   #startLsn: Lsn | undefined;
   #startedAt: number | undefined;
   #hasRun = false;
-  #hasParsedOrBound = false;
+  #hasAnalyzed = false;
   #hasTableLockPriority = false;
   #clientPrepared: ClientPrepared | undefined;
   #beforeProbe: BeforeProbe | undefined;
@@ -88,9 +88,9 @@ export class Transaction {
     return this.#hasRun;
   }
 
-  /** Like `hasRun`, but also true after the Parse or Bind of a query, either of which can take the snapshot. */
+  /** Like `hasRun`, but also true after the Parse, Bind or Describe of a query, which can take the snapshot. */
   get mayHaveSnapshot(): boolean {
-    return this.#hasRun || this.#hasParsedOrBound;
+    return this.#hasRun || this.#hasAnalyzed;
   }
 
   /** True if the transaction locks whole tables, which protects it from being aborted by younger transactions. */
@@ -137,9 +137,9 @@ export class Transaction {
     this.fastPath.add(sideEffects, words);
   }
 
-  /** Records that a Parse or Bind is about to be sent. */
-  willParseOrBind(kind: StatementKind): void {
-    this.#hasParsedOrBound ||= takesSnapshot(kind);
+  /** Records that a Parse, Bind or Describe is about to be sent. PostgreSQL may analyze the statement at each. */
+  willAnalyze(kind: StatementKind): void {
+    this.#hasAnalyzed ||= takesSnapshot(kind);
   }
 
   willLockTables(): void {

@@ -130,12 +130,17 @@ export class Batch {
         if (this.#sender.failed) return;
         if (this.#block.state !== 'none')
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
-        this.#context.transaction.willParseOrBind(prepared.kind);
+        this.#context.transaction.willAnalyze(prepared.kind);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
       }
       case Frontend.execute:
         return yield* this.#executor.execute(statements.portal(readExecute(bytes, start, end)), bytes, start, end);
+      case Frontend.describe: {
+        const name = readStatementName(bytes, start, end);
+        if (name !== undefined) this.#context.transaction.willAnalyze(statements.find(name).kind);
+        break;
+      }
       case Frontend.close: {
         const name = readStatementName(bytes, start, end);
         this.#sender.open().closes.push(name);
@@ -167,7 +172,7 @@ export class Batch {
       this.#context.backend.statements.withdraw(prepared);
       return;
     }
-    this.#context.transaction.willParseOrBind(prepared.kind);
+    this.#context.transaction.willAnalyze(prepared.kind);
     this.#sender.open().parses.push(prepared);
     if (replacement === undefined) this.#sender.forward(bytes, start, end);
     else this.#context.link.toServer.push(replacement);

@@ -505,7 +505,7 @@ export class Dispatcher {
           statements.withdraw(registered.prepared);
           return new Batch(context, context.link.open).run(true);
         }
-        context.transaction.willParseOrBind(registered.prepared.kind);
+        context.transaction.willAnalyze(registered.prepared.kind);
         this.#openSegment().parses.push(registered.prepared);
         if (registered.replacement === undefined) break;
         context.link.toServer.push(registered.replacement);
@@ -516,7 +516,7 @@ export class Dispatcher {
         const prepared = statements.find(names?.statement ?? '');
         if (this.#lacksLease(boundDemand(prepared, bytes.subarray(start, end))))
           return new Batch(context, context.link.open).run(true);
-        context.transaction.willParseOrBind(prepared.kind);
+        context.transaction.willAnalyze(prepared.kind);
         context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
@@ -536,6 +536,11 @@ export class Dispatcher {
           context.reads.expectTransactionControl();
           context.savepoint();
         }
+        break;
+      }
+      case Frontend.describe: {
+        const name = readStatementName(bytes, start, end);
+        if (name !== undefined) context.transaction.willAnalyze(statements.find(name).kind);
         break;
       }
       case Frontend.close:

@@ -78,6 +78,7 @@ describe.each([
   it.each([
     ['Parse', send.parse('SELECT 1')],
     ['Bind', send.bind([], 'known')],
+    ['Describe', send.describe('known', 'S')],
   ])('fails a transaction whose snapshot a %s has taken', async (_, message) => {
     await bench.say(send.parse('SELECT 1', 'known'), send.sync());
     exclude();
