@@ -1,6 +1,7 @@
 // Implements `session.readmission_timeout`. A pool's health check succeeds on a node that cannot write, so the pool
 // would keep its connections there. A write therefore waits for the node to rejoin, and otherwise ends its session.
 
+import type { ReadWait } from '../../ports/reads.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { isTaking, type StatementKind } from '../../sql/kinds.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -66,12 +67,23 @@ export function refuseWrite({ commits, readmissionTimeout, client }: Context): P
 export function* awaitReadmission(context: Context): Coroutine<PgError | undefined> {
   const { commits, phase, readmissionTimeout = 0 } = context;
   const end = performance.now() + readmissionTimeout;
-  const timer = setInterval(context.wake, POLL_INTERVAL).unref();
+  // After a partition, a node finds the leader before it reads its own exclusion, and accepts writes for a moment. So
+  // the session also waits for the whole log, as a strict read does.
+  let barrier: ReadWait | undefined;
+  const timer = setInterval(() => {
+    if (commits.refusal() === undefined && (barrier === undefined || barrier.result !== undefined))
+      barrier = commits.reads.wait({ strict: true, after: undefined }, context.wake);
+    context.wake();
+  }, POLL_INTERVAL).unref();
+  const stop = (): void => {
+    clearInterval(timer);
+    barrier?.cancel();
+  };
   const error = yield* waitFor(context, 'readmission', {
-    isOver: () => commits.refusal() === undefined || performance.now() >= end,
-    onClose: () => clearInterval(timer),
+    isOver: () => (barrier?.result === 'ready' && commits.refusal() === undefined) || performance.now() >= end,
+    onClose: stop,
   });
-  clearInterval(timer);
+  stop();
   // The session's advisory locks may have expired during the wait, and the report of their loss may still be queued.
   if (context.advisoryIfUsed?.areLocksValid === false) {
     context.client.endWith(LOCKS_LOST);

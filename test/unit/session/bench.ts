@@ -1,5 +1,6 @@
 import type { TicketState } from '../../../src/ports/lease.ts';
 import pino from 'pino';
+import type { ReadWait } from '../../../src/ports/reads.ts';
 import { formatLsn, logIndex, lsn } from '../../../src/runtime/ids.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';
 import type { PgError } from '../../../src/runtime/errors.ts';
@@ -56,6 +57,7 @@ export class Bench {
   readonly tickets: { state: TicketState; readonly calls: string[] }[] = [];
   wake: () => void = () => undefined;
   refusal: () => PgError | undefined = () => undefined;
+  readWait: ReadWait = { result: 'ready', cancel: () => undefined };
   readRefusal: () => PgError | undefined = () => undefined;
   /** The bytes of the latest reply to the client. */
   lastReply: Buffer = Buffer.alloc(0);
@@ -92,7 +94,7 @@ export class Bench {
       commits: {
         reads: {
           level: 'local',
-          wait: () => ({ result: 'ready', cancel: () => undefined }),
+          wait: () => this.readWait,
           token: () => 'test:1',
           parseToken: () => undefined,
         },

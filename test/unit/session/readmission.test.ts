@@ -47,6 +47,20 @@ describe.each([
     expect(bench.begun).toHaveLength(1);
   });
 
+  it('keeps a write waiting while it has found the leader, but has not read its exclusion', async () => {
+    const barrier = { result: undefined as 'ready' | undefined, cancel: vi.fn() };
+    bench.readWait = barrier;
+    exclude();
+    await run(INSERT);
+    readmit();
+    expect(await after(500)).toEqual([]);
+    exclude();
+    barrier.result = 'ready';
+    expect(await after(500)).toEqual([]);
+    readmit();
+    expect(await after(500)).toEqual(['Z I']);
+  });
+
   it.each([INSERT, 'CREATE TABLE u ()', 'TRUNCATE t', 'COPY t FROM STDIN', 'CREATE INDEX CONCURRENTLY ON t (a)'])(
     'ends the session at %s, and answers only the earlier statements',
     async (sql) => {
