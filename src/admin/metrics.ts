@@ -1,5 +1,4 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
-import { HEADER_REFUSALS } from '../wire/proxy-header.ts';
 import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { registerTallies, Tally } from './tally.ts';
 
@@ -200,7 +199,6 @@ export class Metrics {
       'Connections refused because of their PROXY protocol header. See docs/how-to/proxy-protocol.md.',
       ['reason'],
     );
-    for (const reason of HEADER_REFUSALS) this.headerRefusals.inc({ reason }, 0);
     this.spoolMemory = gauge('spool_memory_bytes', 'Decoded transactions held in memory.');
     this.spoolDisk = gauge('spool_disk_bytes', 'Decoded transactions held in files.');
     this.writable = gauge('writable', '1 if this node accepts writes.');

@@ -114,11 +114,12 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, { failed, restart: over, invitations });
       await proxy.start();
       const reason = await end;
-      if (life.isDraining || life.isOver) return stop('SIGTERM');
+      if (life.isDraining || life.isOver) break;
       log.info(`stopping, to start again: ${reason}`);
       await proxy.stop();
       proxy = undefined;
     }
+    stop('SIGTERM');
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
     if (code === 'EADDRINUSE') log.fatal(`could not start the proxy: ${message}; "${commandText('check')}" says more`);

@@ -7,7 +7,7 @@ import type { SessionEvent } from '../session/context.ts';
 import { createListener } from '../session/frontend/listener.ts';
 import type { Listener } from '../session/frontend/listener.ts';
 import { NOTHING_KNOWN } from '../sql/names.ts';
-import { isHeaderRefusal } from '../wire/proxy-header.ts';
+import { HEADER_REFUSALS, isHeaderRefusal } from '../wire/proxy-header.ts';
 import { workerCount } from '../workers/count.ts';
 import { WorkerPool } from '../workers/pool.ts';
 import { WorkerProgram } from '../workers/program.ts';
@@ -32,6 +32,7 @@ interface Observers extends Pick<Supervisor, 'failed'> {
 export function createClientListener(config: Config, { log, metrics, failed }: Observers, ports: CorePorts): Listener {
   const { listen } = config;
   const tls = readTls(config);
+  for (const reason of HEADER_REFUSALS) metrics.headerRefusals.inc({ reason }, 0);
   const counted = {
     count: (event: SessionEvent, times = 1): void => {
       if (event === 'read_only') metrics.transactions.read_only.inc(times);
