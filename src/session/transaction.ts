@@ -13,6 +13,8 @@ import { SequenceFetch } from './features/sequence-state.ts';
 type Mark =
   /** BEGIN or SET TRANSACTION has specified READ ONLY. */
   | 'read only'
+  /** The transaction has run SET TRANSACTION SNAPSHOT, so the age of its snapshot is unknown. */
+  | 'imported snapshot'
   /** The transaction may have savepoints. */
   | 'savepoints'
   /** The text of a statement shows that it may have locked rows or tables. */
@@ -88,9 +90,9 @@ export class Transaction {
     return this.#hasRun;
   }
 
-  /** Like `hasRun`, but also true after the Parse, Bind or Describe of a query, which can take the snapshot. */
+  /** Like `hasRun`, but also true after importing a snapshot, or after the Parse, Bind or Describe of a query. */
   get mayHaveSnapshot(): boolean {
-    return this.#hasRun || this.#hasAnalyzed;
+    return this.#hasRun || this.#hasAnalyzed || this.isMarked('imported snapshot');
   }
 
   /** True if the transaction locks whole tables, which protects it from being aborted by younger transactions. */

@@ -40,8 +40,11 @@ export interface Rewrite {
   readonly own?: { readonly before: number; readonly length: number };
 }
 
-/** Which transactions a SET statement makes SERIALIZABLE: the current one, or the session's later ones. */
-export type Serializes = 'transaction' | 'session';
+/**
+ * How a SET statement affects serializability. It makes the current transaction or the session's later ones
+ * SERIALIZABLE, or it imports a snapshot.
+ */
+export type Serializes = 'transaction' | 'session' | 'snapshot';
 
 export interface FinishPrepared {
   readonly type: 'finish-prepared';

@@ -80,7 +80,7 @@ export function readBoolean(word: string): boolean | undefined {
  * READ WRITE lifts this protection, so it is classified as a possible write.
  */
 export function classifySet(node: VariableSetStmt): StatementKind {
-  const [kind, serializes] = [classifySetting(node), madeSerializable(node)];
+  const [kind, serializes] = [classifySetting(node), serializationEffect(node)];
   const isSet = kind.type === 'local' || kind.type === 'write' || kind.type === 'set-read-only';
   return isSet && serializes !== undefined ? { ...kind, serializes } : kind;
 }
@@ -92,7 +92,8 @@ const SERIALIZES: Readonly<Partial<Record<string, Serializes>>> = {
   default_transaction_isolation: 'session',
 };
 
-function madeSerializable({ name = '', kind, args = [] }: VariableSetStmt): Serializes | undefined {
+function serializationEffect({ name = '', kind, args = [] }: VariableSetStmt): Serializes | undefined {
+  if (kind === 'VAR_SET_MULTI' && name === 'TRANSACTION SNAPSHOT') return 'snapshot';
   const scope = SERIALIZES[name.toLowerCase()];
   if (scope === undefined) return undefined;
   if (kind !== 'VAR_SET_MULTI') return args.map(constant).join().toLowerCase() === 'serializable' ? scope : undefined;

@@ -78,6 +78,31 @@ describe('SERIALIZABLE', () => {
     }
   });
 
+  it('refuses write skew on an imported snapshot, but allows reads and REPEATABLE READ', async () => {
+    const BEGIN = 'BEGIN ISOLATION LEVEL SERIALIZABLE';
+    const withdraw = (id: number) => `${SUM}; UPDATE accounts SET balance = balance - 100 WHERE id = ${id}; COMMIT`;
+    await balances(50);
+    const [exporter, importer, other] = [await connect(1), await connect(1), await connect(2)];
+    await exporter.query(BEGIN);
+    const { rows } = await exporter.query<{ id: string }>('SELECT pg_export_snapshot() AS id');
+    const IMPORT = `SET TRANSACTION SNAPSHOT '${rows[0].id}'`;
+    await other.query(`${BEGIN}; ${withdraw(2)}`);
+    for (const before of [
+      [BEGIN, IMPORT],
+      [BEGIN, extended(IMPORT)],
+      [BEGIN, `SET LOCAL work_mem = '1MB'; ${IMPORT}; ${SUM}`],
+      [`${BEGIN}; ${IMPORT}`],
+      ['BEGIN', `COMMIT; ${BEGIN}; ${IMPORT}`],
+    ]) {
+      for (const sql of before) await importer.query(sql);
+      await expect(importer.query(withdraw(1)), JSON.stringify(before)).rejects.toMatchObject({ code: '0A000' });
+    }
+    await importer.query(`${BEGIN}; ${IMPORT}; ${SUM}; COMMIT`);
+    for (const sql of ['BEGIN ISOLATION LEVEL REPEATABLE READ', IMPORT, withdraw(1)]) await importer.query(sql);
+    await exporter.query('ROLLBACK');
+    expect((await importer.query(SUM)).rows).toEqual([{ sum: -100 }]);
+  });
+
   it('moves them to a session that has asked for the level in any way', async () => {
     const SET = 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE';
     await (

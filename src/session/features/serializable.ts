@@ -1,4 +1,5 @@
-import type { PgError } from '../../runtime/errors.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { serializesOf, type StatementKind } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -26,10 +27,20 @@ export function* becomeSerializable(context: Context, style: Style): Coroutine<B
   return errorResponse(error);
 }
 
+export function recordSnapshotImport({ transaction }: Context, kind: StatementKind): void {
+  if (serializesOf(kind) === 'snapshot') transaction.mark('imported snapshot');
+}
+
+const IMPORTED_SNAPSHOT = new PgError('0A000', 'cannot write in a serializable transaction with an imported snapshot', {
+  detail: 'Conflicts with the transactions that other nodes have committed since the export cannot be detected.',
+  hint: 'Use REPEATABLE READ, or write in a separate transaction.',
+});
+
 /** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */
 export function admitSerializable({ commits, gate, link, transaction }: Context): PgError | undefined {
   // A procedure's COMMIT (`gate`) needs no check here. It commits unprepared, and multimaster.ready_to_hold() refuses
   // that for every SERIALIZABLE transaction.
   if (gate !== undefined || transaction.clientPrepared?.onlyReads === true) return undefined;
+  if (transaction.isMarked('imported snapshot')) return IMPORTED_SNAPSHOT;
   return transaction.lease.admit(commits.lease, link.idleAt);
 }

@@ -22,7 +22,7 @@ import { failureOf, rollBack } from '../commit/rollback.ts';
 import { keepListening } from '../features/listening.ts';
 import { awaitReadLevel } from '../features/reads.ts';
 import { reportBeforeExecute } from '../features/session-state.ts';
-import { becomeSerializable } from '../features/serializable.ts';
+import { becomeSerializable, recordSnapshotImport } from '../features/serializable.ts';
 import {
   concernsTemporary,
   recordSessionEffects,
@@ -89,6 +89,7 @@ export class BatchExecutor {
     if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
     this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
+    recordSnapshotImport(this.#context, kind);
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
     recordCalls(this.#context, kind, prepared.source?.text ?? prepared.readText);
     if (prepared.setsReads) this.#context.reads.expectChange();

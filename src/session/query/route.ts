@@ -131,7 +131,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
   const { kind } = statement;
   switch (kind.type) {
     case 'local':
-      if (kind.tables !== undefined) return script([statement]);
+      if (kind.tables !== undefined || kind.serializes === 'snapshot') return script([statement]);
       return { type: 'pass', control: false, forgets: kind.forgets };
     case 'savepoint':
       return SAVEPOINT;

@@ -19,6 +19,7 @@ import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginsSerializable, refused, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
+import { recordSnapshotImport } from '../features/serializable.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -276,6 +277,7 @@ export class Script {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
+    recordSnapshotImport(this.#context, part.kind);
     this.#context.willRun(part.locks, part.onlySets, this.#words(part));
     recordCalls(this.#context, part.kind, this.#sql(part));
     if (part.onlySets) recordReadOnly(this.#context, this.#sql(part).toString('latin1'));
