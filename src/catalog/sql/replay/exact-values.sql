@@ -69,20 +69,24 @@ CASE WHEN {{type}} >= 16384 THEN (
   WITH RECURSIVE part (oid, in_array) AS (
     SELECT {{type}}, false
     UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
-    FROM part p JOIN pg_type t USING (oid) WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
+    FROM part p, {{row_with_oid(pg_type, p.oid)}} t WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
   )
   SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), {{value}})
     ELSE format(f.form, {{value}}) END
-  FROM part p JOIN pg_type t USING (oid) JOIN pg_proc o ON o.oid = t.typoutput, LATERAL (
+  FROM part p, {{row_with_oid(pg_type, p.oid)}} t, {{row_with_oid(pg_proc, t.typoutput)}} o, LATERAL (
     SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
     UNION ALL
     SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
-    FROM pg_cast k JOIN pg_type b ON b.oid = k.casttarget JOIN pg_proc c ON c.oid = k.castfunc
+    FROM pg_cast k, {{row_with_oid(pg_type, k.casttarget)}} b, {{row_with_oid(pg_proc, k.castfunc)}} c
     WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
       AND c.pronargs = 1
   ) f (form)
   WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ({{exact_output}})
   ORDER BY f.form COLLATE "C" LIMIT 1) END
+
+-- @define row_with_oid(catalog, wanted)
+-- A FROM item for one row of a catalog. OFFSET 0 keeps the planner from reading the whole catalog for a join.
+LATERAL (SELECT * FROM {{catalog}} looked_up WHERE looked_up.oid = {{wanted}} OFFSET 0)
 
 -- @export has_inexact_column(relation)
 -- Whether the table has a column whose values may lose precision when they are converted to text.
