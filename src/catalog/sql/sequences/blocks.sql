@@ -107,7 +107,7 @@ $function$;
 -- Also computes quiet_low and quiet_high, between which a value needs no allocation at COMMIT. That range ends before
 -- the last quarter of the block, so that the next block is allocated in time.
 CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} SET jit = off AS $function$
 DECLARE
   now record := multimaster.sequence_range(relation);
   until numeric := (
@@ -212,7 +212,7 @@ $function$;
 -- Every allocation writes the row of the pseudo-node 0, so that two concurrent allocations conflict.
 CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[],
   is_fresh boolean) RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} SET jit = off AS $function$
 DECLARE
   own integer := multimaster.own_node();
   low numeric := (multimaster.sequence_range(relation)).low;
@@ -246,7 +246,7 @@ $function$;
 
 -- Builds the allocation message that carries the blocks of "nodes". divide_values() replays it.
 CREATE OR REPLACE FUNCTION multimaster.told_values(relation regclass, nodes integer[], is_fresh boolean) RETURNS jsonb
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} SET jit = off AS $function$
   SELECT jsonb_build_object('sequence', relation::text, 'fresh', is_fresh,
     'blocks', jsonb_agg(jsonb_build_array(b.node, b.held::text, b.used) ORDER BY b.node))
   FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes)
