@@ -1,7 +1,8 @@
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { TYPE_TRIGGER } from '../../src/catalog/sql/triggers/event-triggers.ts';
 import { DDL_PREFIX, TYPE_PREFIX } from '../../src/postgres/message-prefixes.ts';
 import { ApplyPool, type ApplyPoolOptions } from '../../src/replication/apply/apply-pool.ts';
+import { ApplySession } from '../../src/replication/apply/apply-session.ts';
 import { ReplicationPair } from './replication-pair.ts';
 
 let pair: ReplicationPair;
@@ -34,16 +35,18 @@ afterAll(async () => {
 const message = (prefix: string, text: string): string =>
   `SELECT pg_logical_emit_message(true, '${prefix}', $$${text}$$)`;
 
+const apply = (...args: Parameters<ApplyPool['apply']>) =>
+  new Promise((resolve) => {
+    onApplied = (_, applied) => resolve(applied);
+    pool.apply(...args);
+  });
+
 /** Replays a transaction `times` times, and commits the last replay. */
 async function replay(times: number, ...statements: string[]): Promise<void> {
   const gid = await pair.prepare(statements);
   const source = await pair.decoded(gid);
   for (let time = 1; time <= times; time++) {
-    const result = await new Promise((resolve) => {
-      onApplied = (_, applied) => resolve(applied);
-      pool.apply(gid, source);
-    });
-    expect(result).toEqual({ type: 'prepared', rows: 0 });
+    expect(await apply(gid, source)).toEqual({ type: 'prepared', rows: 0 });
     if (time < times) await pair.b.query(`ROLLBACK PREPARED '${gid}'`);
   }
   await pair.commit(gid);
@@ -61,4 +64,21 @@ it('replaces an apply session whose type cache describes a range from a rolled-b
   await replay(1, message(DDL_PREFIX, `SELECT 'empty'::words`));
   expect((await pair.b.query(`SELECT 'words'::regtype::oid`)).rows).toEqual([{ oid: 1e9 }]);
   expect(errors).toEqual([]);
+});
+
+it('closes an apply session with an outdated type cache if no replacement can connect', async () => {
+  const oids = [4, 5].map((n) => String(1e9 + n));
+  const gid = await pair.prepare([
+    message(DDL_PREFIX, 'CREATE DOMAIN amount AS integer'),
+    message(TYPE_PREFIX, JSON.stringify({ schema: 'public', name: 'amount', kind: 'd', oids, inScript: false })),
+  ]);
+  const source = await pair.decoded(gid);
+  expect(await apply(gid, source)).toMatchObject({ type: 'prepared' });
+  await pair.b.query(`ROLLBACK PREPARED '${gid}'`);
+  vi.spyOn(ApplySession, 'connect').mockRejectedValueOnce(new Error('too many clients'));
+  expect(await apply(gid, source)).toMatchObject({ type: 'lost' });
+  expect(errors.map((error) => error.message)).toEqual([
+    'too many clients',
+    'could not replace an apply session whose type cache is outdated',
+  ]);
 });

@@ -327,7 +327,7 @@ export class ApplyPool {
     return standIn;
   }
 
-  /** Opens a session that can take over like a stand-in's. After a failure, the next replay tries again. */
+  /** Opens a session that can take over like a stand-in's. Returns undefined after a failure. */
   async #connectReplacement(): Promise<ApplySession | undefined> {
     try {
       return await this.#connectStandIn();
@@ -340,7 +340,9 @@ export class ApplyPool {
   async #run(idle: ApplySession, { gid, source, next }: Queued): Promise<void> {
     for (const { cachedTypes } of this.#sessions) cachedTypes.beforeReplay(gid);
     const standIn = this.#options.standIns.take(gid);
-    const successor = standIn ?? (idle.cachedTypes.needsNewSession ? this.#connectReplacement() : undefined);
+    const successor = idle.cachedTypes.needsNewSession
+      ? Promise.resolve(standIn).then((taken) => taken ?? this.#connectReplacement())
+      : standIn;
     const running: Running = {
       gid,
       since: performance.now(),
@@ -355,6 +357,10 @@ export class ApplyPool {
     this.#running.set(idle, running);
     const session = successor === undefined ? idle : await this.#takeOver(idle, successor);
     running.isTakingOver = false;
+    if (session.cachedTypes.isOutdated && !session.isClosed) {
+      session.end();
+      this.#options.closed(new PgError('08006', 'could not replace an apply session whose type cache is outdated'));
+    }
     running.finished = session.apply(gid, source, next);
     if (running.isCancelled) this.cancel(gid);
     let result = await running.finished;

@@ -61,6 +61,10 @@ export class CachedTypes {
     this.#isOutdated ||= this.transactions.has(gid);
   }
 
+  get isOutdated(): boolean {
+    return this.#isOutdated;
+  }
+
   get needsNewSession(): boolean {
     return this.#isOutdated || this.transactions.size > MAX_REMEMBERED;
   }
