@@ -71,8 +71,14 @@ export function* awaitReadmission(context: Context): Coroutine<PgError | undefin
   // the session also waits for the whole log, as a strict read does.
   let barrier: ReadWait | undefined;
   const timer = setInterval(() => {
-    if (commits.refusal() === undefined && (barrier === undefined || barrier.result !== undefined))
+    if (commits.refusal() === undefined && (barrier === undefined || barrier.result !== undefined)) {
+      if (barrier?.result instanceof PgError)
+        context.hooks.log.debug(
+          { err: barrier.result },
+          'could not confirm the readmission of this node; trying again',
+        );
       barrier = commits.reads.wait({ strict: true, after: undefined }, context.wake);
+    }
     context.wake();
   }, POLL_INTERVAL).unref();
   const stop = (): void => {
