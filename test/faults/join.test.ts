@@ -45,7 +45,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   afterAll(async () => {
     writers.isOver = true;
     await Promise.allSettled(writers.running);
-    if (proxy !== undefined) {
+    if (proxy?.exitCode === null && proxy.signalCode === null) {
       const ended = new Promise((resolve) => proxy?.once('exit', resolve));
       proxy.kill('SIGTERM');
       await ended;
