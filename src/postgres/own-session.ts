@@ -72,11 +72,16 @@ export type OwnSettings = Readonly<Record<string, string | undefined>>;
  */
 const WALSENDER = { wal_sender_timeout: '60s' } as const;
 
+/** The backslash, and the white space at which PostgreSQL splits `options` (pg_split_opts in postinit.c). */
+const SPECIAL_IN_OPTIONS = /[\\ \t\n\v\f\r]/g;
+
 /** Returns the `options` parameter of the startup packet for the proxy's own connections. */
 export function startupOptions(settings: OwnSettings = {}, isWalsender = false): string {
   const all: OwnSettings = { ...PINNED_SETTINGS, ...(isWalsender && WALSENDER), ...settings };
   return Object.entries(all)
-    .flatMap(([name, value]) => (value === undefined ? [] : [`-c ${name}=${value.replaceAll(/[\\ ]/g, '\\$&')}`]))
+    .flatMap(([name, value]) =>
+      value === undefined ? [] : [`-c ${name}=${value.replaceAll(SPECIAL_IN_OPTIONS, '\\$&')}`],
+    )
     .join(' ');
 }
 
