@@ -7,7 +7,7 @@ import { findDatabases, pickDatabases } from '../replication/databases/known-dat
 import { connectToCheck } from './check/client.ts';
 import { checkDatabase } from './check/database.ts';
 import { checkWorkers } from './check/extensions.ts';
-import { connectionFix } from './check/connection.ts';
+import { checkPassword, connectionFix } from './check/connection.ts';
 import { checkMachine, checkPorts } from './check/machine.ts';
 import { checkPeerTls } from './check/peer-tls.ts';
 import { checkProxyProtocol } from './check/proxy-protocol.ts';
@@ -67,7 +67,7 @@ export async function checkPostgres(config: Config, spareDatabases = 0): Promise
     const found = await findDatabases({ ask: (query, values) => client.query(query, values) });
     const named = namedDatabases(config).filter((name) => !found.former.has(name));
     const others = pickDatabases(found, config.databases).filter(({ key }) => !named.includes(key));
-    const results = [ok('connection', `${user} at ${host}, port ${port}`)];
+    const results = [ok('connection', `${user} at ${host}, port ${port}`), ...checkPassword(client, config.postgres)];
     results.push(
       ...(await checkServer(client, config, others.length + spareDatabases)),
       ...(await checkAccess(config)),

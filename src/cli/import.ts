@@ -84,11 +84,11 @@ interface Names {
  */
 async function load(config: Config, { dump, restore }: DumpTools, { name, old, directory }: Names): Promise<void> {
   const [schema, list, data] = ['schema', 'list', 'data'].map((file) => join(directory, file));
-  const direct = (program: string, words: string[], database = ''): Promise<string> =>
-    run(program, words, { ...libpqEnvironment(config), PGDATABASE: database });
-  const restoreInto = (database: string, words: string[]): Promise<string> =>
+  const direct = async (program: string, words: string[], database = ''): Promise<string> =>
+    run(program, words, { ...(await libpqEnvironment(config, firstDatabase(config))), PGDATABASE: database });
+  const restoreInto = async (database: string, words: string[]): Promise<string> =>
     run(restore, ['--exit-on-error', '--dbname=', ...words], {
-      ...libpqEnvironment(throughProxy(config)),
+      ...(await libpqEnvironment(throughProxy(config), firstDatabase(config))),
       PGDATABASE: database,
       PGOPTIONS: '',
       PGAPPNAME: 'pgmm import',

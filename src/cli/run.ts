@@ -2,6 +2,7 @@ import { resolve } from 'node:path';
 import { Command } from 'commander';
 import { Invitations } from '../admin/invitation.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
+import { PASSWORDS } from '../config/own-passwords.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { deadline } from '../runtime/deadline.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
@@ -104,6 +105,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     refuseUnfinishedRestore(config.dataDir);
     refuseUnfinishedDecision(config.dataDir);
     log.info(startLine(config));
+    config.postgres[PASSWORDS]?.maintain(log);
     if (!isWitness(config)) await validateHbaRules(config, log);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {

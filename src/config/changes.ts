@@ -1,4 +1,5 @@
 import type { NodeId } from '../runtime/ids.ts';
+import { PASSWORDS } from './own-passwords.ts';
 import type { Config } from './schema.ts';
 
 /** When a changed setting takes effect: as soon as the file is reloaded, or at the proxy's next start. */
@@ -37,8 +38,8 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'postgres.host': 'restart',
   'postgres.port': 'restart',
   'postgres.user': 'restart',
-  'postgres.password': 'restart',
-  'postgres.password_file': 'restart',
+  'postgres.password': 'reload',
+  'postgres.password_file': 'reload',
   'postgres.database': 'restart',
   'postgres.ssl': 'restart',
   'postgres.session_host': 'restart',
@@ -55,7 +56,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'nodes[].client.host': 'restart',
   'nodes[].client.port': 'restart',
   'referee.url': 'restart',
-  'referee.password_file': 'restart',
+  'referee.password_file': 'reload',
   'referee.ca_file': 'restart',
   'referee.timeout': 'restart',
   'referee.trust_settings': 'restart',
@@ -149,7 +150,9 @@ export interface Change {
 
 /** Returns the settings in which `next` differs from `running`, sorted by name. */
 export function changesBetween(running: Config, next: Config): Change[] {
-  return [...differences(running, next, '')].sort((a, b) => (a.setting < b.setting ? -1 : 1));
+  return [...differences(running, next, ''), ...passwordFileDifference(running, next)].sort((a, b) =>
+    a.setting < b.setting ? -1 : 1,
+  );
 }
 
 type Group = Record<string, unknown>;
@@ -164,6 +167,13 @@ function* differences(running: Group | Config, next: Group | Config, name: strin
     else if (JSON.stringify(before) !== JSON.stringify(after))
       yield { setting, due: takesEffectOf(setting), apply: () => (holder[key] = after) };
   }
+}
+
+/** Compares the paths in `postgres.password_file`. A change of the file's contents counts as `postgres.password`. */
+function* passwordFileDifference(running: Config, next: Config): Generator<Change> {
+  const [passwords, file] = [running.postgres[PASSWORDS], next.postgres[PASSWORDS]?.file];
+  if (passwords !== undefined && passwords.file !== file)
+    yield { setting: 'postgres.password_file', due: 'reload', apply: () => (passwords.file = file) };
 }
 
 /** Compares the two `nodes` lists. Entries are matched by node ID, so their order does not matter. */

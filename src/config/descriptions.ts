@@ -49,7 +49,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   postgres: "This node's PostgreSQL server. A Unix-domain socket is fastest.",
   'postgres.user': "The superuser for the proxy's own connections. Applications use their own roles.",
   'postgres.password': 'Its password. If none is set, `PGPASSWORD` or `~/.pgpass` applies.',
-  'postgres.password_file': 'Contains the password.',
+  'postgres.password_file': 'Contains the password. See docs/how-to/proxy-password.md.',
   'postgres.database': 'The database to connect to for work on shared objects, such as roles.',
   'postgres.ssl': "TLS for the proxy's own connections. `require` does not verify the certificate.",
   'postgres.session_host': 'Where client sessions connect instead of `postgres.host`, whose socket may require `peer`.',

@@ -6,6 +6,7 @@ import type { z } from 'zod';
 import { orderDatabases } from './databases.ts';
 import { garbledScalars, isGarbled, readText, whyNotYaml } from './file-text.ts';
 import { Locator, settingName } from './locate.ts';
+import { OwnPasswords, PASSWORDS } from './own-passwords.ts';
 import { crossCheck } from './rules.ts';
 import type { SettingProblem } from './rules.ts';
 import { configSchema } from './schema.ts';
@@ -92,10 +93,16 @@ export function parseConfig(
     } else {
       crossCheck(parsed.data).forEach(complain);
       const config = resolveConfig(parsed.data, dirname(resolve(file)), readSecret, complain);
-      if (problems.length === 0) return config;
+      if (problems.length === 0) return withPasswords(config, file, parsed.data.postgres.password_file);
     }
   }
   throw new ConfigError(problems.sort((a, b) => a.line - b.line || a.column - b.column));
+}
+
+function withPasswords(config: Config, file: string, passwordFile: string | undefined): Config {
+  const path = passwordFile === undefined ? undefined : resolve(dirname(file), passwordFile);
+  Object.assign(config.postgres, { [PASSWORDS]: new OwnPasswords(config.postgres, path, config.dataDir) });
+  return config;
 }
 
 /**

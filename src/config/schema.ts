@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { nodeId } from '../runtime/ids.ts';
 import { DEFAULTS } from './defaults.ts';
+import type { OwnPasswords, PASSWORDS } from './own-passwords.ts';
 import {
   boolean,
   choice,
@@ -253,7 +254,7 @@ type CamelConfig = Camel<FileConfig>;
  */
 export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
   readonly cluster: { readonly name: string; readonly secret: string; readonly supersedes?: readonly string[] };
-  readonly postgres: Omit<CamelConfig['postgres'], 'passwordFile'>;
+  readonly postgres: Omit<CamelConfig['postgres'], 'passwordFile'> & { readonly [PASSWORDS]?: OwnPasswords };
   readonly referee?: RefereeConfig | undefined;
 };
 type RefereeConfig = Omit<NonNullable<CamelConfig['referee']>, 'passwordFile'> & { readonly password?: string };

@@ -1,10 +1,12 @@
 import { readFileSync } from 'node:fs';
 import type { ClientConfig } from 'pg';
 import { startupOptions } from './own-session.ts';
+import type { OwnClientConfig } from './encoding/lossless-client.ts';
+import { PASSWORDS } from '../config/own-passwords.ts';
 import type { PostgresConfig } from '../config/schema.ts';
 
 /** Returns the node-postgres options for the proxy's own connections to the local PostgreSQL server. */
-export function clientConfig(postgres: PostgresConfig, database = postgres.database): ClientConfig {
+export function clientConfig(postgres: PostgresConfig, database = postgres.database): OwnClientConfig {
   const { host, port, user, password } = postgres;
   return {
     host,
@@ -12,6 +14,7 @@ export function clientConfig(postgres: PostgresConfig, database = postgres.datab
     user,
     database,
     ...(password !== undefined && { password }),
+    passwords: postgres[PASSWORDS],
     ...(postgres.ssl !== 'disable' && { ssl: tlsOptions(postgres) }),
     application_name: 'pgmm',
     options: startupOptions(),

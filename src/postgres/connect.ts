@@ -9,8 +9,8 @@ export async function connect(
   applicationName: string,
 ): Promise<ControlClient> {
   const { host, port, user, password } = postgres;
-  const { ssl } = clientConfig(postgres);
-  const client = new ControlClient({ host, port, user, password, ssl, database, applicationName });
+  const { ssl, passwords } = clientConfig(postgres);
+  const client = new ControlClient({ host, port, user, password, passwords, ssl, database, applicationName });
   await client.connect();
   return client;
 }

@@ -1,9 +1,10 @@
 import type { Socket } from 'node:net';
 import pg from 'pg';
+import type { OwnPasswords } from '../config/own-passwords.ts';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import { PgError } from '../runtime/errors.ts';
 import { TextTooLong, type Codec } from './encoding/codec.ts';
-import { LosslessClient } from './encoding/lossless-client.ts';
+import { LosslessClient, type OwnClientConfig } from './encoding/lossless-client.ts';
 import { Transcoder } from './encoding/transcoder.ts';
 import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions, type OwnSettings } from './own-session.ts';
@@ -19,6 +20,8 @@ export interface ConnectionOptions {
   readonly port: number;
   readonly user: string;
   readonly password?: string | undefined;
+  /** The passwords to try. `password` applies only if there are none. */
+  readonly passwords?: OwnPasswords | undefined;
   readonly database: string;
   readonly applicationName: string;
   readonly ssl?: pg.ClientConfig['ssl'];
@@ -120,11 +123,12 @@ export class ServerConnection {
 
   /** Opens a connection. Rejects with a PgError: the server's own error, or 08001 if the server cannot be reached. */
   static async connect(options: ConnectionOptions): Promise<ServerConnection> {
-    const config: pg.ClientConfig = {
+    const config: OwnClientConfig = {
       host: options.host,
       port: options.port,
       user: options.user,
       password: options.password,
+      passwords: options.passwords,
       database: options.database,
       application_name: options.applicationName,
       ssl: options.ssl,

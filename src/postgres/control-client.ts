@@ -17,7 +17,7 @@ export class ControlClient extends LosslessClient {
   override query = withPgErrors(serialized(super.query.bind(this)));
 
   constructor(
-    { host, port, user, password, ssl, database, applicationName, keepalive }: ConnectionOptions,
+    { host, port, user, password, passwords, ssl, database, applicationName, keepalive }: ConnectionOptions,
     settings: OwnSettings = {},
   ) {
     super({
@@ -25,6 +25,7 @@ export class ControlClient extends LosslessClient {
       port,
       user,
       password,
+      passwords,
       ssl,
       database,
       application_name: applicationName,
@@ -38,7 +39,7 @@ export class ControlClient extends LosslessClient {
     // Close the connection if `beginOwnSession` fails, because the proxy depends on the settings that it applies.
     const fail = (error: unknown): void => void connection.stream.destroy(asPgError(error));
     this.once('connect', () => void beginOwnSession(this).catch(fail));
-    if (keepalive !== undefined) connection.once('connect', () => tuneSocket(connection.stream, keepalive));
+    if (keepalive !== undefined) connection.on('connect', () => tuneSocket(connection.stream, keepalive));
   }
 
   /**

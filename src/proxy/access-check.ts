@@ -59,14 +59,14 @@ export async function adviseOnAccess(config: Config): Promise<Advice[]> {
  * between queries.
  */
 async function connectForAccessCheck({ postgres, keepalive }: Config): Promise<ServerConnection> {
-  const { password, ssl } = clientConfig(postgres);
+  const { password, passwords, ssl } = clientConfig(postgres);
   const connection = await ServerConnection.connect({
     host: postgres.host,
     port: postgres.port,
     user: postgres.user,
     database: postgres.database,
-
     password: typeof password === 'string' ? password : undefined,
+    passwords,
     ssl,
     keepalive,
     applicationName: 'pgmm access',

@@ -13,12 +13,13 @@ import type { Databases } from './databases.ts';
 
 /** Returns the options for the proxy's own connections to the local PostgreSQL server. */
 export function localServer({ postgres, keepalive }: Config): Omit<ConnectionOptions, 'database' | 'applicationName'> {
-  const { host, port, user, password, ssl } = clientConfig(postgres);
+  const { host, port, user, password, passwords, ssl } = clientConfig(postgres);
   return {
     host: host ?? postgres.host,
     port: port ?? postgres.port,
     user: user ?? postgres.user,
     password: typeof password === 'string' ? password : undefined,
+    passwords,
     ssl,
     keepalive,
   };

@@ -12,6 +12,7 @@ import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import { connect } from '../postgres/connect.ts';
 import { startupOptions } from '../postgres/own-session.ts';
 import { namedDatabases } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
@@ -67,7 +68,7 @@ export function createCloneServer(config: Config, replica: LocalReplica, databas
       databases: given.map(({ name }) => name),
       keys: given.map(({ key }) => key),
       toolsDirectory: reclone.toolsDirectory,
-      environment: libpqEnvironment(config),
+      environment: () => libpqEnvironment(config, config.databases[0]),
       pauseCommits: (limit, read) => replica.pauseCommits(limit, read),
     });
   });
@@ -79,9 +80,19 @@ export function ownServer(config: Config): ConnectionOptions {
 
 /**
  * Returns the environment variables that make pg_dump connect as the proxy does. Command-line arguments are not used,
- * because every user of the machine could read the password there.
+ * because every user of the machine could read the password there. libpq takes only one password, so this function logs
+ * in to `database` to find the one that the server accepts now.
  */
-export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqEnvironment {
+export async function libpqEnvironment(
+  { postgres }: Pick<Config, 'postgres'>,
+  database: string,
+): Promise<LibpqEnvironment> {
+  let { password } = postgres;
+  if (password) {
+    const client = await connect({ postgres }, database, COPY_READER);
+    await client.end();
+    ({ password } = client);
+  }
   return {
     PGHOST: postgres.host,
     PGPORT: String(postgres.port),
@@ -89,7 +100,7 @@ export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqE
     PGSSLMODE: postgres.ssl,
     PGAPPNAME: COPY_READER,
     PGOPTIONS: startupOptions(),
-    ...(postgres.password !== undefined && { PGPASSWORD: postgres.password }),
+    ...(password !== undefined && { PGPASSWORD: password }),
     ...(postgres.sslCaFile !== undefined && { PGSSLROOTCERT: postgres.sslCaFile }),
   };
 }

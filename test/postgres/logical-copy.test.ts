@@ -117,7 +117,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       rate: 1e9,
       forMajor: target.major,
       toolsDirectory: installedBin,
-      environment: { PGHOST: donor.host, PGPORT: String(donor.port), PGUSER: 'postgres' },
+      environment: () => Promise.resolve({ PGHOST: donor.host, PGPORT: String(donor.port), PGUSER: 'postgres' }),
       pauseCommits: async (_, look) => ({ index: INDEX, found: await look() }),
     });
 

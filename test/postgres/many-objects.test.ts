@@ -73,7 +73,7 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
       rate: Infinity,
       forMajor: postgres.major,
       toolsDirectory: installedBin,
-      environment: { PGHOST: server.host, PGPORT: String(server.port), PGUSER: server.user },
+      environment: () => Promise.resolve({ PGHOST: server.host, PGPORT: String(server.port), PGUSER: server.user }),
       pauseCommits: async (_, read) => ({ index: logIndex(1), found: await read() }),
     });
 

@@ -21,7 +21,7 @@ export async function loadCopy(
     former: [],
     node: nodeId(1),
     rate: Infinity,
-    environment: { PGHOST: donor.host, PGPORT: String(donor.port), PGUSER: 'postgres' },
+    environment: () => Promise.resolve({ PGHOST: donor.host, PGPORT: String(donor.port), PGUSER: 'postgres' }),
     toolsDirectory: installedBin,
     forMajor: target.major,
     pauseCommits: async (_, read) => ({ index: logIndex(1), found: await read() }),

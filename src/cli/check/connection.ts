@@ -1,4 +1,18 @@
+import type pg from 'pg';
 import type { PostgresConfig } from '../../config/schema.ts';
+import { warning, type CheckResult } from './result.ts';
+
+/** Warns if `client` has logged in with an earlier password instead of the configured one. */
+export function checkPassword(client: pg.Client, { user, password }: PostgresConfig): CheckResult[] {
+  if (!password || client.password === password) return [];
+  return [
+    warning(
+      'password',
+      `role ${quoteIdentifier(user)} has an earlier password, not the configured one`,
+      `When all nodes have the new password, set it through a proxy, in psql: \\password ${quoteIdentifier(user)}`,
+    ),
+  ];
+}
 
 /** Returns the pg_hba.conf line that would allow the proxy to connect to `database`. */
 export function hbaLine({ host, user, ssl }: PostgresConfig, database: string): string {

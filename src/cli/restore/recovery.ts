@@ -162,7 +162,12 @@ async function stateOf(config: Config, dataDirectory: string): Promise<ServerSta
     [state] = (await inDatabase(config, database, (client) => client.ask<ServerState>(STATE))).rows;
   } catch (error) {
     if ([...NOT_READY, ...SHUTDOWN_ERRORS].includes(errorCode(error))) return undefined;
-    throw error;
+    if (errorCode(error) !== '28P01') throw error;
+    throw new Error(
+      `${(error as Error).message}: a restored server has the password of the time to which it was restored; put ` +
+        "the server's password into postgres.password or postgres.password_file, and run this command again",
+      { cause: error },
+    );
   }
   const [served, meant] = [state.directory, dataDirectory].map((path) => statSync(path, { throwIfNoEntry: false }));
   if (served?.ino !== meant?.ino || served?.dev !== meant?.dev)

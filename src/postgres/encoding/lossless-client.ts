@@ -1,7 +1,9 @@
 import type { Socket } from 'node:net';
 import pg from 'pg';
+import type { OwnPasswords } from '../../config/own-passwords.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { startupMessage } from '../../wire/startup-packet.ts';
+import { retryPasswords } from '../password-retry.ts';
 import type { Codec } from './codec.ts';
 import { loadCodec } from './load-codec.ts';
 import { byMessage, Transcoder } from './transcoder.ts';
@@ -18,6 +20,11 @@ interface Internals extends NodeJS.EventEmitter {
   _send: (bytes: Buffer) => boolean;
 }
 
+export interface OwnClientConfig extends pg.ClientConfig {
+  /** The passwords to try. `password` applies only if there are none. */
+  readonly passwords?: OwnPasswords | undefined;
+}
+
 /** A node-postgres client that can read all text of a database in any encoding, and send it back unchanged. */
 export class LosslessClient extends pg.Client {
   /** The codec for the database's encoding; undefined for a UTF8 database. */
@@ -27,8 +34,9 @@ export class LosslessClient extends pg.Client {
   #encoding: string | undefined;
 
   /** `begin` runs right after login, before the encoding is set up, so its statements must be ASCII. */
-  constructor(config: pg.ClientConfig, begin?: (client: pg.ClientBase) => Promise<void>) {
+  constructor(config: OwnClientConfig, begin?: (client: pg.ClientBase) => Promise<void>) {
     super(config);
+    if (config.passwords !== undefined) retryPasswords(this, config.passwords);
     this.#begin = begin;
     this.#internals.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
       if (status.parameterName === 'server_encoding') this.#encoding = status.parameterValue;

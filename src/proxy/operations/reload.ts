@@ -4,6 +4,7 @@ import { NeedsOperator } from '../../admin/invitation.ts';
 import { changesBetween, type Change } from '../../config/changes.ts';
 import { readText } from '../../config/file-text.ts';
 import { loadConfig } from '../../config/load.ts';
+import { PASSWORDS } from '../../config/own-passwords.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { nodeId, type NodeId } from '../../runtime/ids.ts';
@@ -71,6 +72,7 @@ export class Reloader {
     try {
       const request = this.#takeRequest();
       const answer = this.#reload(request);
+      await config.postgres[PASSWORDS]?.flushed();
       if (request !== undefined) await replaceDurably(join(config.dataDir, RELOAD_ANSWER), JSON.stringify(answer));
     } catch (error) {
       log.error({ err: error }, `could not reload the configuration: ${(error as Error).message}`);
@@ -144,6 +146,7 @@ export class Reloader {
     const answer = { id, applied: named('reload'), afterRestart: named('restart'), problems: [] };
     if (dryRun) return answer;
     for (const { due, apply } of changes) if (due === 'reload') apply();
+    config.postgres[PASSWORDS]?.refresh();
     log.level = config.log.level;
     this.#options.reloaded();
     log.info({ applied: answer.applied }, `configuration reloaded: ${listed(answer.applied) || 'nothing to apply'}`);

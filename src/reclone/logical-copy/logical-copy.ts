@@ -39,7 +39,7 @@ export interface LogicalCopyOptions extends CutOptions {
   readonly former: readonly string[];
   /** The directory of pg_dump and pg_restore, if it is configured. */
   readonly toolsDirectory: string | undefined;
-  readonly environment: LibpqEnvironment;
+  readonly environment: () => Promise<LibpqEnvironment>;
   /** The major version of the receiving server. */
   readonly forMajor: number;
   /** Maximum transfer rate in bytes per second. */
@@ -159,7 +159,8 @@ export class LogicalCopy implements CopySource {
 
   async #dump({ name: database, snapshot, reader }: CutDatabase): Promise<SchemaDump> {
     const { signal } = this.#stopping;
-    const dump = await dumpSchema(this.#tools, this.#options.environment, { database, snapshot, signal }, reader);
+    const environment = await this.#options.environment();
+    const dump = await dumpSchema(this.#tools, environment, { database, snapshot, signal }, reader);
     const invalid = await invalidIndexes(reader);
     const generated = await sentGeneratedColumns(reader);
     return {

@@ -1,3 +1,4 @@
+import { matchesVerifier } from '../../postgres/verifier.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 
 /** A role of the donor. `password` is the stored hash, never the plain text. */
@@ -33,7 +34,7 @@ export interface FoundRoles {
   readonly roles: readonly { readonly name: string; readonly isBootstrap: boolean }[];
   readonly memberships: readonly { readonly role: string; readonly member: string }[];
   readonly major: number;
-  /** The role that the proxy connects as. A copy changes neither its attributes nor an existing password. */
+  /** The role that the proxy connects as. `alignRoles` changes neither its attributes nor an existing password. */
   readonly own: string;
 }
 
@@ -96,6 +97,20 @@ export function alignRoles(
     ...alignMemberships(memberships, found),
     ...settings.map((setting) => alterSetting(setting)),
   ];
+}
+
+/**
+ * Returns a statement that gives the proxy's role the donor's password, if that is the configured one. The node may
+ * have missed the ALTER ROLE, and its server would otherwise accept the old password forever.
+ */
+export async function alignOwnPassword(
+  roles: readonly CopiedRole[],
+  own: string,
+  configured: string | undefined,
+): Promise<string[]> {
+  const verifier = roles.find(({ name }) => name === own)?.password ?? null;
+  if (verifier === null || configured === undefined || !(await matchesVerifier(verifier, own, configured))) return [];
+  return [`UPDATE pg_catalog.pg_authid SET rolpassword = ${literal(verifier)} WHERE rolname = ${literal(own)}`];
 }
 
 /** Gives a role the donor's password only if it has none, because the proxy may depend on an existing password. */

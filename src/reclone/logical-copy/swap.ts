@@ -11,7 +11,7 @@ import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { findRoles } from './found-roles.ts';
 import type { CopyHeader } from './frames.ts';
 import { copyName, oldName } from './names.ts';
-import { alignRoles, surplusRoles, UNFINISHED } from './roles.ts';
+import { alignOwnPassword, alignRoles, surplusRoles, UNFINISHED } from './roles.ts';
 import type { TargetServer } from './target-server.ts';
 
 /** The timeout and the polling interval, in milliseconds, for terminating the sessions of a database. */
@@ -112,6 +112,8 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
     await client.ask('BEGIN');
     for (const statement of alignRoles(roles, memberships, settings, await findRoles(client)))
       await client.ask(statement);
+    const { user, passwords } = server.server;
+    for (const statement of await alignOwnPassword(roles, user, passwords?.refresh())) await client.ask(statement);
     await client.ask('COMMIT');
   });
 }

@@ -40,9 +40,9 @@ BEGIN
   PERFORM set_config('multimaster.password_judged', 'on', true);
   IF role.is_new THEN
     RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
-      USING DETAIL = 'A proxy with the old password cannot open new connections, and its node leaves the cluster.',
-        HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, '
-          'and restart the proxies one by one.';
+      USING DETAIL = 'A proxy cannot open new connections until it has the new password.',
+        HINT = 'Unless you have done so, put it into postgres.password or postgres.password_file on every node now, '
+          'and run "pgmm reload" there.';
   END IF;
   IF isfinite(role.until) THEN
     RAISE WARNING 'the proxies connect as role "%", whose password expires at %', role.name, role.until
