@@ -157,7 +157,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'session.workers': 'Processes that run client sessions. See docs/how-to/tuning.md.',
   'session.max_connections':
     "Client connections, each of which takes one server connection. `pgmm check` computes what PostgreSQL's " +
-    '`max_connections` and `max_prepared_transactions` must be.',
+    '`max_connections` and `max_prepared_transactions` must be. Reserved connections are additional.',
   'session.max_connections_per_user': 'The same limit for each role, including superusers.',
   'session.max_input':
     'Unprocessed input of one client, such as one statement. More ends the session with 54000. COPY data is exempt. ' +

@@ -35,9 +35,9 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
 
   /** Makes each proxy log in again, to check the next client's access. */
   async function openConnections(): Promise<void> {
-    const close = `SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE application_name = 'pgmm access'`;
+    const end = `SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE application_name = 'pgmm access'`;
     for (const one of all) {
-      await one.values(close, DIRECT);
+      await one.values(end, DIRECT);
       await one.values('SELECT');
     }
     await inserters.advance(5);

@@ -243,7 +243,14 @@ describe('a node with TLS on both sides of its proxy', () => {
 
   it('keeps to session.max_connections when clients come at once', async () => {
     await reload({ session: { max_connections: 2 } });
-    expect(await rush({})).toEqual({ admitted: 2, refusals: new Set(['53300 sorry, too many clients already']) });
+    expect(await rush({})).toEqual({
+      admitted: 2,
+      refusals: new Set([expect.stringMatching(/^53300 remaining connection slots are reserved/)]),
+    });
+    expect(await rush({ ssl, user: 'bob' })).toEqual({
+      admitted: 3,
+      refusals: new Set(['53300 sorry, too many clients already']),
+    });
   });
 
   it('ends a session whose message exceeds session.max_input', async () => {

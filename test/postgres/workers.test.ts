@@ -100,6 +100,9 @@ test('the limit on connections is that of all workers together', async () => {
   await twoClients();
   for (let open = 2; open < MAX_CONNECTIONS; open++) await connect();
   await expect(connect()).rejects.toMatchObject({ code: '53300' });
+  const asSuperuser = cluster.node(1).uri.replace(cluster.role, 'postgres');
+  for (let reserved = 0; reserved < 3; reserved++) await connect(asSuperuser);
+  await expect(connect(asSuperuser)).rejects.toThrow('sorry, too many clients already');
 });
 
 test('reads continue while the core is paused', async () => {

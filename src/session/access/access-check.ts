@@ -5,6 +5,7 @@ import { plainAddress } from './addresses.ts';
 import type { Caller } from './caller.ts';
 import { networksOf } from './networks.ts';
 import { checkAccessRules } from './own-rules.ts';
+import type { Reserve } from './reserve.ts';
 import type { Origin } from './rules.ts';
 import { namesHosts } from './rules.ts';
 import { BrokenRules, readFacts, readRules } from './server-rules.ts';
@@ -17,6 +18,7 @@ export interface AccessDecision {
   /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
   readonly readOnly: boolean;
   readonly serializable?: boolean;
+  readonly reserve?: Reserve;
   /** The connection limit for the client's role, from the matching rule of the `access` setting. */
   readonly maxConnections?: number | undefined;
 }
@@ -101,11 +103,12 @@ export class HbaAccessCheck implements AccessCheck {
     const client = await origin(address, caller.encrypted);
     const { sessionHost = known.proxyAddress ?? undefined, encryptsSessions = false } = this.#options;
     const proxy = await origin(sessionHost, encryptsSessions);
-    const { applicant, readOnly, serializable } = facts;
+    const { applicant, readOnly, serializable, reserve } = facts;
     return {
       verdict: checkClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
       readOnly,
       serializable,
+      reserve,
     };
   }
 

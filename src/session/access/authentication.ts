@@ -29,10 +29,16 @@ export class Authentication {
   readonly #options: AuthenticationOptions;
   #requested: Proof = 'nothing';
   #isBindingHidden = false;
+  #isComplete = false;
 
   constructor(required: Proof, options: AuthenticationOptions = {}) {
     this.#required = required;
     this.#options = options;
+  }
+
+  /** Whether PostgreSQL has authenticated the client. */
+  get isComplete(): boolean {
+    return this.#isComplete;
   }
 
   /**
@@ -58,6 +64,7 @@ export class Authentication {
     const code = message.readInt32BE(5);
     this.#requested = REQUESTS.get(code) ?? this.#requested;
     if (code !== OK) return undefined;
+    this.#isComplete = true;
     if (!isWeaker(this.#requested, this.#required)) return this.#options.enter?.();
     return new PgError(
       '28000',

@@ -2,6 +2,7 @@ import { basename } from 'node:path';
 import type { NamedStatement } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readBoolean } from '../../sql/transactions.ts';
+import type { Reserve } from './reserve.ts';
 import type { Applicant, HbaRule } from './rules.ts';
 
 /** A superuser connection from the proxy to PostgreSQL. */
@@ -77,6 +78,7 @@ export interface ClientFacts {
   readonly readOnly: boolean;
   /** Whether ALTER ROLE or ALTER DATABASE has set default_transaction_isolation to SERIALIZABLE for this client. */
   readonly serializable: boolean;
+  readonly reserve: Reserve;
 }
 
 const [USER, DATABASE] = ['$1::pg_catalog.text', '$2::pg_catalog.text'];
@@ -111,12 +113,16 @@ const FACTS: NamedStatement = {
       UNION SELECT m.roleid FROM pg_catalog.pg_auth_members m JOIN held ON m.member OPERATOR(pg_catalog.=) held.oid)
     SELECT ${LOADED}, (SELECT pg_catalog.json_agg(rolname) FROM held JOIN pg_catalog.pg_authid USING (oid)),
       ${matching('$3', DATABASE)}, ${matching('$4', USER)},
-      ${settingOf('default_transaction_read_only')}, ${settingOf('default_transaction_isolation')}`,
+      ${settingOf('default_transaction_read_only')}, ${settingOf('default_transaction_isolation')},
+      pg_catalog.current_setting('superuser_reserved_connections'),
+      pg_catalog.current_setting('reserved_connections', true),
+      (SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name),
+      pg_catalog.pg_has_role((${ROLE}), pg_catalog.to_regrole('pg_use_reserved_connections'), 'USAGE')`,
 };
 
 /**
- * Reads three things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
- * user and database, and its transaction defaults.
+ * Reads four things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
+ * user and database, its transaction defaults, and its right to reserved connections.
  */
 export async function readFacts(
   connection: Queries,
@@ -128,12 +134,19 @@ export async function readFacts(
     return JSON.stringify([...new Set(entries.filter((entry) => entry.startsWith('/')))]);
   };
   const values = [user, database, patterns('databases'), patterns('users')];
-  const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation]] = await connection.execute(
+  const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation, ...reserve]] = await connection.execute(
     FACTS,
     values,
   );
+  const [forSuperusers, forPrivileged, isSuperuser, isPrivileged] = reserve;
   return {
     loaded: loaded ?? '',
+    reserve: {
+      forSuperusers: Number(forSuperusers),
+      forPrivileged: forPrivileged === null ? undefined : Number(forPrivileged),
+      isSuperuser: isSuperuser === 't',
+      isPrivileged: isPrivileged === 't',
+    },
     readOnly: readBoolean(readOnly ?? '') ?? false,
     serializable: isolation?.toLowerCase() === 'serializable',
     applicant: {

@@ -12,8 +12,9 @@ import { Authentication } from '../access/authentication.ts';
 import type { Balancers } from '../access/balancers.ts';
 import { bindingPasses } from '../access/channel-binding.ts';
 import type { AccessCheck } from '../access/access-check.ts';
-import { INPUT_TOO_LARGE, SESSIONS, TOO_MANY_CLIENTS, countForRole, counterOfAddress } from '../access/limits.ts';
+import { INPUT_TOO_LARGE, SESSIONS, countForRole, counterOfAddress } from '../access/limits.ts';
 import type { ConnectionCounters } from '../access/limits.ts';
+import { NO_RESERVE, checkRoom, takeSession, type Reserve } from '../access/reserve.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
 import type { ClientSource, Refusal } from './client-source.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
@@ -100,6 +101,7 @@ interface WorkerHooks {
 }
 
 type Defaults = Pick<EngineOptions, 'readOnly' | 'serializable'>;
+type Admitted = Defaults & { readonly authenticate: (server: Socket) => Authentication; readonly reserve?: Reserve };
 
 /** Handles new connections (TLS, startup packet, access check and limits), and owns the sessions of one process. */
 export class Reception {
@@ -166,10 +168,9 @@ export class Reception {
     arrived?.();
   }
 
-  /** Refuses the client if the proxy accepts no clients or is at its connection limit. Returns true if refused. */
-  #refuse(socket: Socket, hasRoom: (limit: number) => boolean): boolean {
-    const closed = this.#shutdown ?? this.#options.closed?.();
-    const error = closed ?? (hasRoom(this.#limits.maxConnections) ? undefined : TOO_MANY_CLIENTS);
+  /** Refuses the client if the proxy accepts no clients, or if `check` returns an error. Returns true if refused. */
+  #refuse(socket: Socket, check?: (limit: number) => PgError | undefined): boolean {
+    const error = this.#shutdown ?? this.#options.closed?.() ?? check?.(this.#limits.maxConnections);
     if (error !== undefined) refuseClient(socket, errorResponse(error));
     return error !== undefined;
   }
@@ -209,29 +210,33 @@ export class Reception {
       return;
     }
     const { places } = this.#options;
-    if (this.#refuse(socket, (limit) => !places.isFull(SESSIONS, limit))) return;
+    if (this.#refuse(socket)) return;
     const plan = await this.#plan(socket, packet.parameters);
     if (plan === undefined) return;
     const admitted = await this.#admit(socket, address, plan.who);
     if (admitted === undefined) return;
-    const { authenticate, readOnly, serializable } = admitted;
+    const { authenticate, readOnly, serializable, reserve = NO_RESERVE } = admitted;
+    if (this.#refuse(socket, (limit) => checkRoom(places, reserve, limit))) return;
     const server = await this.#connect(socket);
     if (server === undefined) return;
-    if (plan.type === 'relay') {
-      server.write(startupMessage(packet.version, packet.parameters));
-      const { instead, who } = plan;
-      const authentication = authenticate(server);
-      new Relay({ client: socket, server, authentication, instead, isLogical: !who.physical }).start(rest);
+    const authentication = authenticate(server);
+    // A walsender takes none of the server's max_connections, so it is not counted.
+    const isCounted = plan.type === 'session' || plan.instead !== undefined;
+    // Check again: maintenance may have begun meanwhile, or other clients may have used up the connection limit.
+    if (isCounted && this.#refuse(socket, (limit) => takeSession(places, reserve, limit, { socket, authentication }))) {
+      server.destroy();
       return;
     }
-    // Check again: maintenance may have begun meanwhile, or other clients may have used up the connection limit.
-    if (this.#refuse(socket, (limit) => places.take(SESSIONS, limit))) {
-      server.destroy();
+    if (plan.type === 'relay') {
+      if (isCounted) server.once('close', () => places.leave(SESSIONS));
+      server.write(startupMessage(packet.version, packet.parameters));
+      const { instead, who } = plan;
+      new Relay({ client: socket, server, authentication, instead, isLogical: !who.physical }).start(rest);
       return;
     }
     settle();
     const session = this.#createSession(socket, address, server, {
-      authentication: authenticate(server),
+      authentication,
       database: plan.database,
       readOnly: plan.readOnly ?? readOnly,
       serializable: plan.serializable ?? serializable,
@@ -258,11 +263,7 @@ export class Reception {
   /**
    * Checks the client against `access` and pg_hba.conf. Returns undefined after sending an error to a refused client.
    */
-  async #admit(
-    socket: Socket,
-    address: string | undefined,
-    who: Login,
-  ): Promise<({ readonly authenticate: (server: Socket) => Authentication } & Defaults) | undefined> {
+  async #admit(socket: Socket, address: string | undefined, who: Login): Promise<Admitted | undefined> {
     try {
       const caller = {
         ...who,
