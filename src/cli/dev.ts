@@ -36,6 +36,7 @@ interface UpOptions extends DirOption {
   referee?: string;
   postgresBin?: string;
   relays: boolean;
+  localTemplate?: true;
 }
 
 /** `pgmm dev` runs a playground: a cluster on this machine for experiments and fault injection. */
@@ -57,6 +58,7 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
       'programs of PostgreSQL 15 or newer, or "npm" (default: an installed one, else npm\'s)',
     )
     .option('--no-relays', 'connect the nodes directly, which is faster but allows no partitions or delays')
+    .option('--local-template', 'keep template1 outside the cluster; pg_dumpall then fails')
     .action(reportingErrors(io, (options: UpOptions) => up(io, options)));
 
   withDir(dev.command('status'))
@@ -157,6 +159,7 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
     referee: options.referee,
     postgresBin: options.postgresBin,
     relays: options.relays,
+    localTemplate: options.localTemplate,
     program: program(),
     proxyCommand: proxyCommand(),
     user,

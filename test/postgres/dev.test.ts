@@ -78,7 +78,7 @@ describe('pgmm dev, with stub proxies', () => {
                 current_setting('max_prepared_transactions') AS prepared, current_setting('track_commit_timestamp') AS ts,
                 (SELECT datcollate FROM pg_database WHERE datname = 'postgres') AS collate`,
       );
-      expect(row).toMatchObject({ wal: 'logical', fsync: 'on', who: 'postgres', prepared: '200', ts: 'on' });
+      expect(row).toMatchObject({ wal: 'logical', fsync: 'on', who: 'postgres', prepared: '900', ts: 'on' });
       expect(['C.UTF-8', 'C']).toContain(row.collate);
     }
     expect(cluster.output).toContain('3 nodes are up');

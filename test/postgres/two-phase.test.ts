@@ -11,7 +11,8 @@ const LIST = 'SELECT gid, owner, transaction IS NOT NULL, database = current_dat
 let nodes: TwoPhaseCluster;
 
 beforeAll(async () => {
-  nodes = new TwoPhaseCluster(await (await startCluster({ asSuperuser: true, relays: false })).ready());
+  const serverSettings = ['max_prepared_transactions = 200'];
+  nodes = new TwoPhaseCluster(await (await startCluster({ asSuperuser: true, relays: false, serverSettings })).ready());
   await nodes.allReady();
   await nodes.on(1, 'CREATE TABLE t (id int PRIMARY KEY, n int)', 'INSERT INTO t VALUES (1, 0), (2, 0)');
   await nodes.on(1, 'CREATE ROLE ann', 'CREATE ROLE bob');

@@ -112,6 +112,8 @@ export class TestCluster extends RunningCluster {
     if (options.witness === true) args.push('--witness');
     if (options.referee !== undefined) args.push('--referee', options.referee);
     if (options.relays === false) args.push('--no-relays');
+    // Tests count the slots of one database, and create databases directly. Other builds may lack the option.
+    if (options.main === undefined) args.push('--local-template');
     const pgmm = options.main === undefined ? program(options.stub === true) : [options.main];
     const stub = {
       PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...TSX, inRoot('test/support/stub-proxy.ts')]),

@@ -10,7 +10,7 @@ import type { PlaygroundDirectory, PlaygroundSettings } from './directory.ts';
 import { findLeftovers } from './leftovers.ts';
 import { HOST, PortPlan, assertPortsFree } from './ports.ts';
 import { PostgresServer, nodeSettings } from './postgres-server.ts';
-import { proxyConfig } from './proxy-config.ts';
+import { MAX_CLIENTS, proxyConfig } from './proxy-config.ts';
 import { ProxyProcess } from './proxy-process.ts';
 import { RelayMesh, assertPartition } from './relay-mesh.ts';
 import type { Partition } from './relay-mesh.ts';
@@ -29,6 +29,8 @@ export interface PlaygroundOptions {
   readonly postgresBin: string | undefined;
   /** Whether the nodes connect through TCP relays, which can simulate partitions. Direct connections are faster. */
   readonly relays: boolean;
+  /** Whether template1 stays outside the cluster. */
+  readonly localTemplate: boolean | undefined;
   readonly proxyCommand: readonly string[];
   /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
   readonly program: readonly string[];
@@ -190,6 +192,8 @@ export class Playground {
   #server(id: number, binaries: PostgresBinaries): PostgresServer {
     const { directory, user } = this.#options;
     const files = directory.node(id);
+    // All clients of all nodes may commit at once. `pgmm check` also requires room for a single node's apply sessions.
+    const prepared = MAX_CLIENTS * Math.max(this.#ports.ids.length, 2);
     return new PostgresServer({
       name: `node ${id}'s PostgreSQL`,
       binaries,
@@ -198,7 +202,7 @@ export class Playground {
       logFile: files.postgresLog,
       port: this.#ports.postgres(id),
       socketDir: this.#socketDir,
-      settings: nodeSettings(binaries.major),
+      settings: { ...nodeSettings(binaries.major), max_prepared_transactions: String(prepared) },
     });
   }
 
@@ -214,6 +218,7 @@ export class Playground {
       dataDir: proxyData,
       postgresHost: this.#socketDir ?? HOST,
       relays,
+      localTemplate: this.#options.localTemplate,
       witness: this.#witness,
       referee: this.#settings.referee,
       // A reclone discards the old data, so the server can be killed instead of shut down cleanly.

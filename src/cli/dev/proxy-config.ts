@@ -2,6 +2,9 @@ import { stringify } from 'yaml';
 import { HOST } from './ports.ts';
 import type { PortPlan, Service } from './ports.ts';
 
+/** The clients of each node. The rest of a server's 400 connections remain for the proxy, and for direct clients. */
+export const MAX_CLIENTS = 300;
+
 export interface ProxyConfigInput {
   readonly node: number;
   readonly ports: PortPlan;
@@ -11,6 +14,8 @@ export interface ProxyConfigInput {
   readonly postgresHost: string;
   /** Whether the nodes connect to each other through TCP relays, which can simulate partitions. */
   readonly relays: boolean;
+  /** Whether template1 stays outside the cluster. Tools such as pg_dumpall then fail, because they connect to it. */
+  readonly localTemplate?: boolean | undefined;
   /** The node ID of the witness, if there is one. */
   readonly witness?: number | undefined;
   /** The URL of the Redis server that provides the third vote. */
@@ -38,7 +43,8 @@ export function proxyConfig(input: ProxyConfigInput): string {
     admin: { host: HOST, port: ports.admin(node) },
     ...(node !== witness && {
       postgres: { host: postgresHost, port: ports.postgres(node), user: 'postgres', database: 'postgres' },
-      databases: ['postgres'],
+      databases: input.localTemplate === true ? ['postgres'] : ['postgres', 'template1'],
+      session: { max_connections: MAX_CLIENTS },
       guard: 'on',
       reclone: {
         mode: 'automatic',

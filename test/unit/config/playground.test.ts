@@ -19,6 +19,7 @@ it('what pgmm dev writes can be read', () => {
   });
   const config = parseConfig(text, 'pgmm.yaml');
   expect(config.nodes.map(({ id }) => id)).toEqual([1, 2, 3]);
+  expect(config).toMatchObject({ databases: ['postgres', 'template1'], session: { maxConnections: 300 } });
   expect(config.postgres).toMatchObject({ host: '/s', port: ports.postgres(2) });
 });
 
