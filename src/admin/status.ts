@@ -70,6 +70,8 @@ export interface ClusterStatus {
    * writes. A reclone resets this field.
    */
   readonly bypasses: Bypasses;
+  /** The operator's next step in an unfinished change of `cluster.secret`. */
+  readonly secretChange?: string | undefined;
   /** The results of comparing this node's data with the other nodes. Witnesses and older proxies omit this field. */
   readonly comparison?: ComparisonStatus;
   /** The progress of this node's catch-up; null if it is not catching up. */

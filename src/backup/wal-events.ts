@@ -1,4 +1,4 @@
-import type { DdlStatement } from '../catalog/ddl-message.ts';
+import { unverifiedStatement, type DdlStatement } from '../catalog/ddl-message.ts';
 import { verified } from '../catalog/signature.ts';
 import { parseGidList } from '../commit/gid.ts';
 import { DDL_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX } from '../postgres/message-prefixes.ts';
@@ -20,6 +20,11 @@ export interface WalCommit {
   readonly isUnprepared?: boolean;
 }
 
+export interface WalStatement extends Pick<DdlStatement, 'statement' | 'own'> {
+  /** False if none of this node's secrets has signed the statement. */
+  readonly isVerified: boolean;
+}
+
 /** A committed entry of the decision log, reconstructed from the WAL. */
 export interface WalEntry {
   readonly kind: 'entry';
@@ -33,7 +38,7 @@ export interface WalEntry {
    * each of the group's transactions separately (docs/internals/groups.md).
    */
   readonly commits: readonly WalCommit[];
-  readonly statements: readonly DdlStatement[];
+  readonly statements: readonly WalStatement[];
 }
 
 /** An event in a node's WAL that matters for restoring the node to a log index. */
@@ -69,8 +74,8 @@ export const pointLabel = (name: string, index: number): string => `pgmm ${index
  * Extracts the committed log entries and the restore points from the WAL. The WAL of any node will do, because the
  * committer stores the log index in each commit record, as the position of the replication origin.
  */
-export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): Generator<WalEvent> {
-  const entries = new EntryCollector(cluster, secret);
+export function* walEvents(wal: ArchivedWal, cluster: string, secrets: readonly string[]): Generator<WalEvent> {
+  const entries = new EntryCollector(cluster, secrets);
   let previous = wal.start;
   for (const record of wal.records()) {
     previous = lsn(record.readBigUInt64LE(8));
@@ -102,7 +107,7 @@ export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): G
 /** Assembles the WAL records that belong to one log entry into a `WalEntry`. */
 class EntryCollector {
   readonly #gidPrefix: string;
-  readonly #secret: string;
+  readonly #secrets: readonly string[];
   /**
    * The next three maps collect the parts of a log entry until its last commit record is read. Each maps a gid:
    * - `#members` to the transaction's commit record
@@ -111,16 +116,16 @@ class EntryCollector {
    */
   readonly #members = new Map<string, WalCommit>();
   readonly #groups = new Map<string, readonly string[]>();
-  readonly #statements = new Map<string, DdlStatement[]>();
+  readonly #statements = new Map<string, WalStatement[]>();
   /**
    * The gids of unprepared transactions. A plain COMMIT record has no gid, so such a transaction writes its gid in a
    * logical message. The key is the XID of the transaction or subtransaction that wrote the message.
    */
   readonly #unpreparedGids = new Map<number, string>();
 
-  constructor(cluster: string, secret: string) {
+  constructor(cluster: string, secrets: readonly string[]) {
     this.#gidPrefix = `pgmm:${cluster}:`;
-    this.#secret = secret;
+    this.#secrets = secrets;
   }
 
   get unfinished(): readonly WalCommit[] {
@@ -137,10 +142,10 @@ class EntryCollector {
     } else if (prefix === UNPREPARED_PREFIX) {
       this.#unpreparedGids.set(xid, content.toString('latin1', content.indexOf(' ') + 1, content.indexOf(';')));
     } else if (prefix === DDL_PREFIX) {
-      const body = verified(this.#secret, 'ddl', content);
-      if (body === undefined) return;
-      const ddl = JSON.parse(body) as DdlStatement & { readonly gid: string };
-      this.#statements.set(ddl.gid, [...(this.#statements.get(ddl.gid) ?? []), ddl]);
+      const ddl = unverifiedStatement(content);
+      if (ddl === undefined) return;
+      const isVerified = this.#secrets.some((secret) => verified(secret, 'ddl', content) !== undefined);
+      this.#statements.set(ddl.gid, [...(this.#statements.get(ddl.gid) ?? []), { ...ddl, isVerified }]);
     }
   }
 

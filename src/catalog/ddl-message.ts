@@ -66,6 +66,25 @@ export function unverifiedOrdinal(content: Buffer): number | undefined {
 }
 
 /**
+ * Returns the statement in a message for display, without verifying the signature. Returns undefined if the message
+ * does not have the form that a proxy writes.
+ */
+export function unverifiedStatement(
+  content: Buffer,
+): (Pick<DdlStatement, 'statement' | 'own'> & { readonly gid: string }) | undefined {
+  if (unverifiedOrdinal(content) === undefined) return undefined;
+  try {
+    const body = content.toString('utf8', content.indexOf(' ') + 1);
+    const { gid, statement, own } = JSON.parse(body) as Record<string, unknown>;
+    if (typeof gid !== 'string' || typeof statement !== 'string') return undefined;
+    return { gid, statement, ...(own === true && { own }) };
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined;
+    throw error;
+  }
+}
+
+/**
  * Returns the SQL that replays a schema statement in the apply session's transaction, and then restores the session's
  * settings.
  */

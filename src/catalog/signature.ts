@@ -1,4 +1,26 @@
 import { createHmac, timingSafeEqual } from 'node:crypto';
+import type { Gid } from '../runtime/ids.ts';
+
+/** The secrets that sign and verify messages in the WAL, which can outlive a change of `cluster.secret`. */
+export interface SignatureSecrets {
+  /** The secret that signs new messages. */
+  readonly signing: string;
+  /** The configured secret and, during a change, the secret that it replaces. */
+  readonly accepted: readonly string[];
+  /** The accepted secrets and all former ones. They verify the transactions that the log has committed. */
+  readonly known: readonly string[];
+  /** Returns the accepted secrets, and those with which the transaction's origin has signed since it began. */
+  forUndecided(gid: Gid): readonly string[];
+}
+
+/** Calls `decode` with each secret in turn, and returns its first result that is defined. */
+export function withAnySecret<T>(secrets: readonly string[], decode: (secret: string) => T | undefined): T | undefined {
+  for (const secret of secrets) {
+    const decoded = decode(secret);
+    if (decoded !== undefined) return decoded;
+  }
+  return undefined;
+}
 
 /**
  * Returns `body` preceded by a signature, an HMAC with the cluster's secret. The signature covers `purpose`, so it

@@ -18,6 +18,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
     run: async () => (await import('./run.ts')).runCommand(),
     status: async () => (await import('./status.ts')).statusCommand(),
     reload: async () => (await import('./reload.ts')).reloadCommand(),
+    secret: async () => (await import('./secret.ts')).secretCommand(),
     maintenance: async () => (await import('./maintenance.ts')).maintenanceCommand(),
     verify: async () => (await import('./verify.ts')).verifyCommand(),
     backup: async () => (await import('./backup.ts')).backupCommand(),

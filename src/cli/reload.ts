@@ -7,6 +7,7 @@ import { RELOAD_ANSWER, RELOAD_REQUEST, type ReloadAnswer, type ReloadRequest } 
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { poll } from './dev/poll.ts';
 import { configOption } from './config-option.ts';
+import { printSecretProgress } from './secret-progress.ts';
 
 /** How long to wait for the proxy's answer. A reload only has to read a file. */
 const RELOAD_TIMEOUT_MS = 10_000;
@@ -25,6 +26,9 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
       for (const setting of applied) print(`${dryRun ? 'would be applied' : 'applied'}: ${setting}`);
       for (const setting of afterRestart) print(`requires a restart of the proxy: ${setting}`);
       if (applied.length + afterRestart.length === 0) print('the proxy already uses this configuration');
+      if (dryRun || !applied.includes('cluster.secret')) return;
+      print('the admin token and the join tokens of this node have changed with it: see "pgmm token"');
+      await printSecretProgress(() => askAboutSecret(dataDir, 'show'), print);
     });
 }
 
@@ -46,6 +50,10 @@ export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, '
     timeoutMs: RELOAD_TIMEOUT_MS,
   });
 }
+
+/** Sends a request about the cluster's secret. An older proxy takes it for a reload, so it is marked as a dry run. */
+export const askAboutSecret = (dataDir: string, secret: NonNullable<ReloadRequest['secret']>): Promise<ReloadAnswer> =>
+  askToReload(dataDir, { dryRun: true, secret });
 
 function answerTo(dataDir: string, id: string): ReloadAnswer | undefined {
   try {

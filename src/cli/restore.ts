@@ -6,6 +6,7 @@ import { indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
 import { readLimits } from '../backup/server-limits.ts';
 import { describeTime, indexAtTime } from '../backup/time-target.ts';
 import { walEvents, type WalEvent } from '../backup/wal-events.ts';
+import { knownSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
@@ -72,7 +73,9 @@ export function restoreCommand(print: Print = console.log): Command {
       if (baseClusterName(backup.cluster) !== baseClusterName(config.cluster.name))
         throw new Error(`${directory} is a backup of cluster "${backup.cluster}", not of "${config.cluster.name}"`);
       const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
-      const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, config.cluster.secret);
+      // Only the list shows statements. The restore itself replays WAL, and needs no secret.
+      const secrets = options.list ? knownSecrets(config.dataDir, config.cluster.secret) : [];
+      const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, secrets);
       if (options.list) return listEvents(backup, events(), print);
       const server = await serverControl(config, options);
       const plan = planRecovery(events(), backup.entries, wantedIndex(options, backup.takenAt, events()));

@@ -94,6 +94,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       config,
       log,
       reloaded: () => proxy?.reloaded(),
+      secrets: () => proxy?.secrets,
       objection: (node, leaves) =>
         proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves),
     });

@@ -68,6 +68,7 @@ export type PeerMessage =
   | ComparisonMessage
   | NodeReport
   | VotingRightMessage
+  | SecretsMessage
   /**
    * Asks the leader to grant the sender its voting right. The sender has a new decision log, which `memory` identifies.
    */
@@ -186,6 +187,15 @@ export type ComparisonMessage =
       readonly buckets: readonly (readonly [bucket: string, digest: string])[] | null;
       readonly error?: string;
     };
+
+/**
+ * The sender's report (secrets/report.ts), encrypted with each secret that it accepts, the configured one first. Sent
+ * from protocol version 15 on.
+ */
+export interface SecretsMessage {
+  readonly t: 'secrets';
+  readonly reports: readonly string[];
+}
 
 /** The kind of copy that a node requests. Older versions omit these fields, and expect a physical copy. */
 export interface CopyRequest {

@@ -13,8 +13,8 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   node: 'restart',
   'cluster.name': 'restart',
   'cluster.supersedes': 'restart',
-  'cluster.secret': 'restart',
-  'cluster.secret_file': 'restart',
+  'cluster.secret': 'reload',
+  'cluster.secret_file': 'reload',
   data_dir: 'restart',
   'listen.host': 'restart',
   'listen.port': 'restart',
@@ -137,6 +137,8 @@ export interface Change {
   /** The setting's name as written in the file, with nodes indexed by their ID: `nodes[2].client.port`. */
   readonly setting: string;
   readonly due: TakesEffect;
+  /** The new value, unless the change adds or removes a node. */
+  readonly value?: unknown;
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
   /**
@@ -165,7 +167,7 @@ function* differences(running: Group | Config, next: Group | Config, name: strin
     if (isGroup(before) && isGroup(after)) yield* differences(before, after, setting);
     else if (setting === 'nodes') yield* nodeDifferences(running as Config, next as Config);
     else if (JSON.stringify(before) !== JSON.stringify(after))
-      yield { setting, due: takesEffectOf(setting), apply: () => (holder[key] = after) };
+      yield { setting, due: takesEffectOf(setting), value: after, apply: () => (holder[key] = after) };
   }
 }
 

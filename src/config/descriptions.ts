@@ -12,7 +12,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   cluster: 'Must be the same on all nodes. One of `secret` and `secret_file` is required.',
   'cluster.name': 'Part of the names of prepared transactions and replication slots, so it cannot be changed later.',
   'cluster.supersedes': 'Former names of the cluster, whose nodes are fenced. `pgmm force-quorum` sets it.',
-  'cluster.secret': 'Authenticates the nodes to each other. Anyone who knows it can write to every node.',
+  'cluster.secret':
+    'Authenticates the nodes to each other. Anyone who knows it can write to every node. To change it, see ' +
+    'docs/how-to/secrets.md.',
   'cluster.secret_file': 'Contains the secret. A final line break is ignored.',
 
   data_dir:

@@ -13,7 +13,7 @@ export interface CoordinatedWriterOptions {
   /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
-  readonly messages: DdlMessages;
+  readonly messages: Pick<DdlMessages, 'encode'>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
 }
 

@@ -31,7 +31,7 @@ export interface JobCenterOptions {
   /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
-  readonly messages: DdlMessages;
+  readonly messages: Pick<DdlMessages, 'encode'>;
   readonly registry: VictimRegistry;
   readonly members: () => ReadonlySet<NodeId>;
   /** Returns the protocol version that all nodes support. */

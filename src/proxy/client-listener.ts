@@ -29,7 +29,12 @@ interface Observers extends Pick<Supervisor, 'failed'> {
  * Creates the listener for client connections. Sessions run in worker processes if there are any, and otherwise in this
  * process.
  */
-export function createClientListener(config: Config, { log, metrics, failed }: Observers, ports: CorePorts): Listener {
+export function createClientListener(
+  config: Config,
+  signingSecret: () => string,
+  { log, metrics, failed }: Observers,
+  ports: CorePorts,
+): Listener {
   const { listen } = config;
   const tls = readTls(config);
   for (const reason of HEADER_REFUSALS) metrics.headerRefusals.inc({ reason }, 0);
@@ -51,7 +56,7 @@ export function createClientListener(config: Config, { log, metrics, failed }: O
       ports,
       log,
       failed,
-      settings: () => ({ config, nodes: dataNodes(config).map(({ id }) => id) }),
+      settings: () => ({ config, signingSecret: signingSecret(), nodes: dataNodes(config).map(({ id }) => id) }),
       metrics: {
         ...counted,
         workers: (ready) => metrics.workers.set(ready),
@@ -65,7 +70,7 @@ export function createClientListener(config: Config, { log, metrics, failed }: O
     log,
     balancers: () => listen.proxyProtocolFrom,
     server: sessionServer(config, log),
-    ddl: { ...ports.ddl, ...signedMessages(config.cluster.secret) },
+    ddl: { ...ports.ddl, ...signedMessages(signingSecret) },
     safety: (database) => ports.knownSafety(database) ?? NOTHING_KNOWN,
     limits: sessionLimits(config.session),
     keepalive: config.keepalive,

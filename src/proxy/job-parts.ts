@@ -40,7 +40,11 @@ export interface JobParts {
   readonly log: Logger;
 }
 
-export function createJobs(config: Config, { node, commits, registry, databases, log }: JobParts): JobCenter {
+export function createJobs(
+  config: Config,
+  { node, commits, registry, databases, log }: JobParts,
+  signingSecret: () => string,
+): JobCenter {
   return new JobCenter({
     objects: databases,
     firstDatabase: firstDatabase(config),
@@ -50,7 +54,7 @@ export function createJobs(config: Config, { node, commits, registry, databases,
     commits,
     registry,
     log,
-    messages: new DdlMessages(config.cluster.secret),
+    messages: { encode: (...message) => new DdlMessages(signingSecret()).encode(...message) },
     members: () => new Set(node.core.logState.members.keys()),
     version: () => node.core.logState.version,
   });

@@ -5,6 +5,8 @@ import { LINK_TLS, type LinkTlsOptions } from '../cluster/links/link-tls.ts';
 import { NodeList } from '../cluster/node-list.ts';
 import { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
+import { Keyring } from '../cluster/secrets/keyring.ts';
+import { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { decodeCommand, decodeSnapshot } from '../commit/log-codec.ts';
 import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
@@ -88,7 +90,28 @@ export function minimumMembers(nodes: readonly NodeId[], wasMember: (node: NodeI
   return count <= 2 ? 1 : Math.floor(count / 2) + 1;
 }
 
+/** `node` and `links` are functions because both objects depend on the result, and are created after it. */
+export function createSecretChange(
+  config: Config,
+  log: Logger,
+  parts: { readonly node: () => ClusterNode; readonly links: () => PeerLinks; readonly onSigningChanged?: () => void },
+): SecretChange {
+  const { node, links, onSigningChanged } = parts;
+  return new SecretChange({
+    self: config.node,
+    keyring: new Keyring(config.dataDir, config.cluster.secret),
+    peers: () => links().peers,
+    hasReferee: config.referee !== undefined,
+    version: () => node().core.logState.version,
+    clock: () => node().clock.next(),
+    send: (to, message) => links().send(to, message),
+    onSigningChanged: () => onSigningChanged?.(),
+    log,
+  });
+}
+
 export interface LinkParts {
+  readonly secrets: SecretChange;
   readonly peerLogs: PeerLogs;
   /** `node` and `raft` are functions because both objects depend on the links, and are created after them. */
   readonly node: () => ClusterNode;
@@ -116,13 +139,13 @@ function linkTls(config: Config, log: Logger): LinkTlsOptions | undefined {
 }
 
 export function createLinks(config: Config, log: Logger, parts: LinkParts): PeerLinks {
-  const { peerLogs, node, raft, ownLog, onLogRegressed } = parts;
+  const { secrets, peerLogs, node, raft, ownLog, onLogRegressed } = parts;
   const { nodes, cluster, peerListen, keepalive, heartbeat } = config;
   const links = new PeerLinks({
     self: config.node,
     cluster: cluster.name,
     supersedes: cluster.supersedes,
-    secret: cluster.secret,
+    secrets: secrets.links,
     listen: peerListen,
     peers: new Map(nodes.map(({ id, peer }) => [id, peer])),
     keepalive,
@@ -137,12 +160,18 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
       // entries, but still sends heartbeats. If this node accepted those heartbeats, it would believe that it has a
       // leader, but would never receive the entry that excludes it. It would thus keep accepting writes.
       if (message.t === 'raft' && !links.isUp(from)) return;
+      if (message.t === 'secrets') return secrets.receive(from, message);
+      if (message.t === 'beat') secrets.publish();
       if (message.t === 'beat' && message.decided !== undefined)
         peerLogs.onHeartbeat(from, message.decided, message.votes === true);
       node().onMessage(from, message);
     },
     onBulk: (from, message) => node().onBulk(from, message),
-    onUp: (peer) => node().onLinkUp(peer),
+    onUp: (peer) => {
+      // The report goes first, because the peer may need it to verify this node's transactions.
+      secrets.publish();
+      node().onLinkUp(peer);
+    },
     onStopped: (peer) => {
       raft().stopped(peer);
       node().step({ type: 'peer-stopped', peer });
@@ -274,6 +303,7 @@ export function createReferee(
   config: Config,
   log: Logger,
   metrics: Metrics,
+  keyring: Keyring,
   raft: () => RaftNode,
 ): Referee | undefined {
   const { node, referee, election, cluster } = config;
@@ -282,7 +312,7 @@ export function createReferee(
   return new Referee({
     self: node,
     other: other.id,
-    cluster,
+    cluster: { name: cluster.name, secrets: () => [keyring.signing, ...keyring.known] },
     server: referee,
     log,
     directory: config.dataDir,

@@ -20,6 +20,7 @@ import { NodeIdentity } from '../cluster/identity/node-identity.ts';
 import type { NodeList } from '../cluster/node-list.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import type { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import type { Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
@@ -53,6 +54,7 @@ import {
   createNodeList,
   createRaft,
   createReferee,
+  createSecretChange,
   dataNodes,
   lastIndexOf,
   otherNodes,
@@ -81,6 +83,7 @@ const DRAIN_TIMEOUT = 5000;
  * The composition root of a running proxy. It creates every part, and connects the parts to each other and to real I/O.
  */
 export class Proxy {
+  readonly secrets: SecretChange;
   readonly #config: Config;
   readonly #node: ClusterNode;
   readonly #nodes: NodeList;
@@ -116,6 +119,7 @@ export class Proxy {
   readonly #logRefusal: Refusal | undefined;
   readonly #departure: Departure;
   readonly #services = new Services();
+  readonly #signingSecret = (): string => this.secrets.keyring.signing;
   #voting = false;
 
   /**
@@ -155,14 +159,20 @@ export class Proxy {
     this.#logRefusal = this.#identity.logRefusal(lastIndexOf(restored), isNew);
     this.#voterState = this.#identity.voterState(restored);
     this.#peerLogs = new PeerLogs(this.#identity.peers);
+    this.secrets = createSecretChange(config, log, {
+      node: () => this.#node,
+      links: () => this.#links,
+      onSigningChanged: () => this.#workers?.renewSettings(),
+    });
     this.#links = createLinks(config, log, {
+      secrets: this.secrets,
       peerLogs: this.#peerLogs,
       node: () => this.#node,
       raft: () => this.#raft,
       ownLog: this.#voterState.name,
       onLogRegressed: (had, reason) => void this.#onLogRegressed(had, reason, restart),
     });
-    this.#referee = createReferee(config, log, this.#metrics, () => this.#raft);
+    this.#referee = createReferee(config, log, this.#metrics, this.secrets.keyring, () => this.#raft);
     const voters = startingVoters(config, this.#voterState, restored);
     this.#raft = createRaft(config, {
       voters,
@@ -257,7 +267,7 @@ export class Proxy {
     });
     const registry = victimRegistry(victims);
     const jobParts = { node, commits, registry, databases: this.#databases, log };
-    this.#jobs = createJobs(config, jobParts);
+    this.#jobs = createJobs(config, jobParts, this.#signingSecret);
     this.#sequences = new SequenceKeeper({
       nodes: () => dataNodes(config).map(({ id }) => id),
       commits: this.#commits,
@@ -266,7 +276,7 @@ export class Proxy {
       databases: () => this.#replica.databases,
       safety: (database) => this.#replica.lastKnown(database)?.safety,
       supportsBlocks: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
-      carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
+      carry: (gid, claims) => new SequenceMessages(this.#signingSecret()).encode(gid, claims),
       connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
     });
     this.#sequenceOrder = new SequenceOrder({
@@ -306,6 +316,7 @@ export class Proxy {
       referee: this.#referee,
       recloner: this.#recloner,
       bypasses: this.#bypasses,
+      secrets: this.secrets,
       jobs: this.#jobs,
       comparison: this.#comparing.comparison,
       events: this.#events,
@@ -361,6 +372,7 @@ export class Proxy {
       this.#status.reports.publish();
     });
     services.every(1000, () => void this.#persistIdentity());
+    services.every(1000, () => this.secrets.poll());
     services.every(10_000, () => this.#compact());
     services.every(5000, () => void this.#databases.poll());
     services.add(this.#jobs);
@@ -416,7 +428,7 @@ export class Proxy {
       database: {
         node,
         server: localServer(this.#config),
-        secret: cluster.secret,
+        secrets: this.secrets.keyring,
         stride: sequences.stride,
         apply,
         directory: this.#config.dataDir,
@@ -509,7 +521,7 @@ export class Proxy {
       connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} mailbox`),
     );
     const observers = { log, failed, metrics: this.#metrics };
-    return createClientListener(this.#config, observers, {
+    return createClientListener(this.#config, this.#signingSecret, observers, {
       databases: this.#databases,
       accessCheck: this.#accessCheck,
       closed: () => this.#maintenance.refusal ?? this.#admission.refusal,

@@ -8,14 +8,13 @@ import { withoutRows } from '../sql/without-rows.ts';
  * need only the cluster's secret, so a worker can run them without calling the main process.
  */
 export function signedMessages(
-  secret: string,
+  secret: () => string,
 ): Pick<DdlAnnouncer, 'temporaryTables' | 'unpreparedMessage' | 'announce'> {
-  const messages = new DdlMessages(secret);
   return {
     temporaryTables: true,
-    unpreparedMessage: (xid, gid) => encodeUnprepared(secret, xid, gid),
+    unpreparedMessage: (xid, gid) => encodeUnprepared(secret(), xid, gid),
     announce: (gid, ordinal, ddl) => ({
-      message: messages.encode(gid, ordinal, { ...ddl, statement: withoutRows(ddl.statement) }),
+      message: new DdlMessages(secret()).encode(gid, ordinal, { ...ddl, statement: withoutRows(ddl.statement) }),
       token: `${gid}/${ordinal}`,
     }),
   };

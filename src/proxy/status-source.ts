@@ -46,6 +46,7 @@ interface Parts {
   readonly referee: Referee | undefined;
   readonly recloner: Recloner;
   readonly bypasses: BypassRecord;
+  readonly secrets: { readonly nextStep: string | undefined };
   readonly jobs: JobCenter;
   readonly comparison: Comparison;
   readonly events: EventLog;
@@ -162,6 +163,7 @@ export class NodeStatusSource implements StatusSource {
         address: `${config.postgres.host}:${config.postgres.port}`,
       },
       bypasses: this.#parts.bypasses.current,
+      secretChange: this.#parts.secrets.nextStep,
       comparison: this.#parts.comparison.status,
       catchUp: this.#progress.progress ?? null,
       reclone: this.#parts.recloner.status,

@@ -12,6 +12,7 @@ import { ClusterNode } from '../cluster/node.ts';
 import type { NodeList } from '../cluster/node-list.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import type { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
 import type { Config } from '../config/schema.ts';
@@ -26,6 +27,7 @@ import {
   createLinks,
   createNodeList,
   createRaft,
+  createSecretChange,
   dataNodes,
   decisionLog,
   lastIndexOf,
@@ -49,6 +51,7 @@ const HOUSEKEEPING_INTERVAL = 1000;
  * can hand over to a data node.
  */
 export class Witness {
+  readonly secrets: SecretChange;
   readonly #config: Config;
   readonly #log: Logger;
   readonly #node: ClusterNode;
@@ -104,7 +107,9 @@ export class Witness {
     this.#own = identity.current!;
     this.#events = new EventLog(config.node);
     this.#peerLogs = new PeerLogs(this.#own.peers);
+    this.secrets = createSecretChange(config, log, { node: () => this.#node, links: () => this.#links });
     this.#links = createLinks(config, log, {
+      secrets: this.secrets,
       peerLogs: this.#peerLogs,
       node: () => this.#node,
       raft: () => this.#raft,
@@ -227,6 +232,7 @@ export class Witness {
 
   async #housekeeping(): Promise<void> {
     this.#nodes.poll();
+    this.secrets.poll();
     const index = this.#compactableIndex();
     if (index > this.#node.core.stored) this.#node.step({ type: 'committed', index });
     this.#compaction.run(index);
@@ -335,6 +341,7 @@ export class Witness {
       inDoubt: [],
       advisoryLocks: [],
       bypasses: { count: 0, last: null, unseen: [] },
+      secretChange: this.secrets.nextStep,
       catchUp: null,
       reclone: null,
       postgres: { state: 'down', version: null, address: 'none' },

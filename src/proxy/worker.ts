@@ -63,7 +63,11 @@ class Worker {
   #createReception(): Reception {
     const [core, mirror, victims] = [this.#core, this.#mirror, this.#victims];
     const { config, tls } = this.#settings;
-    const sequences = new SequenceMessages(config.cluster.secret);
+    const secret = (): string => {
+      // Check the stamp again, because a retired secret must not sign a gid that was assigned after its retirement.
+      mirror.invalidate();
+      return mirror.settings.signingSecret;
+    };
     return new Reception({
       tls,
       log: this.#log,
@@ -79,8 +83,8 @@ class Worker {
       },
       commits: new RemoteCommits(core, mirror),
       ddl: {
-        ...signedMessages(config.cluster.secret),
-        ...remoteSchema(core, mirror, (gid, claims) => sequences.encode(gid, claims)),
+        ...signedMessages(secret),
+        ...remoteSchema(core, mirror, (gid, claims) => new SequenceMessages(secret()).encode(gid, claims)),
       },
       locks: {
         position: (database) => mirror.position(database),

@@ -1,3 +1,4 @@
+import type { SignatureSecrets } from '../catalog/signature.ts';
 import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
 import { clearTemplateRecords, installCatalog, PUBLICATION, type CatalogOptions } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
@@ -67,7 +68,7 @@ export interface DatabaseReplicaOptions {
   readonly database: string;
   readonly node: NodeId;
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
-  readonly secret: string;
+  readonly secrets: SignatureSecrets;
   readonly stride: number;
   readonly apply: { readonly sessions: number; readonly statementCache: number };
   /** The number of parallel committers if the commit order is "relaxed". */
@@ -371,9 +372,9 @@ export class DatabaseReplica {
   }
 
   async #openPool(oid: string): Promise<void> {
-    const { server, database, secret, apply, applied, events, notifications, log } = this.#options;
+    const { server, database, secrets, apply, applied, events, notifications, log } = this.#options;
     const statements = new SignedStatements(
-      secret,
+      secrets,
       (gid, statement) => this.#jobs.onStatement(gid, statement),
       (gid, names) => this.#sequenceAllocations.set(gid, names.concat(this.#sequenceAllocations.get(gid) ?? [])),
     );
@@ -458,7 +459,7 @@ export class DatabaseReplica {
           closed,
           isQuiet: this.#connectsOnDemand,
           unprepared: this.#options.unprepared,
-          secret: this.#options.secret,
+          secrets: this.#options.secrets,
           onLargeStream: () => this.#backlog.watch(),
           subtransactions: subtransactionsOf(this.#watch),
           control: this.#control,

@@ -16,7 +16,7 @@ export interface LocalReplicaOptions {
     DatabaseReplicaOptions,
     | 'node'
     | 'server'
-    | 'secret'
+    | 'secrets'
     | 'stride'
     | 'apply'
     | 'safetyChanged'

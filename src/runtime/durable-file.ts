@@ -1,3 +1,4 @@
+import { closeSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs';
 import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
@@ -8,14 +9,39 @@ export async function replaceDurably(path: string, text: string): Promise<void> 
     await file.writeFile(text);
     await file.sync();
   } catch (error) {
-    // Add the path to the message, because the error for a full disk does not name the file.
-    const { message, code } = error as NodeJS.ErrnoException;
-    throw Object.assign(new Error(`could not write ${path}: ${message}`, { cause: error }), { code });
+    throw writeError(path, error);
   } finally {
     await file.close();
   }
   await rename(`${path}.new`, path);
   await syncDirectory(dirname(path));
+}
+
+/** Like `replaceDurably`, but blocks the process. Use it for rare changes that no other event may interleave with. */
+export function replaceDurablySync(path: string, text: string): void {
+  try {
+    writeFileSync(`${path}.new`, text, { mode: 0o600 });
+    flush(`${path}.new`);
+    renameSync(`${path}.new`, path);
+    flush(dirname(path));
+  } catch (error) {
+    throw writeError(path, error);
+  }
+}
+
+function flush(path: string): void {
+  const descriptor = openSync(path, 'r');
+  try {
+    fsyncSync(descriptor);
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+/** Adds the path to the message, because the error for a full disk does not name the file. */
+function writeError(path: string, error: unknown): Error {
+  const { message, code } = error as NodeJS.ErrnoException;
+  return Object.assign(new Error(`could not write ${path}: ${message}`, { cause: error }), { code });
 }
 
 /** Removes a file if it exists, and flushes the removal to disk. */

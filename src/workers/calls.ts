@@ -58,6 +58,8 @@ export interface MirroredState {
 
 export interface Settings {
   readonly config: Config;
+  /** The secret that signs messages in the WAL. During a change, it is not yet the configured one. */
+  readonly signingSecret: string;
   readonly tls: ListenerTls | undefined;
   /** All nodes that store data, which excludes witnesses. */
   readonly nodes: readonly NodeId[];

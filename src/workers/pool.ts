@@ -117,6 +117,11 @@ export class WorkerPool implements Listener {
     this.#state.renew(this.#settings(tls));
   }
 
+  /** Gives the workers the current settings, and keeps their certificate. */
+  renewSettings(): void {
+    this.#state.renew(this.#options.settings());
+  }
+
   /** Invalidates the workers' caches if the node's state has changed. Called after each event that the node handles. */
   progressed(): void {
     this.#state.refresh();

@@ -1,7 +1,10 @@
 /** Two nodes and a referee in Redis. The tests kill each of the three, suspend it, or erase its state. */
+import { readFileSync, writeFileSync } from 'node:fs';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
+import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { reloadCommand } from '../../src/cli/reload.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { has } from '../support/programs.ts';
@@ -148,6 +151,17 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     await write(1);
     await redis.ask('CONFIG', 'SET', 'appendfsync', 'always');
     for (const node of [1, 2]) await votes(node);
+  });
+
+  it("still votes after a change of the cluster's secret", { timeout: 300_000 }, async () => {
+    const lines: string[] = [];
+    for (const node of [1, 2]) {
+      const { config } = new PlaygroundDirectory(cluster.dir).node(node);
+      writeFileSync(config, readFileSync(config, 'utf8').replace(/secret: .*/, 'secret: the secret after a change'));
+      await reloadCommand((line) => lines.push(line)).parseAsync(['--config', config], { from: 'user' });
+    }
+    expect(lines.at(-1)).toBe('Nothing is left to do.');
+    await without(2, async (survivor) => void (await goesOn(survivor)));
   });
 
   it('decides which half goes on when the nodes cannot reach each other', { timeout: 300_000 }, async () => {

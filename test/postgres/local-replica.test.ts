@@ -14,6 +14,7 @@ import type { SafetyNames } from '../../src/sql/names.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { onlySecret } from '../support/secrets.ts';
 
 const NODE = nodeId(1);
 /** The replica decodes only transactions whose gid has this epoch. */
@@ -46,7 +47,7 @@ describe('the local PostgreSQL', () => {
       database: {
         node: NODE,
         server: { host: postgres.host, port: postgres.port, user: 'postgres' },
-        secret: 'secret',
+        secrets: onlySecret('secret'),
         stride: 16,
         apply: { sessions: 1, statementCache: 10 },
         committers: 1,

@@ -17,6 +17,7 @@ import type { ConnectionOptions } from '../../src/postgres/connection.ts';
 import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { onlySecret } from '../support/secrets.ts';
 
 export interface PairOptions {
   readonly originBin?: string | undefined;
@@ -147,7 +148,7 @@ export class ReplicationPair {
       statusInterval: 200,
       needsReplacement: (relations) => relations > maxRelations,
       streams: spool,
-      secret: 'none is held here',
+      secrets: onlySecret('none is held here'),
       positionAfter: () => Promise.resolve(undefined),
       subtransactions: subtransactionsOf({
         ask: async <Row extends pg.QueryResultRow>(sql: string | pg.QueryConfig, values?: unknown[]) => {

@@ -16,6 +16,7 @@ import { nodesCommand } from '../../src/cli/nodes.ts';
 import type { Print } from '../../src/cli/progress.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { restoreCommand } from '../../src/cli/restore.ts';
+import { secretCommand } from '../../src/cli/secret.ts';
 import { DataDirectory } from '../../src/reclone/data-directory.ts';
 import { program } from './cluster.ts';
 import { freePort } from './free-ports.ts';
@@ -35,6 +36,7 @@ const WITHIN: Partial<Record<string, (print: Print) => Command>> = {
   backup: backupCommand,
   restore: restoreCommand,
   reload: reloadCommand,
+  secret: secretCommand,
 };
 /** The first port of each machine, reserved because the machine may not be listening yet. */
 const taken: number[] = [];

@@ -1,7 +1,6 @@
 import type { BackupDescription } from '../../backup/description.ts';
 import { isPostdated } from '../../backup/time-target.ts';
-import type { WalEvent } from '../../backup/wal-events.ts';
-import type { DdlStatement } from '../../catalog/ddl-message.ts';
+import type { WalEvent, WalStatement } from '../../backup/wal-events.ts';
 import type { Print } from '../progress.ts';
 
 /** The maximum number of characters to print of each statement. */
@@ -15,6 +14,7 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
     );
   line(backup.entries.after, new Date(backup.takenAt), `end of the backup of node ${backup.node}`);
   let last: { readonly index: number; readonly time: Date } | undefined;
+  let hasUnverified = false;
   for (const event of events) {
     if (event.kind === 'point') line(event.index, event.time, `restore point ${event.name}`);
     if (event.kind !== 'entry') continue;
@@ -22,17 +22,26 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
     // statement, the operator chooses a --to-time just before the printed time. If that time were too late, the restore
     // would include the statement.
     const time = isPostdated(event) ? event.committedAt : event.time;
-    for (const text of event.statements.flatMap(shown)) line(event.index, time, text);
+    for (const statement of event.statements)
+      for (const text of shown(statement)) {
+        line(event.index, time, statement.isVerified ? text : `(unverified) ${text}`);
+        hasUnverified ||= !statement.isVerified;
+      }
     if (event.index > (last?.index ?? 0)) last = { index: event.index, time };
   }
   if (last !== undefined) line(last.index, last.time, 'last commit in the WAL');
+  if (hasUnverified)
+    print(
+      '(unverified): not signed with a cluster.secret that this node has had. A restore does not need that secret.',
+    );
+  print(`Statements that ran inside functions or DO blocks on node ${backup.node} are not listed.`);
 }
 
 /**
  * Returns the text to list for a schema statement, or nothing if the proxy generated the statement. The exception is
  * the proxy's call that queues a job: for it, the client's original statement is listed, such as DROP DATABASE.
  */
-function shown({ own, statement }: DdlStatement): string[] {
+function shown({ own, statement }: WalStatement): string[] {
   if (own !== true) return [statement];
   if (!statement.includes('multimaster.order_job(')) return [];
   return [/"statement":"(.*)","role":/.exec(statement)?.[1] ?? statement];

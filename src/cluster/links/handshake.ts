@@ -10,7 +10,8 @@ import type { PresentedLog, LogRegression } from '../identity/peer-logs.ts';
  * message is a line of JSON:
  *
  * 1. The dialler sends this hello.
- * 2. The acceptor sends a challenge and its own proof.
+ * 2. The acceptor sends a challenge and its own proof. If it has several secrets, it sends a proof for each, and the
+ *    dialler chooses one.
  * 3. The dialler sends its proof, and the name and last index of its decision log.
  * 4. If the acceptor knows that this log has lost entries, it sends an objection and disconnects.
  *
@@ -44,6 +45,9 @@ const PROTOCOL = 1;
 const MAX_LINE = 4096;
 /** The `role` with which the listening node signs its report that the connecting node's log has lost entries. */
 const OBJECTOR = 'objector';
+
+/** The limit on the proofs in one line, which must stay below MAX_LINE. */
+const MAX_PROOFS = 40;
 
 function proof(secret: string, role: string, hello: Hello, challenge: string): string {
   const text = [role, hello.protocol, hello.cluster, hello.node, hello.to, hello.kind, hello.nonce, challenge].join(
@@ -137,6 +141,8 @@ export interface Greeting {
    */
   readonly hello: Hello;
   readonly challenge: string;
+  /** The secret that both nodes have proved to know. */
+  readonly secret: string;
 }
 
 /** The TLS support of the connecting node. `begin` is called if the peer accepts its offer of TLS. */
@@ -151,7 +157,7 @@ export interface DiallerTls {
  */
 export async function greet(
   socket: Socket,
-  secret: string,
+  secrets: string | readonly string[],
   identity: Omit<Hello, 'nonce' | 'protocol'>,
   ownLog: () => PresentedLog,
   tls?: DiallerTls,
@@ -162,15 +168,20 @@ export async function greet(
   const answer = readRecord(await readLine(socket));
   const { refused } = answer;
   if (refused !== undefined) throw new Error(`refused by node ${identity.to}: ${asText(refused)}`);
-  if (tls !== undefined && answer['tls'] === true) return greet(await tls.begin(socket), secret, identity, ownLog);
+  if (tls !== undefined && answer['tls'] === true) return greet(await tls.begin(socket), secrets, identity, ownLog);
   if (tls?.isRequired === true)
     throw new Error(`node ${identity.to} does not use TLS for its peers, which peer_tls.mode requires here`);
   const challenge = asText(answer['challenge'] ?? '');
-  if (!sameProof(answer['proof'], proof(secret, 'acceptor', hello, challenge))) {
+  const proofs: unknown[] = [answer['proof'], answer['proofs']].flat();
+  const secret = [secrets].flat().find((one) => {
+    const expected = proof(one, 'acceptor', hello, challenge);
+    return proofs.some((given) => sameProof(given, expected));
+  });
+  if (secret === undefined) {
     throw new Error(`node ${identity.to} does not know this cluster's secret`);
   }
   socket.write(`${JSON.stringify({ proof: proof(secret, 'dialler', hello, challenge), log: ownLog() })}\n`);
-  return { socket, hello, challenge };
+  return { socket, hello, challenge, secret };
 }
 
 /**
@@ -192,17 +203,18 @@ export async function readObjection(
 /**
  * Runs the listening node's side of the handshake.
  *
+ * - `secretsFor` is the secret, or returns the secrets of which the peer must know one.
  * - `check` returns the reason to refuse the peer, if there is one.
  * - `logCheckFor` returns a function that validates the peer's decision log. Older proxies describe no log.
  * - If `hasTls` is set and the peer offers TLS, the result is undefined. The caller must start TLS and call again.
  */
 export async function receive(
   socket: Socket,
-  secret: string,
+  secretsFor: string | ((hello: Hello) => readonly string[]),
   check: (hello: Hello) => string | undefined,
   logCheckFor: (hello: Hello) => (shown: PresentedLog | undefined) => LogRegression | undefined,
   hasTls = false,
-): Promise<{ readonly hello: Hello; readonly log: PresentedLog | undefined } | undefined> {
+): Promise<(Greeting & { readonly log: PresentedLog | undefined }) | undefined> {
   const parsed = readRecord(await readLine(socket));
   const hello = parsed as unknown as Hello;
   if (hasTls && hello.tls === true) {
@@ -219,9 +231,12 @@ export async function receive(
   // peer would appear to have lost entries.
   const checkLog = logCheckFor(hello);
   const challenge = randomBytes(16).toString('hex');
-  socket.write(`${JSON.stringify({ challenge, proof: proof(secret, 'acceptor', hello, challenge) })}\n`);
+  const secrets = typeof secretsFor === 'string' ? [secretsFor] : secretsFor(hello).slice(0, MAX_PROOFS);
+  const [first, ...proofs] = secrets.map((one) => proof(one, 'acceptor', hello, challenge));
+  socket.write(`${JSON.stringify({ challenge, proof: first, ...(proofs.length > 0 && { proofs }) })}\n`);
   const { proof: given, log } = readRecord(await readLine(socket));
-  if (!sameProof(given, proof(secret, 'dialler', hello, challenge))) {
+  const secret = secrets.find((one) => sameProof(given, proof(one, 'dialler', hello, challenge)));
+  if (secret === undefined) {
     socket.end();
     throw new Error(`node ${hello.node} at ${socket.remoteAddress} does not know this cluster's secret`);
   }
@@ -234,7 +249,7 @@ export async function receive(
     socket.end(`${JSON.stringify({ refused, had, proof: own })}\n`);
     throw new Error(refused);
   }
-  return { hello, log };
+  return { socket, hello, challenge, secret, log };
 }
 
 const otherProtocol = (protocol: unknown): string =>

@@ -8,6 +8,7 @@ import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import { FrameWriter } from './frames.ts';
 import { greet, HANDSHAKE_TIMEOUT, readObjection, type Greeting, type LinkKind } from './handshake.ts';
+import type { LinkSecrets } from './link-secrets.ts';
 import type { LinkTls } from './link-tls.ts';
 import type { PeerTraffic } from './traffic.ts';
 
@@ -31,7 +32,7 @@ export interface OutgoingLinkOptions {
   readonly cluster: string;
   /** The random ID of this process. */
   readonly run: string;
-  readonly secret: string;
+  readonly secrets: LinkSecrets;
   /** The peers' addresses. They are looked up at each connection attempt, because a reload can change them. */
   readonly peers: ReadonlyMap<NodeId, Address>;
   readonly keepalive: KeepaliveSettings;
@@ -161,19 +162,19 @@ export class OutgoingLink {
   }
 
   #handshake(socket: net.Socket): Promise<Greeting> {
-    const { self, cluster, run, secret, ownLog, tls } = this.#options;
+    const { self, cluster, run, secrets, ownLog, tls } = this.#options;
     const hello = { cluster, node: self, to: this.#peer, kind: this.#kind, run };
     const offer = tls && { isRequired: tls.isRequired, begin: (plain: net.Socket) => tls.begin(plain, this.#peer) };
-    return greet(socket, secret, hello, ownLog, offer);
+    return greet(socket, secrets.keyring.accepted, hello, ownLog, offer);
   }
 
   #onAuthenticated(greeting: Greeting): void {
     const { socket } = greeting;
-    if (this.#isStopped || socket.destroyed) return;
+    if (this.#isStopped || !this.#options.secrets.add(greeting)) return;
     if (socket instanceof TLSSocket) this.#useTls(socket);
     else this.#protection = UNENCRYPTED;
     // Listen for a report that this node's log has lost entries. This read also notices when the peer disconnects.
-    readObjection(socket, this.#options.secret, greeting).then(
+    readObjection(socket, greeting.secret, greeting).then(
       ({ had, reason }) => {
         socket.destroy(new Error(reason));
         this.#options.onWentBack(had, reason);

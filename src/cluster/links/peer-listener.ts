@@ -7,6 +7,7 @@ import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
 import { SUPERSEDED, type PeerLogs, type PresentedLog, type LogRegression } from '../identity/peer-logs.ts';
 import { HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
 import type { IncomingLinks } from './incoming-links.ts';
+import type { LinkSecrets } from './link-secrets.ts';
 import type { LinkTls } from './link-tls.ts';
 
 export interface PeerListenerOptions {
@@ -14,7 +15,7 @@ export interface PeerListenerOptions {
   readonly cluster: string;
   /** Former names of the cluster. A node that connects under one of them is fenced. */
   readonly supersedes?: readonly string[] | undefined;
-  readonly secret: string;
+  readonly secrets: LinkSecrets;
   readonly peers: Pick<ReadonlySet<NodeId>, 'has'>;
   readonly keepalive: KeepaliveSettings;
   readonly log: Logger;
@@ -64,7 +65,7 @@ export class PeerListener {
 
   /** Authenticates a new connection. If the connection switches to TLS, this runs again with the TLS socket. */
   #onConnection(socket: net.Socket): void {
-    const { log, secret, peerLogs } = this.#options;
+    const { log, secrets, peerLogs } = this.#options;
     this.#sockets.add(socket);
     const timer = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT);
     socket.once('close', () => {
@@ -75,11 +76,13 @@ export class PeerListener {
     const logCheckFor = (hello: Hello) =>
       this.#isFenced(hello) ? () => this.#fence(hello) : peerLogs.checkerFor(hello.node as NodeId);
     const tls = socket instanceof TLSSocket ? undefined : this.#tls;
-    receive(socket, secret, (hello) => this.#refusal(hello, socket), logCheckFor, tls !== undefined).then(
+    // A fenced node may have a former secret. Its handshake always ends with a refusal, so it gains no link.
+    const secretsFor = (hello: Hello) => secrets.keyring[this.#isFenced(hello) ? 'known' : 'accepted'];
+    receive(socket, secretsFor, (hello) => this.#refusal(hello, socket), logCheckFor, tls !== undefined).then(
       (peer) => {
         clearTimeout(timer);
         if (peer === undefined) tls?.accept(socket);
-        else this.#onAuthenticated(socket, peer.hello, peer.log);
+        else if (secrets.add(peer)) this.#onAuthenticated(socket, peer.hello, peer.log);
       },
       (error: unknown) => {
         // Do not log connections that sent nothing, such as those of "pgmm check" and of port monitors.

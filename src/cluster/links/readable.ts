@@ -254,6 +254,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
   committed: { index: count },
   memories: { known: founders },
   memory: { asker: text, memory, confirmed: founders.nullable() },
+  secrets: { reports: z.array(text).max(2) },
   'let-in': { memory: text },
   'read-index': { id: count },
   'read-index-is': { id: count, index: count.optional() },

@@ -16,6 +16,9 @@ export const GROUPED_NOTIFICATIONS_SINCE = 14;
  */
 export const ESCAPES_SINCE = 13;
 
+/** The first version in which nodes report their secrets to each other (docs/internals/secrets.md). */
+export const SECRET_CHANGES_SINCE = 15;
+
 /** The first version in which a node rejects changes that have no checksum (commit/checksum.ts). */
 export const CHECKSUMS_SINCE = 12;
 

@@ -40,7 +40,8 @@ export interface RefereeStatus {
 export interface RefereeOptions {
   readonly self: NodeId;
   readonly other: NodeId;
-  readonly cluster: { readonly name: string; readonly secret: string };
+  /** `secrets` returns the secret in use, followed by all others that the cluster is known to have had. */
+  readonly cluster: { readonly name: string; readonly secrets: () => readonly string[] };
   readonly server: RefereeServer;
   /** The directory of `referee.json`, this node's record of the referee's state. */
   readonly directory: string;
@@ -80,7 +81,7 @@ export class Referee {
   readonly #options: RefereeOptions;
   readonly #file: RefereeRecordFile;
   readonly #key: string;
-  readonly #owner: string;
+  #owner: string;
   #seen: RefereeRecord;
   #active: Active | undefined;
   #status: RefereeStatus;
@@ -98,18 +99,13 @@ export class Referee {
   #wake: () => void = () => undefined;
 
   constructor(options: RefereeOptions) {
-    const { cluster, self, other, server, directory } = options;
+    const { cluster, server, directory } = options;
     this.#options = options;
     this.#file = new RefereeRecordFile(directory);
     this.#seen = this.#file.current;
     this.#position = new RefereePosition(PEER_SILENCE * options.electionTimeout);
     this.#key = `pgmm:${cluster.name}:referee`;
-    const nodes = [self, other].sort((a, b) => a - b).join();
-    // The owner token distinguishes this cluster from another cluster of the same name.
-    this.#owner = createHmac('sha256', cluster.secret)
-      .update(`referee ${cluster.name} ${nodes}`)
-      .digest('hex')
-      .slice(0, 32);
+    this.#owner = this.#owners()[0];
     this.#status = { server: nameOf(server.url), state: 'connecting', problem: null };
   }
 
@@ -250,10 +246,28 @@ export class Referee {
     }
   }
 
+  /** Returns an owner token for each secret. It distinguishes this cluster from another cluster of the same name. */
+  #owners(): string[] {
+    const { cluster, self, other } = this.#options;
+    const text = `referee ${cluster.name} ${[self, other].sort((a, b) => a - b).join()}`;
+    return cluster.secrets().map((secret) => createHmac('sha256', secret).update(text).digest('hex').slice(0, 32));
+  }
+
+  /** Reads the referee's state, which keeps the owner token of the secret under which it was created. */
+  async #readState(connection: RefereeConnection): Promise<FoundReferee> {
+    const owners = this.#owners();
+    for (const owner of new Set([this.#owner, ...owners])) {
+      const { verdict, found } = await connection.run(this.#key, owner, { op: 'look' });
+      if (verdict === 'foreign') continue;
+      this.#owner = found.id === null ? owners[0] : owner;
+      return found;
+    }
+    throw new RefereeRefused(this.#foreign());
+  }
+
   async #runSetup(connection: RefereeConnection): Promise<void> {
     for (let n = 0; n < MAX_STEPS; n++) {
-      const { verdict, found } = await connection.run(this.#key, this.#owner, { op: 'look' });
-      if (verdict === 'foreign') throw new RefereeRefused(this.#foreign());
+      const found = await this.#readState(connection);
       const step = nextStep(this.#isKeeper, this.#seen, found);
       // Stop using the referee before its state is reinitialized. The new state starts from this node's log position.
       // If answers from the old state still counted, they could commit entries beyond that position.

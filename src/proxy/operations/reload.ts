@@ -1,6 +1,8 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { NeedsOperator } from '../../admin/invitation.ts';
+import type { SecretProgress } from '../../cluster/secrets/progress.ts';
+import type { SecretChange } from '../../cluster/secrets/secret-change.ts';
 import { changesBetween, type Change } from '../../config/changes.ts';
 import { readText } from '../../config/file-text.ts';
 import { loadConfig } from '../../config/load.ts';
@@ -29,6 +31,8 @@ export interface ReloadRequest {
    * configuration file.
    */
   readonly about?: { readonly node: NodeId; readonly leaves: boolean };
+  /** If set, the proxy only reports or finishes a change of the cluster's secret, and does not read the file. */
+  readonly secret?: 'show' | 'finish' | 'force';
 }
 
 /** The result of a reload. It lists settings by name only, because some values are secret. */
@@ -44,6 +48,8 @@ export interface ReloadAnswer {
    * omit this field.
    */
   readonly objection?: string | null;
+  /** The answer to a request about the cluster's secret. Older proxies omit this field. */
+  readonly secret?: SecretProgress;
 }
 
 export interface ReloaderOptions {
@@ -53,6 +59,8 @@ export interface ReloaderOptions {
   readonly log: Logger;
   /** Returns why the given node cannot be added to the running cluster, or removed from it; undefined if it can. */
   readonly objection: (node: NodeId, leaves: boolean) => string | undefined;
+  /** Returns undefined until the proxy has started. */
+  readonly secrets: () => SecretChange | undefined;
   /** Called after a reload has been applied. */
   readonly reloaded: () => void;
 }
@@ -71,7 +79,7 @@ export class Reloader {
     const { config, log } = this.#options;
     try {
       const request = this.#takeRequest();
-      const answer = this.#reload(request);
+      const answer = request?.secret === undefined ? this.#reload(request) : this.#answerAboutSecret(request);
       await config.postgres[PASSWORDS]?.flushed();
       if (request !== undefined) await replaceDurably(join(config.dataDir, RELOAD_ANSWER), JSON.stringify(answer));
     } catch (error) {
@@ -115,6 +123,33 @@ export class Reloader {
     }
   }
 
+  get #secrets(): SecretChange {
+    const secrets = this.#options.secrets();
+    if (secrets === undefined) throw new Error('the proxy has not started yet');
+    return secrets;
+  }
+
+  #answerAboutSecret({ id, secret }: ReloadRequest): ReloadAnswer {
+    const answer = { id, applied: [], afterRestart: [], problems: [] };
+    try {
+      if (secret !== 'show') this.#secrets.finish(secret === 'force');
+      return { ...answer, secret: this.#secrets.progress };
+    } catch (error) {
+      return { ...answer, problems: [(error as Error).message] };
+    }
+  }
+
+  /** This must be the last step that can refuse a reload, because it takes effect unless it throws. */
+  #beginSecretChange(changes: readonly Change[], dryRun: boolean): void {
+    const secret = changes.find(({ setting }) => setting === 'cluster.secret')?.value;
+    try {
+      if (typeof secret === 'string') this.#secrets.begin(secret, dryRun);
+    } catch (error) {
+      const { message } = error as Error;
+      throw new Error(`${this.#options.file}: cluster.secret: cannot be changed now: ${message}`, { cause: error });
+    }
+  }
+
   #takeRequest(): ReloadRequest | undefined {
     const path = join(this.#options.config.dataDir, RELOAD_REQUEST);
     try {
@@ -137,6 +172,7 @@ export class Reloader {
     let changes: Change[];
     try {
       changes = this.#withNodeChange(readChanges(config, file));
+      this.#beginSecretChange(changes, dryRun);
     } catch (error) {
       const problems = (error as Error).message.split('\n');
       for (const problem of problems) log.error(`the configuration was not changed: ${problem}`);

@@ -1,6 +1,7 @@
 import { DdlMessages, replayStatements, type DdlStatement } from '../../catalog/ddl-message.ts';
 import { readNestedStatement } from '../../catalog/nested-statement.ts';
 import { SequenceMessages } from '../../catalog/sequence-message.ts';
+import { withAnySecret, type SignatureSecrets } from '../../catalog/signature.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { withoutRows } from '../../sql/without-rows.ts';
@@ -13,25 +14,28 @@ import type { ReplayedDdl } from './replay-context.ts';
  * so each must be signed by a proxy of this cluster.
  */
 export class SignedStatements {
-  readonly #ddl: DdlMessages;
-  readonly #sequences: SequenceMessages;
+  readonly #secrets: SignatureSecrets;
   readonly #onOwn: (gid: Gid, statement: string) => void;
   readonly #onAllocation: ((gid: Gid, sequences: readonly string[]) => void) | undefined;
 
   /** `onOwn` is called for DDL that a proxy issued itself, and `onAllocation` for each message about sequences. */
   constructor(
-    secret: string,
+    secrets: SignatureSecrets,
     onOwn: (gid: Gid, statement: string) => void,
     onAllocation?: (gid: Gid, sequences: readonly string[]) => void,
   ) {
     this.#onAllocation = onAllocation;
-    this.#ddl = new DdlMessages(secret);
-    this.#sequences = new SequenceMessages(secret);
+    this.#secrets = secrets;
     this.#onOwn = onOwn;
   }
 
-  ddl(gid: Gid, content: Buffer, ordinal: number): ReplayedDdl {
-    const ddl = this.#ddl.decode(content, gid, ordinal);
+  #secretsFor(gid: Gid, isDecided: boolean): readonly string[] {
+    return isDecided ? this.#secrets.known : this.#secrets.forUndecided(gid);
+  }
+
+  ddl(gid: Gid, content: Buffer, ordinal: number, isDecided: boolean): ReplayedDdl {
+    const secrets = this.#secretsFor(gid, isDecided);
+    const ddl = withAnySecret(secrets, (secret) => new DdlMessages(secret).decode(content, gid, ordinal));
     if (ddl !== undefined) {
       if (ddl.own === true) this.#onOwn(gid, ddl.statement);
       return replayed(ddl);
@@ -47,11 +51,12 @@ export class SignedStatements {
    */
   nestedDdl(gid: Gid, body: Buffer, ordinal: number): ReplayedDdl & { readonly message: Buffer } {
     const ddl = readNestedStatement(body.toString());
-    return { ...replayed(ddl), message: Buffer.from(this.#ddl.encode(gid, ordinal, ddl)) };
+    return { ...replayed(ddl), message: Buffer.from(new DdlMessages(this.#secrets.signing).encode(gid, ordinal, ddl)) };
   }
 
-  sequences(gid: Gid, content: Buffer, mayRefuse: boolean): readonly string[] {
-    const replay = this.#sequences.replay(content, gid, mayRefuse);
+  sequences(gid: Gid, content: Buffer, isDecided: boolean): readonly string[] {
+    const secrets = this.#secretsFor(gid, isDecided);
+    const replay = withAnySecret(secrets, (secret) => new SequenceMessages(secret).replay(content, gid, !isDecided));
     if (replay !== undefined) {
       this.#onAllocation?.(gid, replay.sequences);
       return replay.statements;

@@ -1,3 +1,4 @@
+import { withAnySecret, type SignatureSecrets } from '../../catalog/signature.ts';
 import { decodeUnprepared } from '../../catalog/unprepared-message.ts';
 import type { Checksum } from '../../commit/checksum.ts';
 import { UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
@@ -88,8 +89,8 @@ export interface DecoderOptions extends WalsenderOptions {
   /** The store that `handlers.changes` appends to. The decoder creates, truncates and renames its entries. */
   readonly streams: StreamStore;
   readonly subtransactions: Subtransactions;
-  /** The cluster's secret, which verifies the signed message that ends an unprepared transaction. */
-  readonly secret: string;
+  /** The secrets that verify the signed message that ends an unprepared transaction. */
+  readonly secrets: SignatureSecrets;
   /** Whether to restart the walsender now to free its memory; see walsender-replacement.ts. */
   readonly needsReplacement: (relations: number, received: Lsn) => boolean;
   /** Whether the walsender omits most keepalives, so that `received` can lag by a status interval. */
@@ -401,8 +402,19 @@ export class Decoder {
 
   /** Handles the signed message that follows the last change of an unprepared transaction. */
   #onUnprepared(streamed: Streamed, message: Buffer): void {
-    const gid = decodeUnprepared(this.#options.secret, streamed.xid, readLogicalMessage(message).content);
-    if (gid === undefined || this.#streamed.end(streamed.xid) === undefined) return;
+    const { secrets } = this.#options;
+    const { content } = readLogicalMessage(message);
+    const decode = (secret: string): Gid | undefined => decodeUnprepared(secret, streamed.xid, content);
+    const gid = withAnySecret(secrets.known, decode);
+    if (gid === undefined) return;
+    const isSignedWith = (some: readonly string[]): boolean => withAnySecret(some, decode) !== undefined;
+    // Any role can emit this message, so a former secret counts only for a commit that was in progress at the change.
+    if (!isSignedWith(secrets.accepted) && !(isSignedWith(secrets.forUndecided(gid)) && this.#wants(gid))) {
+      // WAL from before the change can be decoded again after a crash, and must not be reported as a bypass.
+      streamed.hasOrigin = true;
+      return;
+    }
+    if (this.#streamed.end(streamed.xid) === undefined) return;
     const position = readLsn(message, 2);
     this.#complete(streamed, gid, { from: position, end: position, held: true });
   }

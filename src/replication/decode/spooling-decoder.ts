@@ -23,7 +23,7 @@ import { notStreamed, positionAfter, undecodable } from './undecodable.ts';
 import { replacementTest } from './walsender-replacement.ts';
 
 /** Most of these options are passed on from DatabaseReplicaOptions. */
-export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secret'> {
+export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secrets'> {
   readonly connection: ConnectionOptions;
   readonly slot: string;
   readonly control: ControlClient;
@@ -72,7 +72,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     streams: spool,
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),
-    secret: options.secret,
+    secrets: options.secrets,
     onLargeStream: options.onLargeStream,
     handlers: {
       wants: (gid) => own.wants(gid, key),

@@ -57,8 +57,8 @@ export class ServedState {
     return now;
   }
 
-  renew(settings: Settings): void {
-    this.#settings = settings;
+  renew(settings: Partial<Settings>): void {
+    this.#settings = { ...this.#settings, ...settings };
     this.#changed();
   }
 

@@ -51,6 +51,7 @@ const CONTROL: readonly PeerMessage[] = [
   { t: 'committed', index },
   { t: 'memories', known: [[one, 'm']] },
   { t: 'memory', asker: 'm', memory: { name: 'n', counts: true, founders: null }, confirmed: [[one, 'm']] },
+  { t: 'secrets', reports: ['r'] },
   { t: 'let-in', memory: 'm' },
   { t: 'read-index', id: 1 },
   { t: 'read-index-is', id: 1, index: undefined },

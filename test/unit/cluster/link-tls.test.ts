@@ -2,6 +2,7 @@ import { copyFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import pino from 'pino';
+import { LinkSecrets } from '../../../src/cluster/links/link-secrets.ts';
 import { LINK_TLS, ownCertificateProblem } from '../../../src/cluster/links/link-tls.ts';
 import { PeerLinks } from '../../../src/cluster/links/peer-links.ts';
 import { PeerLogs } from '../../../src/cluster/identity/peer-logs.ts';
@@ -12,6 +13,7 @@ import { TestAuthority, type CertificateFiles } from '../../support/certificates
 import { freePort } from '../../support/free-ports.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
+import { onlySecret } from '../../support/secrets.ts';
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const KEEPALIVE = { idle: 10_000, interval: 1000, count: 3, userTimeout: 10_000 };
@@ -53,7 +55,7 @@ async function pair(): Promise<(self: NodeId, mode: Mode, own: CertificateFiles)
     const links = new PeerLinks({
       self,
       cluster: 'test',
-      secret: 'secret',
+      secrets: new LinkSecrets(onlySecret('secret')),
       listen: peers.get(self)!,
       peers,
       keepalive: KEEPALIVE,

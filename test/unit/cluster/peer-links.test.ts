@@ -2,12 +2,14 @@ import net from 'node:net';
 import { once } from 'node:events';
 import pino from 'pino';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { LinkSecrets } from '../../../src/cluster/links/link-secrets.ts';
 import { greet, receive, type LinkKind } from '../../../src/cluster/links/handshake.ts';
 import { PeerLinks, type Address } from '../../../src/cluster/links/peer-links.ts';
 import { PeerLogs, type PresentedLog } from '../../../src/cluster/identity/peer-logs.ts';
 import { nodeId, logIndex, type Gid, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
 import { freePort } from '../../support/free-ports.ts';
 import { waitFor } from '../../support/wait-for.ts';
+import { onlySecret } from '../../support/secrets.ts';
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const KEEPALIVE = { idle: 10_000, interval: 1000, count: 3, userTimeout: 10_000 };
@@ -47,7 +49,7 @@ describe('the links between two nodes', () => {
       const links = new PeerLinks({
         self: nodeId(self),
         cluster: 'test',
-        secret,
+        secrets: new LinkSecrets(onlySecret(secret)),
         listen,
         peers,
         keepalive: KEEPALIVE,

@@ -36,7 +36,7 @@ describe('changes of the configuration', () => {
       cluster: { name: 'c', secret: 'y'.repeat(16) },
     });
     expect(reportedChanges(configured(), next)).toEqual({
-      'cluster.secret': 'restart',
+      'cluster.secret': 'reload',
       'heartbeat.timeout': 'restart',
       'log.level': 'reload',
       'session.max_connections': 'reload',

@@ -1,0 +1,107 @@
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { z } from 'zod';
+import type { SignatureSecrets } from '../../catalog/signature.ts';
+import { parseGid } from '../../commit/gid.ts';
+import { replaceDurablySync } from '../../runtime/durable-file.ts';
+import type { Gid, NodeId } from '../../runtime/ids.ts';
+import { readStateFile } from '../../runtime/state-file.ts';
+
+const FILE = 'secrets.json';
+const SCHEMA = z.object({
+  /** The configured secret and, during a change, the secret that it replaces. */
+  accepted: z.array(z.string()).min(1).max(2),
+  /** Every secret that may have signed a message in the WAL, the newest first. */
+  known: z.array(z.string()),
+});
+type Stored = z.infer<typeof SCHEMA>;
+
+/** For each former secret, the highest clock in the gids that a node's running proxy may have signed with it. */
+export type SigningLimits = ReadonlyMap<string, number>;
+
+const distinct = (...lists: (readonly string[])[]): string[] => [...new Set(lists.flat())];
+
+function readStored(dataDir: string): Stored | undefined {
+  try {
+    return readStateFile(join(dataDir, FILE), SCHEMA);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== undefined) throw error;
+    throw new Error(`${(error as Error).message}; delete it, because the other nodes have the former secrets too`, {
+      cause: error,
+    });
+  }
+}
+
+/** Returns the configured secret, and the former secrets that the proxy has recorded in `dataDir`. */
+export const knownSecrets = (dataDir: string, secret: string): readonly string[] =>
+  distinct([secret], readStored(dataDir)?.known ?? []);
+
+/**
+ * The cluster's secrets on this node, which persist in `data_dir`; see docs/internals/secrets.md. A method that cannot
+ * write the file throws, and changes nothing.
+ */
+export class Keyring implements SignatureSecrets {
+  readonly #path: string;
+  readonly #limits = new Map<NodeId, SigningLimits>();
+  #stored: Stored;
+
+  /** Resumes an unfinished change to the configured `secret`. Any other recorded secret is retired at once. */
+  constructor(dataDir: string, secret: string) {
+    this.#path = join(dataDir, FILE);
+    this.#stored = readStored(dataDir) ?? { accepted: [], known: [] };
+    if (this.accepted.at(0) !== secret) this.accept([secret]);
+  }
+
+  get accepted(): readonly string[] {
+    return this.#stored.accepted;
+  }
+
+  get known(): readonly string[] {
+    return distinct(this.accepted, this.#stored.known);
+  }
+
+  /** The known secrets other than the configured one. */
+  get former(): readonly string[] {
+    return this.known.slice(1);
+  }
+
+  get isChanging(): boolean {
+    return this.accepted.length > 1;
+  }
+
+  /** During a change this is the old secret, because some node may not have the new one yet. */
+  get signing(): string {
+    return this.accepted[this.accepted.length - 1];
+  }
+
+  /** Returns the secrets that would be accepted after a reload that sets `cluster.secret` to `secret`. */
+  acceptedAfterReload(secret: string): readonly string[] {
+    return distinct([secret, this.signing]);
+  }
+
+  accept(accepted: readonly string[]): void {
+    this.#save({ accepted: [...accepted], known: distinct(accepted.slice(-1), this.#stored.known) });
+  }
+
+  /** Records former secrets that a peer has sent. */
+  learn(secrets: readonly string[]): void {
+    this.#save({ ...this.#stored, known: distinct(this.#stored.known, secrets) });
+  }
+
+  setLimits(node: NodeId, limits: SigningLimits): void {
+    this.#limits.set(node, limits);
+  }
+
+  forUndecided(gid: Gid): readonly string[] {
+    const parts = parseGid(gid);
+    if (parts === undefined) return this.accepted;
+    const limits = [...(this.#limits.get(parts.node) ?? [])];
+    return [...this.accepted, ...limits.filter(([, limit]) => parts.clock <= limit).map(([secret]) => secret)];
+  }
+
+  #save(next: Stored): void {
+    if (isDeepStrictEqual(next, this.#stored)) return;
+    replaceDurablySync(this.#path, JSON.stringify(next));
+    this.#stored = next;
+  }
+}
