@@ -19,6 +19,7 @@ export function advise(status: ClusterStatus): string[] {
     ...adviseDifferences(status),
     ...adviseDrift(status),
     ...adviseUpgrade(status),
+    ...(status.secretChange === undefined ? [] : [`A change of the secret is unfinished: ${status.secretChange}.`]),
   ];
 }
 
