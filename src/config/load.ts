@@ -156,11 +156,13 @@ function resolveConfig(
   complain: (complaint: SettingProblem) => void,
 ): Config {
   const at = (path: string): string => resolve(folder, path);
+  const unreadable = new Set<string>();
   const read = (path: readonly PropertyKey[], name: string): string => {
     try {
       return readSecret(at(name)).replace(/\r?\n$/, '');
     } catch (error) {
       complain({ path, message: `expected a readable file: ${reason(error)}` });
+      unreadable.add(name);
       return '';
     }
   };
@@ -172,7 +174,12 @@ function resolveConfig(
   const { secret, secret_file: secretFile, supersedes } = config.cluster;
   const { password_file: passwordFile, ...postgres } = config.postgres;
   const clusterSecret = secretFile === undefined ? secret : read(['cluster', 'secret_file'], secretFile);
-  if (secretFile !== undefined && clusterSecret !== undefined && clusterSecret !== '' && clusterSecret.length < 16) {
+  if (
+    secretFile !== undefined &&
+    clusterSecret !== undefined &&
+    !unreadable.has(secretFile) &&
+    clusterSecret.length < 16
+  ) {
     complain({ path: ['cluster', 'secret_file'], message: 'expected a file with at least 16 characters' });
   }
   const { referee: refereeInFile, ...others } = config;

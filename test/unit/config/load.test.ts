@@ -208,6 +208,11 @@ session:
     expect(problemsOf(MINIMAL.replace(from, to))[0]).toContain(`pgmm.yaml:${problem}`);
   });
 
+  it('refuses an empty secret_file', () => {
+    const text = MINIMAL.replace('secret: 0123456789abcdef', 'secret_file: s');
+    expect(() => parseConfig(text, 'pgmm.yaml', () => '\n')).toThrow('expected a file with at least 16 characters');
+  });
+
   it('reports files that cannot be read at the setting that names them', () => {
     expect(problemsOf(MINIMAL.replace('secret: 0123456789abcdef', 'secret_file: /nowhere/s'))[0]).toMatch(
       /^pgmm\.yaml:2:36: cluster\.secret_file: expected a readable file: no such file/,
