@@ -105,7 +105,7 @@ export function forgetBypasses(directory: string): void {
   rmSync(join(directory, FILE), { force: true });
 }
 
-function replaceFile(path: string, text: string): void {
+export function replaceFile(path: string, text: string): void {
   const file = openSync(`${path}.new`, 'w', 0o600);
   try {
     writeFileSync(file, `${text}\n`);

@@ -9,7 +9,7 @@ import type { UnseenWal } from '../replication/slots/slots.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { RecordSource } from '../replication/apply/pieces.ts';
-import { formatLsn, type Gid, type LogIndex, type NodeId } from '../runtime/ids.ts';
+import { formatLsn, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { BypassRecord } from './bypass-record.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
@@ -17,6 +17,7 @@ import type { ClientCommits, CommitObserver } from './clients/client-commits.ts'
 import type { NodeEffect } from './core/types.ts';
 import { toReport } from './error-reports.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
+import type { EarlyWrites } from './early-writes.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { CloneReceiver, LocalNode, PeerSender, Replica } from './ports.ts';
 import { RemoteChanges } from './remote-changes.ts';
@@ -38,6 +39,7 @@ export interface LocalDataOptions {
   readonly checkJobs: (database: string) => void;
   /** Called when the sequence blocks of a database may have changed. */
   readonly checkSequences: (database: string, sequences?: readonly string[]) => void;
+  readonly earlyWrites: Pick<EarlyWrites, 'accept'>;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
   readonly cloneClient: CloneReceiver;
@@ -283,7 +285,13 @@ export class LocalData implements ReplicaEvents {
     this.#options.node().step({ type: 'abort', gid, error: toReport(error) });
   }
 
-  bypass(database: string, xid: number, relations: readonly string[]): void {
+  bypass(database: string, xid: number, tables: readonly string[], end: Lsn): void {
+    const write = { database, xid, tables, at: new Date().toISOString() };
+    if (!this.#options.earlyWrites.accept(write, end)) this.reportBypass(database, xid, tables);
+  }
+
+  /** Raises the alarm for a write that bypassed the proxy, and that another node may lack. */
+  reportBypass(database: string, xid: number, relations: readonly string[]): void {
     const { bypasses, observer, log } = this.#options;
     bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() });
     observer.bypassed(database);

@@ -5,6 +5,7 @@ import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { BypassRecord } from '../cluster/bypass-record.ts';
+import type { EarlyWrites } from '../cluster/early-writes.ts';
 import { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import { connect } from '../postgres/connect.ts';
@@ -65,7 +66,7 @@ import { createJobs, createSubscriptions, localServer, victimRegistry } from './
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
 import { createNode, createObserver, createReporter } from './node-parts.ts';
-import { createCloneServer, createRecloner } from './reclone-parts.ts';
+import { createCloneServer, createEarlyWrites, createRecloner } from './reclone-parts.ts';
 import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
 import { Databases } from './databases.ts';
@@ -98,6 +99,7 @@ export class Proxy {
   readonly #cloneServer: CloneServer;
   readonly #recloner: Recloner;
   readonly #bypasses: BypassRecord;
+  readonly #earlyWrites: EarlyWrites;
   readonly #accessCheck: HbaAccessCheck;
   readonly #maintenance: Maintenance;
   readonly #listener: Listener;
@@ -225,9 +227,10 @@ export class Proxy {
     const conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
     const reporter = createReporter(config, log, this.#raft, this.#databases);
     const observer = createObserver(this.#metrics, conflicts, reporter);
+    this.#earlyWrites = createEarlyWrites(config, log, { node: () => this.#node, data: () => data });
     const data = this.#createLocalData({ history, cloneClient, observer });
     this.#replica = this.#createReplica(spool, victims, data);
-    this.#cloneServer = createCloneServer(config, this.#replica, this.#databases);
+    this.#cloneServer = createCloneServer(config, this.#replica, this.#databases, this.#earlyWrites);
     const { node, commits } = createNode(config, {
       lastIndex: lastIndexOf(restored),
       raft: this.#raft,
@@ -367,6 +370,7 @@ export class Proxy {
       this.#maintenance.poll();
       if (this.#maintenance.drainingSince !== null) this.#node.step({ type: 'lease-yield' });
       this.#nodes.poll();
+      this.#earlyWrites.poll();
       // Send this node's status report to the peers in the same tick as the maintenance check above. When `pgmm
       // maintenance` sees the new state on this node, the report has then already been sent.
       this.#status.reports.publish();
@@ -410,6 +414,7 @@ export class Proxy {
       links: this.#links,
       fetchTimeout: this.#config.member.voteTimeout,
       bypasses: this.#bypasses,
+      earlyWrites: this.#earlyWrites,
       needed: () => this.#recloner.copyIndex,
       log: this.#log,
     });

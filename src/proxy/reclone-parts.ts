@@ -10,6 +10,8 @@ import { Recloner } from '../reclone/recloner.ts';
 import { placeTablespaces, type OwnPlaces } from '../reclone/tablespace-places.ts';
 import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
+import { EarlyWrites } from '../cluster/early-writes.ts';
+import type { LocalData } from '../cluster/local-data.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { connect } from '../postgres/connect.ts';
@@ -25,6 +27,7 @@ import { LogicalCopy } from '../reclone/logical-copy/logical-copy.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import type { LibpqEnvironment } from '../reclone/logical-copy/schema-dump.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
+import { parseLsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
@@ -45,11 +48,38 @@ export interface RecloneParts {
   readonly complete: () => void;
 }
 
+export function createEarlyWrites(
+  config: Config,
+  log: Logger,
+  { node, data }: { readonly node: () => ClusterNode; readonly data: () => LocalData },
+): EarlyWrites {
+  return new EarlyWrites({
+    directory: config.dataDir,
+    startsAlone: otherNodes(config).length === 0,
+    hasOtherMember: () => otherNodes(config).some((id) => node().core.logState.members.has(id)),
+    flushed: async () => {
+      const server = await ServerConnection.connect(ownServer(config));
+      const [[position]] = await server
+        .query('SELECT pg_catalog.pg_current_wal_flush_lsn()')
+        .finally(() => server.end());
+      return parseLsn(position ?? '0/0');
+    },
+    report: ({ database, xid, tables }) => data().reportBypass(database, xid, tables),
+    log,
+  });
+}
+
 /** Creates the server that sends physical or logical copies of this node's data to other nodes. */
-export function createCloneServer(config: Config, replica: LocalReplica, databases: Databases): CloneServer {
+export function createCloneServer(
+  config: Config,
+  replica: LocalReplica,
+  databases: Databases,
+  earlyWrites: EarlyWrites,
+): CloneServer {
   const server = localServer(config);
   const { node, reclone } = config;
   return new CloneServer(async ({ method = 'physical', major, architecture, databases: wanted = [], all }) => {
+    await earlyWrites.beforeCopy();
     if (method === 'physical') {
       if (architecture !== undefined && architecture !== process.arch)
         throw new IncompatibleServer(`it runs on ${process.arch}, and a physical copy for ${architecture} is needed`);

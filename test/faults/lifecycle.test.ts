@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -83,11 +83,20 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
 
   it('grows by join', async () => {
     await expect(two.pgmm('join', ...member, ...two.options)).rejects.toThrow('requires peer_tls');
+    await one.values('INSERT INTO p VALUES (1)', DIRECT);
     await enter(two, [], 'join');
     expect(loadConfig(two.config).session).toMatchObject({ drainTimeout: 60_000, readmissionTimeout: 5000 });
     writeFileSync(two.config, readFileSync(two.config, 'utf8').replace('  join: automatic', '  join: manual'));
     await two.pgmm('reload');
     await enter(three, [two], 'join');
+  });
+
+  it('reports a direct write only if a copy lacks it', async () => {
+    const hasAlarm = (): boolean => existsSync(join(one.dataDir, 'bypasses.json'));
+    expect(await three.values('TABLE p')).toEqual([1]);
+    expect(hasAlarm()).toBe(false);
+    await one.values('UPDATE p SET n = n', DIRECT);
+    await waitFor('the write is recorded', hasAlarm);
   });
 
   it('takes another machine in the place of one that died', async () => {

@@ -1,6 +1,7 @@
 import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { forgetBypasses } from '../../cluster/bypass-record.ts';
+import { forgetFirstCopy } from '../../cluster/early-writes.ts';
 import { IdentityFile, validatePostgres, newIdentity } from '../../cluster/identity/identity.ts';
 import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
@@ -69,6 +70,7 @@ export async function adoptLocked(config: Config, lostLog: boolean, dryRun = fal
       forgetBypasses(config.dataDir);
       forgetSlots(config.dataDir);
     }
+    await forgetFirstCopy(config.dataDir);
     await client.ask('BEGIN');
     await client.ask('SET LOCAL session_replication_role = replica');
     await markPostgres(client, marked.mark);

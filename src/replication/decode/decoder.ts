@@ -66,8 +66,8 @@ interface DecoderHandlers {
    * - `held` is true for an unprepared transaction, which is still open (docs/internals/unprepared.md).
    */
   prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
-  /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy. */
-  bypass(xid: number, relations: readonly string[]): void;
+  /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy, and committed at `end`. */
+  bypass(xid: number, relations: readonly string[], end: Lsn): void;
   /** The transaction has text without an exact UTF-8 equivalent, which postgres/encoding/codec.ts has escaped. */
   escapes(gid: Gid): void;
   /**
@@ -263,7 +263,7 @@ export class Decoder {
     const { handlers } = this.#options;
     const changed = new Set([...this.#records.end(), UNKNOWN_TABLES]);
     handlers.undecodable(error, xid, this.#gid);
-    if (this.#plain?.hasOrigin === false) handlers.bypass(xid, [...changed]);
+    if (this.#plain?.hasOrigin === false) handlers.bypass(xid, [...changed], end);
     if (this.#externalGid !== undefined) this.#externalPrepared.set(this.#externalGid, changed);
     this.#current = this.#gid = this.#plain = this.#externalGid = undefined;
     this.#advance(end);
@@ -336,7 +336,7 @@ export class Decoder {
         this.#onStreamPrepare(bytes, at);
         return this.#advance(readLsn(bytes, at + 10));
       case Message.streamCommit:
-        this.#onStreamCommit(readStreamXid(bytes, at));
+        this.#onStreamCommit(readStreamXid(bytes, at), readLsn(bytes, at + 14));
         return this.#advance(readLsn(bytes, at + 14));
       case Message.beginPrepare:
         return this.#onBeginPrepare(bytes, at);
@@ -344,13 +344,13 @@ export class Decoder {
         this.#onPrepare();
         return this.#advance(readLsn(bytes, at + 10));
       case Message.commit:
-        this.#onCommit();
+        this.#onCommit(readLsn(bytes, at + 10));
         return this.#advance(readLsn(bytes, at + 10));
       case Message.commitPrepared:
-        this.#onExternalEnd(readCommitPrepared(bytes, at), true);
+        this.#onExternalEnd(readCommitPrepared(bytes, at), true, readLsn(bytes, at + 10));
         return this.#advance(readLsn(bytes, at + 10));
       case Message.rollbackPrepared:
-        this.#onExternalEnd(readRollbackPrepared(bytes, at), false);
+        this.#onExternalEnd(readRollbackPrepared(bytes, at), false, readLsn(bytes, at + 10));
         return this.#advance(readLsn(bytes, at + 10));
       case Message.begin:
         this.#bytes = 0;
@@ -473,13 +473,13 @@ export class Decoder {
     handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
   }
 
-  #onStreamCommit(xid: number): void {
+  #onStreamCommit(xid: number, end: Lsn): void {
     const streamed = this.#streamed.end(xid);
     if (streamed === undefined) return;
     const changed = streamed.records.end();
     this.#records.copyRelationsFrom(streamed.records);
     this.#options.streams.release(streamed.name);
-    if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed]);
+    if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed], end);
   }
 
   /** Counts decoded bytes, and calls `handlers.decoding` at intervals. Returns whether it made that call. */
@@ -536,19 +536,19 @@ export class Decoder {
   }
 
   /** Handles the end of a transaction that was prepared outside the proxy. It counts as a bypass only if it commits. */
-  #onExternalEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean): void {
+  #onExternalEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean, end: Lsn): void {
     const changed = this.#externalPrepared.get(gid);
     if (changed === undefined) return;
     this.#externalPrepared.delete(gid);
-    if (committed) this.#options.handlers.bypass(xid, [...changed]);
+    if (committed) this.#options.handlers.bypass(xid, [...changed], end);
   }
 
-  #onCommit(): void {
+  #onCommit(end: Lsn): void {
     const plain = this.#plain;
     this.#plain = this.#current = undefined;
     if (plain === undefined) return;
     const changed = this.#records.end();
-    if (!plain.hasOrigin && changed.size > 0) this.#options.handlers.bypass(plain.xid, [...changed]);
+    if (!plain.hasOrigin && changed.size > 0) this.#options.handlers.bypass(plain.xid, [...changed], end);
   }
 
   #onLogicalMessage(bytes: Buffer, at: number, end: number): void {

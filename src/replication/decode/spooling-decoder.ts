@@ -106,7 +106,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         spool.append(gid, checksumRecord(gid, checksum));
         own.onDecoded(gid, key, spool.complete(gid));
       },
-      bypass: (xid, relations) => events.bypass(connection.database, xid, relations),
+      bypass: (xid, relations, end) => events.bypass(connection.database, xid, relations, end),
       ...refusals(options),
       closed,
     },

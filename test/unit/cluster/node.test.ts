@@ -87,6 +87,7 @@ function setUp({ isBulkUp = true } = {}) {
       fetchTimeout: 1000,
       history: unused,
       cloneClient: unused,
+      earlyWrites: unused,
       catchUp: unused,
       commits: unused,
       observer: unused,
