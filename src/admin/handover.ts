@@ -1,4 +1,5 @@
 import { createCipheriv, createDecipheriv, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import type { CopiedSettings } from '../config/copied-settings.ts';
 import type { NamedValues } from '../postgres/server-profile.ts';
 
 /** The confidential data that a member sends, encrypted, to a new node that has a join token. */
@@ -7,6 +8,8 @@ export interface Handover {
   readonly settings: NamedValues;
   /** The lines of pg_hba.conf for TCP connections. */
   readonly hostLines: readonly string[];
+  /** The member's pgmm settings. Witnesses and older proxies omit this field. */
+  readonly proxySettings?: CopiedSettings;
 }
 
 export interface SealedHandover {

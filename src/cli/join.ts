@@ -12,7 +12,7 @@ import { confirmDroppedSlots, dropSlotsOption } from './drop-slots.ts';
 import { nodeEntry } from './init/config-text.ts';
 import { addMachineOptions, postgresOf } from './init/options.ts';
 import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
-import { fetchJoinInfo, entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
+import { fetchJoinInfo, entryInFile, joiningConfig, type JoinInfo, type JoinOptions } from './join/config.ts';
 import { introduce, NodeListChanged, Unavailable } from './join/members.ts';
 import { startProxy, watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
@@ -20,6 +20,7 @@ import { commandText } from '../runtime/command-text.ts';
 import { loadConfig } from '../config/load.ts';
 import { fitToServer } from './init/fit.ts';
 import { alignServer } from './join/server.ts';
+import { differingSettings, withCopiedSettings } from './join/settings.ts';
 import { retireNode } from './join/superseded.ts';
 import { forceOption, refuseToAbandonQuorum } from './quorum.ts';
 import { requireRoot } from './service.ts';
@@ -84,12 +85,9 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     const written = joiningConfig(options, welcome!, replaces);
     const permission = { alters: alterSystem && !dryRun, editsRules: start && !dryRun, print };
     await alignServer(postgresOf(options), welcome!, permission);
-    return await fitToServer(written, postgresOf(options));
+    return withCopiedSettings(await fitToServer(written, postgresOf(options)), welcome!.proxySettings ?? {}, print);
   });
-  if (welcome?.invitation.offersTls === true && config.listen.tls === undefined)
-    print(`warning: the cluster offers TLS to clients, but this node does not: set listen.tls in ${file}`);
-  if (welcome?.invitation.usesProxyProtocol === true && config.listen.proxyProtocolFrom === undefined)
-    print(`warning: the cluster uses the PROXY protocol: set listen.proxy_protocol_from in ${file}`);
+  if (welcome !== undefined) warnOfDifferences(config, welcome, file, print);
   if (node !== undefined && Number(node) !== config.node)
     throw new Error(`${file} belongs to node ${config.node}, not to node ${node}`);
   if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);
@@ -137,6 +135,19 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);
+}
+
+function warnOfDifferences(config: Config, { invitation, proxySettings }: JoinInfo, file: string, print: Print): void {
+  if (invitation.offersTls === true && config.listen.tls === undefined)
+    print(`warning: the cluster offers TLS to clients, but this node does not: set listen.tls in ${file}`);
+  if (invitation.usesProxyProtocol === true && config.listen.proxyProtocolFrom === undefined)
+    print(`warning: the cluster uses the PROXY protocol: set listen.proxy_protocol_from in ${file}`);
+  if (proxySettings === undefined)
+    print(
+      `warning: a witness or an older proxy sends no settings such as access: compare ${file} with a member's file`,
+    );
+  const differing = differingSettings(config, proxySettings ?? {});
+  if (differing.length > 0) print(`warning: ${file} differs from the member's settings in ${differing.join(', ')}`);
 }
 
 /**

@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { Command } from 'commander';
 import { Invitations } from '../admin/invitation.ts';
+import { copiedSettings } from '../config/copied-settings.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { PASSWORDS } from '../config/own-passwords.ts';
 import { isWitness, type Config } from '../config/schema.ts';
@@ -98,7 +99,9 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       objection: (node, leaves) =>
         proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves),
     });
-    const readSetup = isWitness(config) ? undefined : () => readServerSetup(config);
+    const readSetup = isWitness(config)
+      ? undefined
+      : async () => ({ ...(await readServerSetup(config)), proxySettings: copiedSettings(config) });
     const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup);
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));

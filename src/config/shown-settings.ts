@@ -25,14 +25,15 @@ export function shownSettings(config: Config): readonly ShownSetting[] {
   return Object.entries(TAKES_EFFECT)
     .filter(([name]) => !HIDDEN.some((pattern) => pattern.test(name)))
     .flatMap(([name, change]) => {
-      const value = valueOf(config, name);
+      const value = settingValue(config, name);
       return value === undefined
         ? []
         : [{ name, value: typeof value === 'string' ? value : JSON.stringify(value), change }];
     });
 }
 
-function valueOf(config: Config, name: string): unknown {
+/** Returns the running value of the setting that has the full name `name` in the file. */
+export function settingValue(config: Config, name: string): unknown {
   let value: unknown = config;
   for (const part of name.split('.')) {
     const key = part.replaceAll(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());

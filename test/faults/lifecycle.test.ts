@@ -83,6 +83,11 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
 
   it('grows by join', async () => {
     await expect(two.pgmm('join', ...member, ...two.options)).rejects.toThrow('requires peer_tls');
+    writeFileSync(
+      one.config,
+      readFileSync(one.config, 'utf8').replace(/^listen:/m, '$&\n  proxy_protocol_from: [127.0.0.9]'),
+    );
+    await one.pgmm('reload');
     await one.values('INSERT INTO p VALUES (1)', DIRECT);
     await enter(two, [], 'join');
     expect(loadConfig(two.config).session).toMatchObject({ drainTimeout: 60_000, readmissionTimeout: 5000 });
@@ -103,6 +108,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await three.values('INSERT INTO t DEFAULT VALUES');
     await three.stopProxy('SIGKILL');
     await enter(spare, [one, two], 'replace', '--node', '3');
+    for (const { config } of [two, spare]) expect(loadConfig(config).listen.proxyProtocolFrom).toEqual(['127.0.0.9']);
     await spare.values('INSERT INTO t DEFAULT VALUES');
   });
 
