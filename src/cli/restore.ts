@@ -19,7 +19,9 @@ import { examineServer, recover, stageBackup, type Restoration, type ServerContr
 import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
 import { configOption } from './config-option.ts';
 import { commandText } from '../runtime/command-text.ts';
-import { findDebianServer } from './debian-server.ts';
+import { findDebianServer } from '../runtime/debian-server.ts';
+import { returnToUnit } from '../runtime/server-unit.ts';
+import { startPostgres } from './service.ts';
 import { refuseToLoseCommits } from './restore/newer-data.ts';
 
 interface Options extends Partial<ServerControl>, WitnessOptions {
@@ -105,14 +107,18 @@ async function restore(config: Config, restoration: Restoration, options: Option
     return;
   }
   const release = lockDirectory(dataDir);
+  let isStaged = false;
   try {
     await stageBackup(config, restoration, () => state.begin(), print);
+    isStaged = true;
     await recover(config, restoration, print);
     await prepareNewCluster(config, restoration, print);
     print(`the former decision log is in ${await putLogAside(dataDir)}`);
     await rewriteConfig(options.config, renamed);
     await state.finish();
   } finally {
+    const problem = isStaged ? await returnToUnit(server.dataDirectory, startPostgres) : undefined;
+    if (problem !== undefined) print(`warning: ${problem}`);
     release();
   }
   print(`node ${node} is restored ${outcome}`);

@@ -5,6 +5,7 @@ import { dirname, join, relative } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { readProc } from '../runtime/proc.ts';
+import { findServerWithUnit, isUnitBusy } from '../runtime/server-unit.ts';
 import type { Manifest } from './base-backup/manifest.ts';
 import type { Tablespace } from './base-backup/tablespaces.ts';
 import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
@@ -175,7 +176,10 @@ export class DataDirectory {
   async #stop(command: string): Promise<void> {
     if ((await this.#postmaster()) === undefined) return;
     await shell(command);
-    for (let waited = 0; (await this.#postmaster()) !== undefined; waited += 100) {
+    const server = await findServerWithUnit(this.path);
+    const isStopping = async (): Promise<boolean> =>
+      (await this.isServerRunning()) || (server !== undefined && (await isUnitBusy(server)));
+    for (let waited = 0; await isStopping(); waited += 100) {
       if (waited >= COMMAND_TIMEOUT)
         throw new Error(`PostgreSQL still runs in ${this.path} after reclone.stop: ${command}`);
       await sleep(100);

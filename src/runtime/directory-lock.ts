@@ -42,7 +42,8 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
   const candidate = `${path}.${process.pid}`;
   rmSync(candidate, { force: true });
   try {
-    writeFileSync(candidate, own, { flag: 'wx', mode: 0o600 });
+    // The proxy must be able to read a lock file that an interrupted command of root has left.
+    writeFileSync(candidate, own, { flag: 'wx', mode: 0o644 });
     const candidates = readdirSync(directory).filter((name) => name.startsWith(`${FILE}.`));
     // Check the lock file last, because another process may meanwhile rename its candidate file to the lock file.
     for (const name of [...candidates, FILE]) refuseOtherHolder(directory, name);

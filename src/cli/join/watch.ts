@@ -7,8 +7,9 @@ import type { Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
 import { tryAskOwnStatus } from '../status/ask.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
+import { findServerWithUnit } from '../../runtime/server-unit.ts';
 import { poll } from '../dev/poll.ts';
-import { controlService } from '../service.ts';
+import { controlService, startPostgres } from '../service.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
 const POLL_INTERVAL_MS = 1000;
@@ -34,10 +35,14 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
   let lastPrinted = '';
   let printedAt = performance.now();
+  let wasRequested = false;
   for (;;) {
     const isRequested = existsSync(join(config.dataDir, REQUEST_FILE));
     const status = await tryAskOwnStatus(config);
+    wasRequested ||= isRequested;
     if (!isRequested && status?.reclone === null) {
+      if (wasRequested) await startAfterCopy(config);
+      wasRequested = false;
       const { node, writable, maintenance, reasons } = status;
       if (writable) {
         print(`node ${node} is a member, and accepts writes`);
@@ -60,6 +65,12 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
     }
     await sleep(POLL_INTERVAL_MS);
   }
+}
+
+/** Starts PostgreSQL if the proxy, which lacks the privilege to start its unit, has stopped it after a physical copy. */
+async function startAfterCopy({ reclone: { dataDirectory } }: Config): Promise<void> {
+  const server = dataDirectory === undefined ? undefined : await findServerWithUnit(dataDirectory);
+  if (server?.isRunning === false) await startPostgres(server);
 }
 
 function describe({ reasons, reclone, catchUp }: ClusterStatus): string {

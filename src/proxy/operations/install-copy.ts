@@ -12,6 +12,7 @@ import { dropFormer, swapDatabases } from '../../reclone/logical-copy/swap.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { returnToUnit } from '../../runtime/server-unit.ts';
 import { ownSequences, adoptLocked } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
@@ -39,10 +40,15 @@ async function installDirectory(config: Config, log: Logger): Promise<void> {
   if (!(await data.isInstallPending())) return data.discardCopy();
   log.info({ directory: data.path }, 'installing the copy of the data');
   await saveSequencePositions(config, log);
-  const old = await data.install({ stop, start }, keepOld, new Date());
-  if (old !== undefined) log.warn(`the former data is in ${old}`);
-  await whenReady(() => adopt(config, log));
-  await data.finishInstall();
+  try {
+    const old = await data.install({ stop, start }, keepOld, new Date());
+    if (old !== undefined) log.warn(`the former data is in ${old}`);
+    await whenReady(() => adopt(config, log));
+    await data.finishInstall();
+  } finally {
+    const problem = await returnToUnit(data.path);
+    if (problem !== undefined) log.error(problem);
+  }
 }
 
 /** Installs a logical copy. The copy's state file in `data_dir` determines which steps remain. */
