@@ -99,7 +99,7 @@ export class EarlyWrites {
   }
 }
 
-/** Deletes the LSN of the first copy. A server whose data was replaced or rolled back can write below that LSN again. */
+/** Deletes the LSN of the first copy. A server whose data was replaced or rolled back can reuse lower LSNs. */
 export async function forgetFirstCopy(directory: string): Promise<void> {
   const path = join(directory, FILE);
   if (readStateFile(path, FILE_SCHEMA)?.copiedUpTo !== null) await removeDurably(path);

@@ -67,7 +67,7 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
   }
 }
 
-/** Starts PostgreSQL if the proxy, which lacks the privilege to start its unit, has stopped it after a physical copy. */
+/** Starts PostgreSQL if the proxy, which may not start its unit, has stopped it after a physical copy. */
 async function startAfterCopy({ reclone: { dataDirectory } }: Config): Promise<void> {
   const server = dataDirectory === undefined ? undefined : await findServerWithUnit(dataDirectory);
   if (server?.isRunning === false) await startPostgres(server);
