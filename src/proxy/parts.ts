@@ -125,12 +125,13 @@ export interface LinkParts {
   readonly onLogRegressed: (had: LogIndex, reason: string) => void;
 }
 
-function linkTls(config: Config, log: Logger): LinkTlsOptions | undefined {
+/** Returns the TLS settings for the peer port. `report` is called if changed certificate files are unusable. */
+export function linkTls(config: Config, report: (problem: string) => void): LinkTlsOptions | undefined {
   const { peerTls } = config;
   if (peerTls === undefined) return undefined;
   return {
     isRequired: peerTls.mode === 'require',
-    files: new TlsFiles(peerTlsFiles(peerTls), LINK_TLS, (problem) => log.error(problem)),
+    files: new TlsFiles(peerTlsFiles(peerTls), LINK_TLS, report),
     nameOf: (id) => {
       const node = config.nodes.find((one) => one.id === id);
       return node === undefined ? '' : certificateName(node);
@@ -149,11 +150,12 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     listen: peerListen,
     peers: new Map(nodes.map(({ id, peer }) => [id, peer])),
     keepalive,
-    tls: linkTls(config, log),
+    tls: linkTls(config, (problem) => log.error(problem)),
     silence: heartbeat.timeout * 2,
     log,
     peerLogs,
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),
+    version: () => node().core.logState.version,
     onWentBack: onLogRegressed,
     onMessage: (from, message) => {
       // Ignore Raft messages from a peer that this node cannot answer. A leader that gets no answers stops sending

@@ -24,7 +24,8 @@ export interface Hello {
   readonly node: number;
   /** The node that the sender intends to reach, so that a wrong address is detected immediately. */
   readonly to: number;
-  readonly kind: LinkKind;
+  /** For `command`, see command-links.ts. */
+  readonly kind: LinkKind | 'command';
   readonly nonce: string;
   /** The random ID of the sender's process. Older proxies send none. */
   readonly run?: string;
@@ -89,7 +90,7 @@ function invalidField({
   if (typeof cluster !== 'string') return 'cluster';
   if (!isCount(node)) return 'node';
   if (!isCount(to)) return 'to';
-  if (kind !== 'control' && kind !== 'bulk') return 'kind';
+  if (kind !== 'control' && kind !== 'bulk' && kind !== 'command') return 'kind';
   if (typeof nonce !== 'string') return 'nonce';
   return run === undefined || typeof run === 'string' ? undefined : 'run';
 }
@@ -159,7 +160,7 @@ export async function greet(
   socket: Socket,
   secrets: string | readonly string[],
   identity: Omit<Hello, 'nonce' | 'protocol'>,
-  ownLog: () => PresentedLog,
+  ownLog: () => PresentedLog | undefined,
   tls?: DiallerTls,
 ): Promise<Greeting> {
   const nonce = randomBytes(16).toString('hex');

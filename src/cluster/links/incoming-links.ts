@@ -35,7 +35,7 @@ export class IncomingLinks {
     this.#traffic = traffic;
   }
 
-  add(socket: Socket, { node, kind, run }: Hello): void {
+  add(socket: Socket, { node, run }: Hello, kind: LinkKind): void {
     const peer = node as NodeId;
     if (kind === 'control') {
       socket.setTimeout(this.#options.silence, () => socket.destroy());

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
+import { CommandLinks } from './command-links.ts';
 import type { LinkKind } from './handshake.ts';
 import { IncomingLinks, type IncomingLinksOptions } from './incoming-links.ts';
 import { LinkTls, type LinkTlsOptions } from './link-tls.ts';
@@ -18,6 +19,8 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   readonly tls?: LinkTlsOptions | undefined;
   /** Returns the current state of this node's decision log. */
   readonly ownLog: () => PresentedLog;
+  /** Returns the protocol version that the cluster has reached. Without it, no command is relayed. */
+  readonly version?: () => number;
   /** Called when this node has connected to the peer, and can send messages to it. */
   onUp(peer: NodeId): void;
   onDown(peer: NodeId): void;
@@ -39,6 +42,7 @@ const CERTIFICATE_CHECK_INTERVAL = 1000;
  */
 export class PeerLinks {
   readonly traffic = new PeerTraffic();
+  readonly commands: CommandLinks;
   readonly #options: PeerLinksOptions;
   readonly #outgoingOptions: OutgoingLinkOptions;
   readonly #outgoing = new Map<NodeId, Readonly<Record<LinkKind, OutgoingLink>>>();
@@ -51,8 +55,9 @@ export class PeerLinks {
     this.#options = options;
     this.#tls = options.tls && new LinkTls(options.tls);
     this.#incoming = new IncomingLinks(options, this.traffic);
-    this.#listener = new PeerListener(options, this.#tls, this.#incoming);
     this.#outgoingOptions = { ...options, run: randomUUID(), tls: this.#tls, traffic: this.traffic };
+    this.commands = new CommandLinks(this.#outgoingOptions, () => options.version?.() ?? 0);
+    this.#listener = new PeerListener(options, this.#tls, this.#incoming, this.commands);
     for (const peer of options.peers.keys()) if (peer !== options.self) this.#createLinks(peer);
   }
 

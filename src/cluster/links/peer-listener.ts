@@ -5,6 +5,7 @@ import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
 import { SUPERSEDED, type PeerLogs, type PresentedLog, type LogRegression } from '../identity/peer-logs.ts';
+import type { CommandLinks } from './command-links.ts';
 import { HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
 import type { IncomingLinks } from './incoming-links.ts';
 import type { LinkSecrets } from './link-secrets.ts';
@@ -33,15 +34,17 @@ export class PeerListener {
   readonly #options: PeerListenerOptions;
   readonly #tls: LinkTls | undefined;
   readonly #incoming: IncomingLinks;
+  readonly #commands: CommandLinks;
   readonly #server = net.createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
   readonly #sockets = new Set<net.Socket>();
   /** The refusal reasons already logged, by remote address. A successful handshake clears its address's entry. */
   readonly #loggedRefusals = new Map<string, Set<string>>();
 
-  constructor(options: PeerListenerOptions, tls: LinkTls | undefined, incoming: IncomingLinks) {
+  constructor(options: PeerListenerOptions, tls: LinkTls | undefined, incoming: IncomingLinks, commands: CommandLinks) {
     this.#options = options;
     this.#tls = tls;
     this.#incoming = incoming;
+    this.#commands = commands;
     tls?.onHandshake(
       (socket) => this.#onConnection(socket),
       (remote, reason) => this.#logRefusal(remote, reason),
@@ -106,7 +109,8 @@ export class PeerListener {
     // Record which decision log the peer has named in this handshake. Its later heartbeats can be attributed to that
     // log, because from now on they arrive only on this connection.
     if (hello.kind === 'control' && peerLog !== undefined) peerLogs.onHandshake(hello.node as NodeId, peerLog);
-    this.#incoming.add(socket, hello);
+    if (hello.kind === 'command') this.#commands.accept(socket, hello.node as NodeId);
+    else this.#incoming.add(socket, hello, hello.kind);
   }
 
   #refusal(hello: Hello, socket: net.Socket): string | undefined {
@@ -115,7 +119,7 @@ export class PeerListener {
     if (this.#isFenced(hello)) return undefined;
     if (hello.cluster !== cluster) return `this is cluster "${cluster}", not "${hello.cluster}"`;
     if (hello.to !== self) return `this is node ${self}, not node ${hello.to}`;
-    if (hello.node === self || !peers.has(hello.node as NodeId))
+    if (hello.node === self ? hello.kind !== 'command' : !peers.has(hello.node as NodeId))
       return `node ${hello.node} is not listed under "nodes" in the configuration`;
     return this.#tlsRefusal(hello, socket) ?? this.#duplicateRefusal(hello);
   }

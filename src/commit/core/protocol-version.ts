@@ -31,6 +31,9 @@ export const SCOPES_SINCE = 11;
  */
 export const MIGRATIONS_SINCE = 10;
 
+/** The first version in which a proxy relays commands to its peers (cluster/links/command-links.ts). */
+export const COMMANDS_SINCE = 15;
+
 /** The first version in which nodes compare their data in the background (comparison/comparison.ts). */
 export const COMPARISON_SINCE = 9;
 
