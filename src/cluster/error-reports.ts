@@ -1,5 +1,8 @@
+import { GENERATED_DIFFERS } from '../catalog/sql/constants.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { PgError } from '../runtime/errors.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import { DATA_DIFFERS } from '../replication/apply/transaction-replay.ts';
 
 export function toPgError({ sqlstate, message, detail, hint, fields }: ErrorReport): PgError {
   return new PgError(sqlstate, message, { detail, hint, ...(fields && { fields }) });
@@ -25,6 +28,21 @@ const FIELDS_WITHOUT_DATA = new Set('stcdnFLR');
 export function withoutHiddenData(report: ErrorReport): ErrorReport {
   const fields = Object.entries(report.fields ?? {}).filter(([code]) => FIELDS_WITHOUT_DATA.has(code));
   return { ...report, detail: keepsDetail(report) ? report.detail : undefined, fields: Object.fromEntries(fields) };
+}
+
+/** The errors by which a replay detects a difference: in rows or definitions, a missing object, or a computed value. */
+const DIFFERENCES = new Set(['XX001', '3D000', '42P01', '42703', GENERATED_DIFFERS]);
+
+/**
+ * Rewrites an error of `peer` for a client of `origin`, to whom "this node" would mean the origin. A difference names
+ * both nodes, because either can be the wrong one.
+ */
+export function withNodeNames(report: ErrorReport, peer: NodeId, origin: NodeId): ErrorReport {
+  const message = report.message.replace(/(?<=(does not exist|is not replicated) on )this node$/, `node ${peer}`);
+  if (!DIFFERENCES.has(report.sqlstate)) return { ...report, message };
+  const cause = report.detail === DATA_DIFFERS ? 'The data of these two nodes differs.' : (report.detail ?? '');
+  const detail = `Node ${peer} could not replay the transaction from node ${origin}. ${cause}`.trimEnd();
+  return { ...report, message, detail };
 }
 
 function keepsDetail({ sqlstate, detail = '', fields = {} }: ErrorReport): boolean {

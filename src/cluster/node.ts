@@ -27,7 +27,7 @@ import {
   type PeerMessage,
 } from './messages.ts';
 import type { Donor } from './donor.ts';
-import { withoutHiddenData } from './error-reports.ts';
+import { withNodeNames, withoutHiddenData } from './error-reports.ts';
 import { roleIn, type LocalData } from './local-data.ts';
 import type { Outcomes } from './clients/outcomes.ts';
 import type { LocalNode, PeerSender } from './ports.ts';
@@ -367,7 +367,7 @@ export class ClusterNode implements LocalNode {
   #refused(peer: NodeId, gid: Gid, error: ErrorReport): ErrorReport {
     if (error.sqlstate !== '40001')
       this.#options.log.info({ peer, gid, error }, 'a peer could not replay a transaction');
-    return withoutHiddenData(error);
+    return withNodeNames(withoutHiddenData(error), peer, this.#options.settings.self);
   }
 
   /** True if the peer's last heartbeat came from an older proxy, with security gaps that this one has closed. */

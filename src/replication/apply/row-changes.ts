@@ -1,5 +1,6 @@
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
+import { quote } from '../../runtime/sql-text.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
 import { BulkChanges } from './bulk/bulk-changes.ts';
 import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
@@ -119,14 +120,15 @@ export class RowChanges {
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
-    if (rows === 0) this.rowCountMismatch ??= `row to ${type} not found in table ${table.name}`;
-    if (rows > 1) this.rowCountMismatch ??= `${rows} rows instead of one to ${type} in table ${table.name}`;
+    if (rows === 0) this.rowCountMismatch ??= `row to ${type} not found in ${describeLookup(table)}`;
+    if (rows > 1) this.rowCountMismatch ??= `${rows} rows instead of one to ${type} in ${describeLookup(table)}`;
   }
 
   #sendMany(table: TableStatements, statement: Statement, rows: number, allRows: boolean): void {
     this.hasBulk = true;
     const check = (found: number) => {
-      if (found !== rows) this.rowCountMismatch ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
+      if (found !== rows)
+        this.rowCountMismatch ??= `${found} rows instead of ${rows} to change in ${describeLookup(table)}`;
     };
     const sink = this.#sinkFor(table, 'update');
     sink.once(USE_CUSTOM_PLANS);
@@ -148,6 +150,11 @@ export class RowChanges {
     this.deletes.flush();
     this.bulk?.flush();
   }
+}
+
+/** Names a table and the columns by which replay finds its rows. The client may have no right to read their values. */
+function describeLookup({ name, relation, keyColumns }: TableStatements): string {
+  return `table ${name}, by columns (${keyColumns.map((i) => quote(relation.columns[i].name)).join(', ')})`;
 }
 
 function writesAgain(table: string, writer: string): PgError {

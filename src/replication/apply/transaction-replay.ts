@@ -557,11 +557,14 @@ export class TransactionReplay {
 
 const asBytea = (content: Buffer): Buffer => Buffer.from(`\\x${content.toString('hex')}`);
 
+/** The origin recognizes this text, also from older proxies, and names the nodes (cluster/error-reports.ts). */
+export const DATA_DIFFERS = 'The data of this node differs from that of the node where the transaction ran.';
+
 /** Builds the error which reports that this node's data differs from the origin's. */
 export function divergence(what: string): PgError {
   return new PgError('XX001', `could not replay a transaction: ${what}`, {
-    detail: 'The data of this node differs from that of the node where the transaction ran.',
-    hint: 'Compare the nodes with "pgmm verify".',
+    detail: DATA_DIFFERS,
+    hint: 'Run "pgmm verify", which shows the differing rows on all nodes.',
   });
 }
 

@@ -193,8 +193,12 @@ BEGIN
     CONTINUE WHEN md5(here) IS NOT DISTINCT FROM one.hash;
     RAISE data_corrupted USING
       MESSAGE = format('could not replay a schema change: %s %s would differ between the nodes', one.kind, one.name),
-      DETAIL = CASE WHEN here IS NULL THEN 'Another node does not have the object.'
-        ELSE 'Another node has another definition.' END,
+      DETAIL = CASE WHEN here IS NULL THEN 'The replaying node does not have the object.'
+        ELSE concat('The replaying node has another definition', CASE one.kind WHEN 'relation' THEN (
+          SELECT ', with columns (' || string_agg(format('%I %s', a.attname, format_type(a.atttypid, a.atttypmod)),
+            ', ' ORDER BY a.attnum) || ')'
+          FROM pg_attribute a WHERE a.attrelid = to_regclass(one.name) AND a.attnum > 0 AND NOT a.attisdropped
+        ) END, '.') END,
       HINT = 'Either a function has changed the system catalogs without a schema statement, or a name meant a '
         'temporary object, or the nodes were different before. "pgmm verify" compares them.';
   END LOOP;
