@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline/promises';
 
 /** The minimum time between two progress lines. */
-const PRINT_INTERVAL_MS = 2000;
+export const PRINT_INTERVAL_MS = 2000;
 
 export type Print = (line: string) => void;
 

@@ -67,7 +67,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'nodes[].peer': "Where the other nodes reach this node's `peer_listen`.",
   'nodes[].certificate_name': "The name in the node's certificate, if it is not the host of `peer`.",
   'nodes[].witness': 'A witness has no PostgreSQL server and only votes.',
-  'nodes[].postgres': "Where `pgmm verify` and `pgmm check` reach the node's PostgreSQL server.",
+  'nodes[].postgres':
+    "Where `pgmm verify` and `pgmm check` reach the node's PostgreSQL server if its proxy cannot serve them.",
   'nodes[].client': "Where applications reach the node's `listen`. Shown in the status and in hints.",
 
   referee:

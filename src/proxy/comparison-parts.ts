@@ -5,7 +5,9 @@ import { COMPARISON_SINCE, ESCAPES_SINCE } from '../commit/core/protocol-version
 import { ChunkReader } from '../comparison/chunk-reader.ts';
 import { Comparison } from '../comparison/comparison.ts';
 import { PeerDigests } from '../comparison/peer-digests.ts';
+import { VERIFY_SERVICE, VerifyService } from '../comparison/verify/service.ts';
 import type { Config } from '../config/schema.ts';
+import { clientConfig } from '../postgres/client-config.ts';
 import { connect } from '../postgres/connect.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
@@ -48,5 +50,9 @@ export function createComparison(
       return [...members.keys()].filter((id) => id !== config.node && links.isUp(id));
     },
   });
+  links.commands.register(
+    VERIFY_SERVICE,
+    () => new VerifyService((name) => clientConfig(config.postgres, name), replica),
+  );
   return { comparison, digests };
 }

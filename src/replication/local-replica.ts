@@ -7,7 +7,7 @@ import type { PossibleLocks, UnpreparedTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/pieces.ts';
 import { BlockingBackends } from './apply/blocking-backends.ts';
-import { CommitPauses, type PausedRead } from './commit/commit-pauses.ts';
+import { CommitPauses, type PausedRead, type PausePoint } from './commit/commit-pauses.ts';
 import { Connector, type NewDatabaseOptions } from './databases/connector.ts';
 import type { DatabaseReplica, DatabaseReplicaOptions } from './database-replica.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
@@ -346,6 +346,7 @@ export class LocalReplica {
 
   #commit(entry: DueCommit): void {
     this.#databases.get(entry.database)?.onCommitting(entry.gid);
+    this.#pauses.beforeCommit(entry.index);
     this.#committer.commit(entry);
   }
 
@@ -510,6 +511,10 @@ export class LocalReplica {
   /** Runs `read` while commits are paused; see CommitPauses. */
   pauseCommits<T>(limit: number, read: () => Promise<T>): Promise<PausedRead<T>> {
     return this.#pauses.run(limit, read);
+  }
+
+  pauseCommitsAt<T>(point: PausePoint, limit: number, read: (index: LogIndex) => Promise<T>): Promise<T> {
+    return this.#pauses.runAt(point, limit, read);
   }
 
   // ---- Results from PostgreSQL

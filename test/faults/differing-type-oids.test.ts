@@ -3,6 +3,7 @@ import type { CheckResult } from '../../src/cli/check.ts';
 import { checkTypeOids } from '../../src/cli/check/type-oids.ts';
 import { targetsOfConfig, verify } from '../../src/cli/verify.ts';
 import { loadConfig } from '../../src/config/load.ts';
+import { freePort } from '../support/free-ports.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
 import { makeTempDir, ON_DISK, removeTempDir } from '../support/temp-dir.ts';
@@ -51,10 +52,13 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
   it.each([
     [1, 'ok'],
     [2, 'warning'],
-  ])('is checked as far as possible with the addresses of %i servers', async (known, status) => {
+  ])('is checked as far as possible without its proxy, with the addresses of %i servers', async (known, status) => {
     const config = loadConfig(all[0].config);
     const nodes = config.nodes.map((node) => (node.id <= known ? node : { ...node, postgres: undefined }));
-    const [checked] = await checkTypeOids({ ...config, nodes }, all[0].config);
+    const [throughProxy] = await checkTypeOids({ ...config, nodes }, all[0].config);
+    expect(throughProxy.cure).toContain('reclone');
+    const peerListen = { ...config.peerListen, port: await freePort() };
+    const [checked] = await checkTypeOids({ ...config, nodes, peerListen }, all[0].config);
     expect(checked.status).toBe(status);
     expect(checked.cure ?? '').not.toContain('reclone');
   });

@@ -152,10 +152,38 @@ describe('pgmm verify', () => {
     const { differences } = await run();
     const [nokey, t] = differences;
     expect(nokey.rows).toEqual([
-      { row: '(1,a)', counts: { [Object.keys(nokey.nodes)[0]]: 3, [Object.keys(nokey.nodes)[1]]: 2 } },
+      {
+        row: '(1,a)',
+        values: { x: '1', y: 'a' },
+        counts: { [Object.keys(nokey.nodes)[0]]: 3, [Object.keys(nokey.nodes)[1]]: 2 },
+      },
     ]);
+    expect(t).toMatchObject({ table: 'public.t', key: ['id'], columns: ['n'] });
     expect(t.rows).toHaveLength(2);
     expect(t.rows?.map(({ row }) => /275\.00|-1/.test(row))).toEqual([true, true]);
+  });
+
+  it("names differing columns beyond the shown text, without calling a user's cast", async () => {
+    for (const [at, client] of [a, b].entries())
+      await client.query(`CREATE FUNCTION fails(mood) RETURNS text LANGUAGE plpgsql AS $$BEGIN RAISE 'called'; END$$;
+        CREATE CAST (mood AS text) WITH FUNCTION fails(mood);
+        CREATE TABLE wide (t text COLLATE "POSIX", "H" int, m mood, v pair, PRIMARY KEY ("H") INCLUDE (v));
+        INSERT INTO wide VALUES (repeat('x', 1000000) || ${at}, 1, 'ok', ${at === 0 ? 'NULL' : `'(,)'`})`);
+    const { differences } = await run();
+    const rows = [null, '(,)'].map((v) => ({ values: { m: 'ok', v } }));
+    expect(differences).toMatchObject([{ key: ['"H"'], columns: ['t', 'v'], rows }]);
+    expect(JSON.stringify(differences).length).toBeLessThan(200_000);
+  });
+
+  it('does not take a table for empty that is rewritten after the snapshot', async () => {
+    await a.query('DELETE FROM t WHERE p = 7');
+    const holder = await first.connect({ database: `d${count}` });
+    await holder.query('BEGIN; LOCK empty IN EXCLUSIVE MODE');
+    const found = differing();
+    await expect.poll(async () => (await a.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount).toBe(1);
+    for (const client of [a, b]) await client.query('ALTER TABLE t ALTER a TYPE int8[]');
+    await holder.end();
+    expect(await found).toEqual(['data: table public.t']);
   });
 
   it('reads a large table in parts to find them', async () => {

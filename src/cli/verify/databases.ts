@@ -1,6 +1,5 @@
-import { chooseDatabases, findDatabases } from '../../replication/databases/known-databases.ts';
+import { withReader } from './node-reader.ts';
 import type { Difference } from './report.ts';
-import { withTarget } from './targets.ts';
 import type { Target, Targets } from './targets.ts';
 
 /** Returns the replicated databases that exist on all nodes. Reports a difference if any node lacks a database. */
@@ -19,8 +18,5 @@ export async function compareDatabases({
 
 /** Returns the names of a node's replicated databases. `databases` is the setting of that name. */
 export function listDatabases(target: Target, databases: readonly string[]): Promise<string[]> {
-  return withTarget(target, databases[0], async (client) => {
-    const found = await findDatabases({ ask: (query, values) => client.query(query, values) });
-    return chooseDatabases(found, databases).map(({ name }) => name);
-  });
+  return withReader(target, databases[0], ({ ask }) => ask('databases', [...databases]));
 }

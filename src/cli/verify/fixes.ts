@@ -1,21 +1,26 @@
 import { join } from 'node:path';
 import type { Difference } from './report.ts';
-import { commandText } from '../../runtime/command-text.ts';
+import { commandText, shellWord } from '../../runtime/command-text.ts';
 
 /**
- * Returns advice on how to fix the differences. `verify` repairs nothing itself, because the repair is a reclone, and
- * that could destroy valid rows that exist only on the recloned node.
+ * Returns advice on how to fix the differences. `verify` repairs nothing itself, because it cannot know which
+ * node is right, and a repair could destroy valid rows that exist only on one node.
  */
 export function fixesFor(differences: readonly Difference[], playground?: string): string[] {
   const of = (...kinds: Difference['kind'][]): Difference[] => differences.filter(({ kind }) => kinds.includes(kind));
   const where = (found: readonly Difference[]): string => listed(found.flatMap(({ nodes }) => Object.keys(nodes)));
+  if (of('connection').length > 0)
+    return [
+      `${where(of('connection'))}: start the proxy and PostgreSQL, and verify again before you repair anything; ` +
+        "with a stopped or older proxy, the server's listen_addresses and pg_hba.conf must allow a direct connection",
+    ];
   if (of('commit index').length > 0)
     return [
       'the nodes were compared at different log entries, so the other differences may be spurious: pause the ' +
         'writes, wait until "pgmm status" shows all as members without lag, and verify again',
     ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
-  const fixes = contents.length === 0 ? [] : recloneFixes(contents, playground);
+  const fixes = contents.length === 0 ? [] : contentFixes(contents, playground);
   if (prepared.length > 0)
     fixes.push(
       `${where(prepared)}: a running proxy finishes its prepared transactions, and "pgmm status" shows what they ` +
@@ -28,21 +33,44 @@ export function fixesFor(differences: readonly Difference[], playground?: string
 }
 
 /**
- * Returns one option for each version of the data: the reclone commands that copy that version to the other nodes. The
+ * Returns one option for each version of the data: the commands that copy that version to the other nodes. The
  * operator must choose. The version that most nodes have can be the wrong one, because a valid change that failed to
  * replicate exists on only one node.
  */
-function recloneFixes(differences: readonly Difference[], playground?: string): string[] {
+function contentFixes(differences: readonly Difference[], playground?: string): string[] {
   const keep = (group: readonly string[]): string => {
     const others = nodesOf(differences).filter((one) => !group.includes(one));
     return `to keep the data of ${listed(group)}: ${recloneSteps(others, group[0], playground)}`;
   };
+  // `pgmm repair` copies only rows, so it needs the same schema on all nodes.
+  const repairs = differences.every(({ kind }) => kind === 'data')
+    ? differences.flatMap((one) => repairFixes(one, playground))
+    : [];
   return [
     'decide from the differences which nodes have the correct data; a majority can be wrong',
+    ...repairs,
+    ...(repairs.length > 0 ? ['add --dry-run to preview a repair; the alternative is to copy all databases:'] : []),
     'save any data that only the other nodes have, and write it through a proxy after one of the following',
     ...groupAlike(differences).map(keep),
   ];
 }
+
+/** Returns one `pgmm repair` command for each version of a table. */
+function repairFixes({ database, table, nodes }: Difference, playground?: string): string[] {
+  if (database === undefined || table === undefined) return [];
+  return groupAlike([{ nodes }]).map((group) => {
+    const id = idOf(group[0]);
+    const words = `repair --database ${shellWord(database)} --table ${shellWord(table)} --from ${id}`;
+    return `to keep ${table} as on ${listed(group)}, run: ${commandText(words, configOf(id, playground))}`;
+  });
+}
+
+/**
+ * In a playground, a command must name the node's configuration file. With the default file, it would replace the data
+ * of a real node on the same machine.
+ */
+const configOf = (id: string, playground?: string): string | undefined =>
+  playground && join(playground, `node${id}`, 'pgmm.yaml');
 
 /** Divides the nodes into groups whose members agree on every object. */
 export function groupAlike(objects: readonly Pick<Difference, 'nodes'>[]): string[][] {
@@ -54,10 +82,8 @@ export function groupAlike(objects: readonly Pick<Difference, 'nodes'>[]): strin
 
 /** Returns the instruction to reclone `nodes` from `donor`, one after the other. */
 export function recloneSteps(nodes: readonly string[], donor: string, playground?: string): string {
-  // In a playground, the command must name the node's configuration file. With the default file, it would replace the
-  // data of a real node on the same machine.
   const reclone = (node: string): string =>
-    commandText(`reclone --from ${idOf(donor)} --wait`, playground && join(playground, `node${node}`, 'pgmm.yaml'));
+    commandText(`reclone --from ${idOf(donor)} --wait`, configOf(node, playground));
   return nodes.map((one) => `on ${one} run "${reclone(idOf(one))}"`).join(', then ');
 }
 

@@ -1,20 +1,8 @@
-import type pg from 'pg';
-import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
-import { PUBLICATION } from '../../catalog/install.ts';
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
-import { HistoryReader } from '../../replication/history/history-reader.ts';
-import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
-import { logIndex, parseLsn } from '../../runtime/ids.ts';
+import type { Commit } from '../../comparison/verify/commits.ts';
+import { withReader, type NodeReader } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Target } from './targets.ts';
-
-/** One commit, as recorded in a node's WAL. */
-interface Commit {
-  readonly index: number;
-  readonly gid: string;
-  /** The gids of the group's transactions, if this is the commit of a group. */
-  readonly members?: readonly string[] | undefined;
-}
 
 /** The commits in one node's WAL, in WAL order unless `isSorted` is set. */
 export interface History {
@@ -34,21 +22,23 @@ export interface OrderReport {
   readonly notes: readonly string[];
 }
 
-/** The timeout for reading one node's history, in milliseconds. */
-const TIMEOUT = 60_000;
+/** The number of each node's newest commits that are kept in memory and compared. */
+const MAX_COMMITS = 1_000_000;
 
 /**
  * Checks from the WAL that all nodes have committed the same transactions in the same order. A copy of each node's
  * history slot is read from its start, and the range that all nodes still retain is compared.
  */
 export async function compareOrder(targets: readonly Target[], database: string): Promise<OrderReport> {
-  const histories = await Promise.all(targets.map((target) => readHistory(target, database)));
+  const histories = await Promise.all(targets.map((target) => withReader(target, database, readHistory)));
   const notes: string[] = [];
   const lists: History[] = [];
   histories.forEach((history, i) => {
     const { name } = targets[i];
     if (history === undefined) notes.push(`${name} keeps no history, so its commit order is not compared`);
     else lists.push({ name, ...history });
+    if (history?.commits.length === MAX_COMMITS)
+      notes.push(`${name}: only the order of its last ${MAX_COMMITS} commits is compared`);
     if (history?.isSorted === true) notes.push(`${name} commits in the order "relaxed": compared by log index`);
   });
   const common = commonPart(completeFirstGroups(lists));
@@ -100,64 +90,16 @@ export function compareLists(lists: readonly History[]): Difference[] {
 
 type Commits = Pick<History, 'commits' | 'isSorted'>;
 
-/** Reads all commits that a node's history slot retains. Returns undefined if the node has no usable slot. */
-async function readHistory(target: Target, database: string): Promise<Commits | undefined> {
-  const config = target.connection(database);
-  const client = new LosslessClient(config);
-  await client.connect();
-  try {
-    const { rows } = await client.query<{ slot: string; position: string }>(
-      `SELECT s.slot_name AS slot, pg_current_wal_lsn()::text AS position
-       FROM pg_replication_slots s JOIN pg_database d ON s.slot_name = 'pgmm_history_' || d.oid
-       WHERE d.datname = current_database() AND s.wal_status IS DISTINCT FROM 'lost'`,
-    );
-    if (rows.length === 0) return undefined;
-    return await readUpTo(client, rows[0].slot, parseLsn(rows[0].position), database);
-  } finally {
-    await client.end();
+/** Reads the commits that a node's history slot retains. Returns undefined if the node has no usable slot. */
+async function readHistory({ ask }: NodeReader): Promise<Commits | undefined> {
+  const commits: Commit[] = [];
+  for (;;) {
+    const page = await ask('commits', null);
+    if (page === null) return undefined;
+    commits.push(...page.commits);
+    commits.splice(0, commits.length - MAX_COMMITS);
+    if (page.isLast) break;
   }
-}
-
-function readUpTo(client: pg.Client, slot: string, end: bigint, database: string): Promise<Commits> {
-  return new Promise((resolve, reject) => {
-    const commits: Commit[] = [];
-    let isSorted = false;
-    const finish = (act: () => void) => {
-      clearTimeout(timer);
-      reader.stop();
-      act();
-    };
-    const reader = new HistoryReader({
-      connection: {
-        host: client.host,
-        port: client.port,
-        user: client.user ?? 'postgres',
-        password: typeof client.password === 'string' ? client.password : undefined,
-        database,
-        applicationName: `${APPLICATION_NAME} verify`,
-      },
-      slot,
-      copy: `pgmm_verify_${process.pid}_${process.hrtime.bigint().toString(36)}`,
-      publication: PUBLICATION,
-      after: logIndex(0),
-      headersOnly: true,
-      handlers: {
-        piece: () => true,
-        committed: (index, gid, _time, after, members) => {
-          commits.push({ index, gid, members });
-          isSorted ||= after !== index;
-        },
-        caughtUp: (position) => {
-          if (position < end) return;
-          if (isSorted) commits.sort((a, b) => a.index - b.index);
-          finish(() => resolve({ commits, isSorted }));
-        },
-        closed: (error) => finish(() => reject(error)),
-      },
-    });
-    const timer = setTimeout(() => finish(() => reject(new Error(`timed out reading slot ${slot}`))), TIMEOUT);
-    reader
-      .start()
-      .catch((error: unknown) => finish(() => reject(error instanceof Error ? error : new Error(String(error)))));
-  });
+  const isSorted = commits.some(({ isRelaxed }) => isRelaxed === true);
+  return { commits: isSorted ? commits.sort((a, b) => a.index - b.index) : commits, isSorted };
 }

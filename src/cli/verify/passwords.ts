@@ -1,25 +1,19 @@
 import { randomUUID } from 'node:crypto';
 import type { PasswordWarning } from './report.ts';
 import type { Snapshot } from './snapshot.ts';
-import { byNode } from './tables.ts';
+import { byNode } from './node-reader.ts';
 
 export const PASSWORD_FIX =
   "pgbouncer's auth_query needs one verifier for each role: when all proxies are upgraded, set the role's current " +
   'password again through any proxy, with "\\password ROLE" in psql; skip the role of the proxies if their ' +
   'passwords differ';
 
-/** Hashes each verifier with a random key, because an MD5 verifier is enough to log in and must stay on its server. */
-const DIGESTS = `
-SELECT quote_ident(rolname) AS role,
-  encode(sha256(convert_to($1::text || rolpassword, getdatabaseencoding())), 'hex') AS digest
-FROM pg_authid WHERE rolpassword IS NOT NULL`;
-
 /** Finds the roles whose password verifiers differ. The verifiers are shown as numbers, equal for nodes that agree. */
 export async function comparePasswords(snapshots: readonly Snapshot[]): Promise<PasswordWarning[]> {
   const key = randomUUID();
   const servers = await Promise.all(
-    snapshots.map(async ({ client }) => {
-      const { rows } = await client.query<{ role: string; digest: string }>(DIGESTS, [key]);
+    snapshots.map(async ({ ask }) => {
+      const rows = await ask('passwords', key);
       return new Map(rows.map(({ role, digest }) => [role, digest]));
     }),
   );

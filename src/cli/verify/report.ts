@@ -1,3 +1,5 @@
+import { plural } from '../../runtime/plural.ts';
+
 /** An object that differs between the nodes, or a problem on a single node. */
 export interface Difference {
   readonly kind: 'data' | 'schema' | 'prepared' | 'slot' | 'commit index' | 'order' | 'connection';
@@ -8,6 +10,12 @@ export interface Difference {
   readonly nodes: Readonly<Record<string, string>>;
   /** The rows that differ between the nodes, up to the limit of --rows. */
   readonly rows?: readonly RowDifference[];
+  /** The qualified name, if the rows of an ordinary table differ. */
+  readonly table?: string;
+  /** The columns of the table's key. */
+  readonly key?: readonly string[];
+  /** The columns that differ between those of `rows` that have the same key. */
+  readonly columns?: readonly string[];
 }
 
 /** A type whose OIDs differ between the nodes. The nodes still count as the same. */
@@ -26,13 +34,17 @@ export interface PasswordWarning extends Pick<Difference, 'database' | 'object' 
 }
 
 export interface RowDifference {
+  /** The compared text, whose columns are sorted by name. A very long text is cut off. */
   readonly row: string;
+  /** The text of each value by column name, in the table's order. Long values are cut off. */
+  readonly values: Readonly<Record<string, string | null>>;
   /** The number of copies of the row on each node, by node name. */
   readonly counts: Readonly<Record<string, number>>;
 }
 
 export interface VerifyReport {
   readonly same: boolean;
+  /** The nodes that were compared. Each other node is a difference of kind `connection`. */
   readonly nodes: readonly string[];
   readonly databases: readonly {
     readonly name: string;
@@ -64,16 +76,39 @@ export function formatReport(report: VerifyReport): string[] {
     lines.push(`WARNING  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
   }
-  for (const { kind, database, object, nodes, rows } of report.differences) {
-    lines.push(`DIFFERENT  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
+  for (const { kind, database, object, nodes, rows, key = [], columns = [] } of report.differences) {
+    const label = kind === 'connection' ? 'NOT COMPARED' : 'DIFFERENT';
+    lines.push(`${label}  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
-    for (const { row, counts } of rows ?? []) {
+    if (columns.length > 0) lines.push(`  columns that differ: ${columns.join(', ')}`);
+    for (const { values, counts } of rows ?? []) {
       const found = Object.entries(counts).map(([node, count]) => `${node} ${count}×`);
-      lines.push(`  ${found.join(', ')}: ${row.length > 200 ? `${row.slice(0, 199)}…` : row}`);
+      lines.push(`  ${found.join(', ')}: ${formatRow(values, [...key, ...columns])}`);
     }
   }
   lines.push(...report.cures.map((cure) => `cure: ${cure}`));
-  const count = report.differences.length;
-  lines.push(count === 0 ? `the same on ${report.nodes.join(', ')}` : `${count} difference${count === 1 ? '' : 's'}`);
-  return lines;
+  return [...lines, summarize(report)];
+}
+
+function summarize({ differences, nodes }: VerifyReport): string {
+  if (differences.length === 0) return `the same on ${nodes.join(', ')}`;
+  const away = differences.filter(({ kind }) => kind === 'connection').map(({ object }) => object);
+  const count = plural(differences.length - away.length, 'difference');
+  if (away.length === 0) return count;
+  return `incomplete: could not read ${away.join(', ')}${nodes.length > 1 ? `; ${count} between the others` : ''}`;
+}
+
+/** The length of a row's text beyond which only its key and its differing columns are shown. */
+const ROW_WIDTH = 200;
+
+function formatRow(values: RowDifference['values'], always: readonly string[]): string {
+  let width = 0;
+  const all = Object.entries(values);
+  const shown = all.flatMap(([name, value]) => {
+    const text = `${name}=${value === null ? 'NULL' : /^-?[\d.]+$/.test(value) ? value : JSON.stringify(value)}`;
+    if (width > ROW_WIDTH && !always.includes(name)) return [];
+    width += text.length;
+    return [text];
+  });
+  return [...shown, ...(shown.length < all.length ? ['…'] : [])].join(', ');
 }

@@ -1,14 +1,12 @@
-import { OWN_TABLE } from './read-table.ts';
+import { byNode, readList } from './node-reader.ts';
 import type { Difference } from './report.ts';
-import { SCHEMA_QUERIES, sequences } from './schema-queries.ts';
 import type { Snapshot } from './snapshot.ts';
-import { byNode } from './tables.ts';
 
 /** Compares which objects exist on each node, and their definitions as PostgreSQL prints them. */
 export async function compareSchemas(
   snapshots: readonly Snapshot[],
 ): Promise<{ objects: number; differences: Difference[]; notes: string[] }> {
-  const majors = new Set(await Promise.all(snapshots.map(majorOf)));
+  const majors = new Set(snapshots.map(({ major }) => major));
   const mixed = majors.size > 1;
   const schemas = await Promise.all(snapshots.map((snapshot) => readSchema(snapshot, mixed)));
   const objects = [...new Set(schemas.flatMap((schema) => [...schema.keys()]))].sort();
@@ -32,36 +30,26 @@ export async function compareSchemas(
 }
 
 /** Returns a map from each object, such as `table public.t`, to the text of its definition. */
-async function readSchema({ client }: Snapshot, mixed: boolean): Promise<Map<string, string>> {
+async function readSchema(snapshot: Snapshot, mixed: boolean): Promise<Map<string, string>> {
   const schema = new Map<string, string>();
-  const isOfExtension = mixed ? await extensionMembers(client) : (): boolean => false;
-  const hasSequenceTable = (await client.query(OWN_TABLE, ['sequence', 'SELECT'])).rowCount === 1;
-  for (const query of [...SCHEMA_QUERIES, sequences(hasSequenceTable)]) {
-    const { rows } = await client.query<{ object: string; definition: string | null }>(query);
-    for (const { object, definition: text } of rows) {
-      if (isOfExtension(object)) continue;
-      const relaxed = mixed && text !== null ? normalizeAcrossVersions(text) : text;
-      const definition = mixed && object.startsWith('extension ') ? 'installed' : relaxed;
-      // Objects with the same name, such as overloaded operators, share one entry that lists all their definitions.
-      const before = schema.get(object);
-      schema.set(object, before === undefined ? (definition ?? '') : [before, definition ?? ''].sort().join('\n'));
-    }
+  const isOfExtension = mixed ? await extensionMembers(snapshot) : (): boolean => false;
+  for (const { object, definition: text } of await readList(snapshot, 'schema')) {
+    if (isOfExtension(object)) continue;
+    const relaxed = mixed && text !== null ? normalizeAcrossVersions(text) : text;
+    const definition = mixed && object.startsWith('extension ') ? 'installed' : relaxed;
+    // Objects with the same name, such as overloaded operators, share one entry that lists all their definitions.
+    const before = schema.get(object);
+    schema.set(object, before === undefined ? (definition ?? '') : [before, definition ?? ''].sort().join('\n'));
   }
   return schema;
 }
-
-const EXTENSION_MEMBERS = `
-SELECT unnest(ARRAY[(pg_identify_object(classid, objid, 0)).identity, CASE classid
-  WHEN 'pg_proc'::regclass THEN objid::regprocedure::text
-    WHEN 'pg_type'::regclass THEN objid::regtype::text END]) AS name
-FROM pg_depend WHERE deptype = 'e'`;
 
 /**
  * Returns a test for whether an object belongs to an extension. Such objects are not compared between major versions,
  * because each major version ships different versions of the extensions.
  */
-async function extensionMembers(client: Snapshot['client']): Promise<(object: string) => boolean> {
-  const { rows } = await client.query<{ name: string | null }>(EXTENSION_MEMBERS);
+async function extensionMembers(snapshot: Snapshot): Promise<(object: string) => boolean> {
+  const rows = await readList(snapshot, 'extensionMembers');
   const names = new Set(rows.map(({ name }) => name));
   // `object` is a kind followed by a name, such as `materialized view public.v`. The kind can have several words, so
   // try the text after each space as the name. For a column, also try the name of its table.
@@ -69,13 +57,6 @@ async function extensionMembers(client: Snapshot['client']): Promise<(object: st
     [...object.matchAll(/ /g)]
       .map(({ index }) => object.slice(index + 1))
       .some((name) => names.has(name) || (object.startsWith('column ') && names.has(name.replace(/\.[^.]+$/, ''))));
-}
-
-export async function majorOf({ client }: Pick<Snapshot, 'client'>): Promise<number> {
-  const { rows } = await client.query<{ major: number }>(
-    `SELECT current_setting('server_version_num')::int / 10000 AS major`,
-  );
-  return rows[0].major;
 }
 
 /**

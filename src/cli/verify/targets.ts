@@ -1,16 +1,21 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import type { Client, ClientConfig } from 'pg';
+import type { ClientConfig } from 'pg';
+import type { CommandService } from '../../cluster/links/command-channel.ts';
+import { VERIFY_SERVICE } from '../../comparison/verify/service.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
-import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';
 import type { Config } from '../../config/schema.ts';
+import { openNodeService } from '../node-service.ts';
 
-/** A PostgreSQL server to compare, with the settings for a direct connection that bypasses the proxy. */
+/** A PostgreSQL server to compare, and the two ways to reach it. */
 export interface Target {
   readonly name: string;
-  connection(database: string): ClientConfig;
+  /** Opens the VerifyService of the node's proxy. Without this function, the server is read directly. */
+  readonly proxy?: (() => Promise<CommandService>) | undefined;
+  /** Returns the settings for a direct connection. Throws if the server's address is unknown. */
+  readonly connection: (database: string) => ClientConfig;
 }
 
 export interface Targets {
@@ -23,30 +28,30 @@ export interface Targets {
   readonly playground?: string | undefined;
 }
 
-/** Returns the data nodes of a configuration file. The local proxy's credentials are used for all of them. */
+/** Returns the data nodes of a configuration file. Direct connections use the local proxy's credentials. */
 export function targetsOfConfig(file: string): Targets {
   const config = loadConfig(file);
   const targets = targetsOfNodes(config, file);
   return { targets, databases: config.databases, isCluster: true, playground: playgroundOf(file) };
 }
 
-export function ownTarget({ node, postgres }: Config): Target {
-  return { name: `node ${node}`, connection: (database) => clientConfig(postgres, database) };
-}
+/** Milliseconds to wait for another node's server. A firewall that drops the connection must not cause a long delay. */
+const CONNECT_TIMEOUT = 3000;
 
-/** Returns the servers of all data nodes. Throws if the configuration, which is from `file`, lacks an address. */
+/** Returns all data nodes of a configuration, which is from `file`. */
 export function targetsOfNodes(config: Config, file: string): Target[] {
   return config.nodes
     .filter(({ witness }) => !witness)
-    .map(({ id, postgres }): Target => {
-      if (id === config.node) return ownTarget(config);
-      if (postgres === undefined)
-        throw new Error(`${file}: nodes: node ${id} has no postgres address, which verify requires`);
-      return {
-        name: `node ${id}`,
-        connection: (database) => clientConfig({ ...config.postgres, ...postgres }, database),
-      };
-    });
+    .map(({ id, postgres }): Target => ({
+      name: `node ${id}`,
+      proxy: () => openNodeService(config, id, VERIFY_SERVICE),
+      connection: (database) => {
+        if (id === config.node) return clientConfig(config.postgres, database);
+        if (postgres === undefined) throw new Error(`${file}: nodes: node ${id} has no postgres address`);
+        const settings = clientConfig({ ...config.postgres, ...postgres }, database);
+        return { ...settings, connectionTimeoutMillis: CONNECT_TIMEOUT };
+      },
+    }));
 }
 
 /** Returns the directory of the playground to which a configuration file belongs, if any. */
@@ -59,13 +64,17 @@ interface Playground {
   readonly nodes: readonly { readonly id: number; readonly uri: string; readonly postgresPort: number }[];
 }
 
-/** The nodes of a playground of `pgmm dev`. */
+/** The nodes of a playground of `pgmm dev`. Each is reached through its own proxy, so partitions do not matter. */
 export function targetsOfPlayground(dir: string): Targets {
   const { nodes } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Playground;
   const targets = nodes.map(({ id, uri, postgresPort }): Target => {
     const url = new URL(uri);
     url.port = String(postgresPort);
-    return { name: `node ${id}`, connection: (database) => byUri(withDatabase(url, database)) };
+    return {
+      name: `node ${id}`,
+      proxy: () => openNodeService(loadConfig(join(dir, `node${id}`, 'pgmm.yaml')), id, VERIFY_SERVICE),
+      connection: (database) => byUri(withDatabase(url, database)),
+    };
   });
   const databases = [...new Set(nodes.map(({ uri }) => databaseOf(new URL(uri))))];
   return { targets, databases, isCluster: true, playground: dir };
@@ -78,38 +87,6 @@ export function targetsOfUris(uris: readonly string[]): Targets {
     return { name: `${index + 1} (${url.host})`, connection: () => byUri(url.href) };
   });
   return { targets, databases: [databaseOf(urls[0])], isCluster: false };
-}
-
-/** Runs `work` on a new connection to a database of the target. An error names the target. */
-export async function withTarget<T>(
-  target: Target,
-  database: string,
-  work: (client: Client) => Promise<T>,
-): Promise<T> {
-  const client = new LosslessClient({ ...target.connection(database), application_name: 'pgmm verify' });
-  client.on('error', () => undefined);
-  try {
-    await client.connect();
-    return await work(client);
-  } catch (error) {
-    throw failureAt(target, database, error);
-  } finally {
-    await client.end().catch(() => undefined); // Fails only if the connection is already closed.
-  }
-}
-
-/**
- * Returns an error that names the failed target and suggests a fix. In particular, node-postgres's own message for a
- * missing password does not explain what to do.
- */
-export function failureAt(target: Target, database: string, error: unknown): Error {
-  const { message } = error as Error;
-  const reason = message.includes('client password must be a string')
-    ? 'it requires a password: set PGPASSWORD, or postgres.password in the configuration'
-    : /ECONNREFUSED|no pg_hba.conf entry/.test(message)
-      ? `${message}: verify connects to each server directly, which its listen_addresses and pg_hba.conf must allow`
-      : message;
-  return new Error(`${target.name}, database ${database}: ${reason}`, { cause: error });
 }
 
 const byUri = (connectionString: string): ClientConfig => ({ connectionString, options: startupOptions() });

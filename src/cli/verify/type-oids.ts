@@ -1,9 +1,7 @@
-import type pg from 'pg';
-import { USER_TYPES, type UserType } from '../../catalog/user-types.ts';
 import { quoteIdentifier } from '../check/connection.ts';
 import { groupAlike, recloneSteps } from './fixes.ts';
 import type { Warning } from './report.ts';
-import { majorOf } from './schema.ts';
+import type { NodeReader } from './node-reader.ts';
 
 /** The types of one database on one node. */
 export interface NodeTypes {
@@ -23,13 +21,13 @@ export const RECLONE_CAUTIONS: readonly string[] = [
 
 const OID_LABELS = ['', 'array ', 'multirange ', 'multirange array '];
 
-export async function readNodeTypes(node: string, client: pg.Client): Promise<NodeTypes> {
-  const { rows } = await client.query<UserType>(USER_TYPES);
+export async function readNodeTypes({ name: node, major, ask }: NodeReader): Promise<NodeTypes> {
+  const rows = await ask('types', null);
   const entries = rows.map(({ schema, name, oids }): [string, string] => [
     `${quoteIdentifier(schema)}.${quoteIdentifier(name)}`,
     oids.map((oid, at) => `${OID_LABELS[at]}${oid}`).join(', '),
   ]);
-  return { node, major: await majorOf({ client }), types: new Map(entries) };
+  return { node, major, types: new Map(entries) };
 }
 
 /** Returns the types whose OIDs differ. A type that a node lacks is left to the comparison of the schemas. */

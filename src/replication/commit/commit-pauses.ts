@@ -1,4 +1,4 @@
-import type { Committer } from '../../commit/committer.ts';
+import type { CommitPause, Committer } from '../../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../../commit/core/commit-progress.ts';
 import { deadline } from '../../runtime/deadline.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
@@ -8,6 +8,14 @@ import { highestPositions } from './commit-origins.ts';
 export interface PausedRead<T> {
   readonly index: LogIndex;
   readonly found: T;
+}
+
+/** A point in the log at which a pause begins. Nodes that are given the same point pause with the same data. */
+export interface PausePoint {
+  /** The pause begins just before the first commit beyond this log index. */
+  readonly after: number;
+  /** The milliseconds after which the pause begins even without such a commit. */
+  readonly timeout: number;
 }
 
 export interface CommitPausesOptions {
@@ -25,6 +33,7 @@ export class CommitPauses {
   readonly #options: CommitPausesOptions;
   /** Serializes the pauses. If two overlapped, the end of the first would resume commits during the second. */
   #last: Promise<unknown> = Promise.resolve();
+  #scheduled: { readonly after: number; readonly begin: () => void } | undefined;
 
   constructor(options: CommitPausesOptions) {
     this.#options = options;
@@ -35,21 +44,40 @@ export class CommitPauses {
    * committed. Rejects after `limit` milliseconds. Commits then resume, and anything that `read` saw must be discarded.
    */
   run<T>(limit: number, read: () => Promise<T>): Promise<PausedRead<T>> {
-    const result = this.#last.then(() => this.#pause(limit, read));
+    return this.runAt(undefined, limit, async (index) => {
+      const found = await read();
+      const { highest } = new CommitProgress(highestPositions(await this.#options.positions()));
+      if (highest > index) throw new Error(`entry ${highest} is committed, and some before it are not`);
+      return { index, found };
+    });
+  }
+
+  /**
+   * Like `run`, but commits continue until `point`. `read` gets the index up to which all entries are committed, and
+   * must itself check that no later entry was committed before a crash.
+   */
+  runAt<T>(point: PausePoint | undefined, limit: number, read: (index: LogIndex) => Promise<T>): Promise<T> {
+    const result = this.#last.then(() => this.#pause(point, limit, read));
     this.#last = result.catch(() => undefined);
     return result;
   }
 
-  async #pause<T>(limit: number, read: () => Promise<T>): Promise<PausedRead<T>> {
-    const { committer, generation } = this.#options;
+  /** Must be called just before the committer receives the entry at `index`. */
+  beforeCommit(index: LogIndex): void {
+    if (this.#scheduled !== undefined && index > this.#scheduled.after) this.#scheduled.begin();
+  }
+
+  async #pause<T>(point: PausePoint | undefined, limit: number, read: (index: LogIndex) => Promise<T>): Promise<T> {
+    const { committer, generation, committed } = this.#options;
     const before = generation();
     if (before === undefined) throw new Error('the local PostgreSQL is not connected');
-    const pause = committer.pause();
+    const pause = point === undefined ? committer.pause() : await this.#pauseAt(point);
     const late = deadline(limit, 'could not pause commits for long enough');
-    let seen: PausedRead<T>;
+    let seen: T;
     let wasPaused = false;
     try {
-      seen = await Promise.race([this.#readAfter(pause.idle, read), late.passed]);
+      await Promise.race([pause.idle, late.passed]);
+      seen = await Promise.race([read(committed()), late.passed]);
     } finally {
       late.clear();
       wasPaused = pause.release();
@@ -58,12 +86,15 @@ export class CommitPauses {
     return seen;
   }
 
-  async #readAfter<T>(quiet: Promise<void>, read: () => Promise<T>): Promise<PausedRead<T>> {
-    await quiet;
-    const index = this.#options.committed();
-    const found = await read();
-    const { highest } = new CommitProgress(highestPositions(await this.#options.positions()));
-    if (highest > index) throw new Error(`entry ${highest} is committed, and some before it are not`);
-    return { index, found };
+  #pauseAt({ after, timeout }: PausePoint): Promise<CommitPause> {
+    return new Promise((resolve) => {
+      const begin = (): void => {
+        clearTimeout(timer);
+        this.#scheduled = undefined;
+        resolve(this.#options.committer.pause());
+      };
+      const timer = setTimeout(begin, timeout);
+      this.#scheduled = { after, begin };
+    });
   }
 }

@@ -107,6 +107,10 @@ export class HistoryReader {
     this.#stream = stream;
   }
 
+  pause(): void {
+    this.#stream?.pause();
+  }
+
   resume(): void {
     this.#stream?.resume();
   }

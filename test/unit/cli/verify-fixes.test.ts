@@ -31,6 +31,20 @@ describe('the fix that verify suggests', () => {
     expect(offers.map((cure) => cure.split(':')[0])).toEqual([1, 2, 3].map((id) => `to keep the data of node ${id}`));
   });
 
+  const table = { ...differing('data', 'a', 'b', 'b'), database: 'my app', table: 'public."T"' };
+
+  it('is one repair for each version of a table', () => {
+    const repair = `pgmm repair --database 'my app' --table 'public."T"' --from`;
+    expect(fixesFor([table]).slice(1, 3)).toEqual([
+      `to keep public."T" as on node 1, run: ${repair} 1`,
+      `to keep public."T" as on node 2, node 3, run: ${repair} 2`,
+    ]);
+  });
+
+  it.each(['schema', 'connection', 'commit index'] as const)('is no repair with a difference of %s', (kind) => {
+    expect(fixesFor([table, differing(kind, 'a', 'a', 'b')]).join()).not.toContain('pgmm repair');
+  });
+
   it('is no copy for a node that is only behind', () => {
     const differences = [differing('data', 'a', 'b', 'b'), differing('commit index', '1', '2', '2')];
     expect(fixesFor(differences)).toEqual([expect.stringContaining('verify again')]);

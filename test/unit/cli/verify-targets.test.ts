@@ -32,8 +32,9 @@ it('reaches the own server as the proxy does, and the others where the configura
   ]);
 });
 
-it('refuses a node that it has no address of', () => {
-  expect(() => targetsOfConfig(configWith(''))).toThrow('node 2 has no postgres address');
+it('refuses a direct connection to a node that it has no address of', () => {
+  const { targets } = targetsOfConfig(configWith(''));
+  expect(() => targets[1].connection('app')).toThrow('node 2 has no postgres address');
 });
 
 it('takes the database of the first URI', () => {

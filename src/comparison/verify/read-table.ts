@@ -1,21 +1,18 @@
 import type pg from 'pg';
 import { HAS_OWN_SCHEMA } from '../../catalog/own-schema.ts';
 import { SCHEMA_NAMES } from '../../catalog/sql/constants.ts';
+import { CommandError } from '../../cluster/links/command-channel.ts';
 import { quote } from '../../runtime/sql-text.ts';
-import type { Snapshot } from './snapshot.ts';
+import type { LocalSnapshot } from './snapshot.ts';
 
 export interface TableSource {
   readonly name: string;
   /** pg_class.relkind. */
   readonly kind: string;
-  /** An expression such as `ROW(a, b)`. The columns are sorted by name, so their order in the table does not matter. */
-  readonly row: string;
 }
 
-/** Thrown if reading a table could run a user's function, and the server cannot run the query as the table's owner. */
-export class UnsafeTableError extends Error {
-  override readonly name = 'UnsafeTableError';
-}
+/** The error code for a table that could run a user's function, if the server cannot read the table as its owner. */
+export const UNSAFE_TABLE = 'unsafe table';
 
 interface Access {
   readonly owner: string;
@@ -55,11 +52,9 @@ SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_rol
 WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)
   AND ${HAS_OWN_SCHEMA}`;
 
-type Rows<Column extends string> = Record<Column, string>[];
-
 /**
- * Runs `query` on the rows of a table. The query must select from `source`, whose column `t` contains each row as text.
- * All result columns must be of type text.
+ * Runs `query` on the rows of a table. The query must select from `source`, which has the select list `columns`.
+ * All result columns must be of type text or text[].
  *
  * The planner can call a user's function, for example in an index expression. If the table has such a function, the
  * query runs as the table's owner, so that the function gains no privileges.
@@ -67,13 +62,13 @@ type Rows<Column extends string> = Record<Column, string>[];
  * - A ROW SHARE lock blocks new expression indexes between check and query (catalog/sql/security/user-code.sql).
  * - A materialized view cannot be locked, so it is read as its owner whenever the server allows that.
  */
-export async function queryRows<Column extends string>(
-  snapshot: Snapshot,
+export async function queryRows<Row extends pg.QueryResultRow>(
+  snapshot: LocalSnapshot,
   table: TableSource,
+  columns: string,
   query: string,
-): Promise<Rows<Column>> {
+): Promise<Row[]> {
   const { client, second } = snapshot;
-  const columns = `(${table.row})::text COLLATE "C" AS t`;
   const isTable = table.kind === 'r';
   const canLockNames = (await second.query(OWN_TABLE, ['schema_names', 'UPDATE'])).rowCount === 1;
   const locked = [...(canLockNames ? [SCHEMA_NAMES] : []), ...(isTable ? [table.name] : [])];
@@ -82,13 +77,13 @@ export async function queryRows<Column extends string>(
   const [access] = (await second.query<Access>(ACCESS, [table.name])).rows;
   const needsOwner = !access.is_trusted && (access.has_code || (access.can_ask && (!isTable || isAnnounced)));
   const direct = `WITH source AS (SELECT ${columns} FROM ONLY ${table.name}) ${query}`;
-  const result = needsOwner ? undefined : await client.query<Record<Column, string>>(direct);
+  const result = needsOwner ? undefined : await client.query<Row>(direct);
   await client.query('ROLLBACK TO one; RELEASE one');
   if (result !== undefined) return result.rows;
-  if (access.can_ask) return await queryAsOwner(snapshot, table.name, columns, query);
-  throw new UnsafeTableError(
-    `${table.name} is not compared: an index or statistics object calls a function, ` +
-      `and ${snapshot.name} cannot run that as role ${quote(access.owner)}`,
+  if (access.can_ask) return await queryAsOwner<Row>(snapshot, table.name, columns, query);
+  throw new CommandError(
+    UNSAFE_TABLE,
+    `an index or statistics object calls a function, and the server cannot run that as role ${quote(access.owner)}`,
   );
 }
 
@@ -107,14 +102,14 @@ async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolea
  * Runs the query as the table's owner. `ask_owner()` writes catalog rows, which the snapshot's read-only transaction
  * cannot do. A second connection therefore imports the snapshot into a writable transaction, and rolls back afterwards.
  */
-async function queryAsOwner<Column extends string>(
-  { second, beginCopy }: Snapshot,
+async function queryAsOwner<Row>(
+  { second, beginCopy }: LocalSnapshot,
   name: string,
   columns: string,
   query: string,
-): Promise<Rows<Column>> {
+): Promise<Row[]> {
   await second.query(beginCopy);
-  const { rows } = await second.query<{ answer: Rows<Column> }>(
+  const { rows } = await second.query<{ answer: Row[] }>(
     `SELECT multimaster.ask_owner(multimaster.role_to_read($1), $1, $2, $3, 'verify')::json AS answer`,
     [name, columns, `SELECT coalesce(json_agg(q), '[]') FROM (${query}) q`],
   );

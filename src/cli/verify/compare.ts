@@ -1,0 +1,154 @@
+import { INTERRUPTED } from '../../comparison/verify/snapshot.ts';
+import { errorCode } from '../../postgres/errors.ts';
+import type { Print } from '../progress.ts';
+import { compareDatabases } from './databases.ts';
+import { fixesFor } from './fixes.ts';
+import { findRoute, NodeError, withReader } from './node-reader.ts';
+import { compareOrder } from './order.ts';
+import { comparePasswords, PASSWORD_FIX } from './passwords.ts';
+import type { Difference, PasswordWarning, VerifyReport, Warning } from './report.ts';
+import { compareSchemas } from './schema.ts';
+import { closeSnapshots, openSnapshots } from './snapshot.ts';
+import { checkPending, compareCommitted } from './state.ts';
+import { compareTables, type TableReport, type TableResults } from './tables.ts';
+import type { Target, Targets } from './targets.ts';
+import {
+  compareTypeOids,
+  readNodeTypes,
+  RECLONE_CAUTIONS,
+  TYPE_OID_RISK,
+  typeOidFix,
+  type NodeTypes,
+} from './type-oids.ts';
+
+export interface VerifyOptions {
+  /** How long to wait for the nodes to reach the same log index, and for differences to disappear. */
+  readonly waitMs: number;
+  /** The maximum lag of the proxy's replication slots, in bytes of WAL. */
+  readonly maxSlotLag: number;
+  /** The maximum number of differing rows to show for each table. */
+  readonly rowLimit: number;
+  /** Receives a description of each step as it begins. */
+  readonly progress?: Print;
+}
+
+/** The settings of one pass over all databases. */
+export interface Pass extends Omit<VerifyOptions, 'waitMs'> {
+  /** Returns the milliseconds that remain of `waitMs`. */
+  readonly timeLeft: () => number;
+  /** The tables that were equal at one log index, by database and nodes. The pass skips these, and adds to them. */
+  readonly equal: Map<string, TableResults>;
+}
+
+/** How many times in a row a database's comparison is interrupted without progress before the pass fails. */
+const MAX_INTERRUPTIONS = 5;
+
+/** Compares the nodes that can be read. Each other node of a cluster is reported as a difference. */
+export async function compareOnce(all: Targets, pass: Pass): Promise<VerifyReport> {
+  pass.progress?.('connecting to the nodes');
+  const { targets, differences, notes } = await findRoutes(all);
+  const { common: databases, differences: missing } =
+    targets.length < Math.min(2, all.targets.length)
+      ? { common: [], differences: [] }
+      : await compareDatabases({ ...all, targets });
+  differences.push(...missing);
+  pass.progress?.('checking prepared transactions and slots');
+  const pending = await Promise.all(
+    targets.map((one) =>
+      withReader(one, all.databases[0], (node) => checkPending(node, pass.maxSlotLag, pass.timeLeft())),
+    ),
+  );
+  const warnings: Warning[] = [];
+  const compared: VerifyReport['databases'][number][] = [];
+  let first: Catalogs | undefined;
+  let behind: Difference | undefined;
+  for (const [index, name] of databases.entries()) {
+    const progress: Print = (step) =>
+      pass.progress?.(`database ${name} (${index + 1} of ${databases.length}): ${step}`);
+    const found = await compareDatabase(targets, name, { ...pass, progress });
+    const { schema, data } = found;
+    progress('commit order');
+    const order = await compareOrder(targets, name);
+    for (const part of [schema, data, order]) {
+      for (const one of part.differences) differences.push({ ...one, database: name });
+      notes.push(...part.notes.map((note) => `${name}: ${note}`));
+    }
+    warnings.push(...compareTypeOids(name, found.types));
+    compared.push({ name, tables: data.tables, rows: data.rows, objects: schema.objects, commits: order.commits });
+    first ??= found;
+    behind ??= found.behind;
+  }
+  differences.push(...(behind === undefined ? [] : [behind]), ...pending.flat());
+  const { types = [], passwords = [] } = first ?? {};
+  const cures = fixesFor(differences, all.playground);
+  // While the data differs, the operator must choose the donor, because a reclone discards a node's version.
+  if (warnings.length > 0 && differences.length === 0)
+    cures.push(...RECLONE_CAUTIONS, `${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
+  if (passwords.length > 0) cures.push(PASSWORD_FIX);
+  return {
+    same: differences.length === 0,
+    nodes: targets.map(({ name }) => name),
+    databases: compared,
+    differences,
+    warnings: [...warnings, ...passwords],
+    notes,
+    cures: all.isCluster ? cures : [],
+  };
+}
+
+async function findRoutes(all: Targets): Promise<{ targets: Target[]; differences: Difference[]; notes: string[] }> {
+  const routes = await Promise.all(all.targets.map((target) => findRoute(target, all.databases[0])));
+  const differences: Difference[] = [];
+  const found = routes.flatMap((route, at) => {
+    if (!(route instanceof NodeError)) return [route];
+    if (!all.isCluster) throw new Error(route.message, { cause: route });
+    const { name } = all.targets[at];
+    differences.push({ kind: 'connection', object: name, nodes: { [name]: route.reason } });
+    return [];
+  });
+  return { targets: found.map(({ target }) => target), differences, notes: found.flatMap(({ note }) => note ?? []) };
+}
+
+interface Catalogs {
+  readonly schema: Awaited<ReturnType<typeof compareSchemas>>;
+  readonly types: readonly NodeTypes[];
+  readonly passwords: readonly PasswordWarning[];
+}
+
+/** Compares one database. If a schema change interrupts that, it continues at the same table with new snapshots. */
+async function compareDatabase(
+  targets: readonly Target[],
+  database: string,
+  { rowLimit, progress, timeLeft, equal }: Pass,
+): Promise<Catalogs & { readonly data: TableReport; readonly behind: Difference | undefined }> {
+  const key = JSON.stringify([database, ...targets.map(({ name }) => name)]);
+  const results: TableResults = new Map(equal.get(key));
+  let catalogs: Catalogs | undefined;
+  let behind: Difference | undefined;
+  for (let interruptions = 0; ;) {
+    progress?.('waiting for the nodes to reach the same log entry');
+    const snapshots = await openSnapshots(targets, database, timeLeft());
+    const before = results.size;
+    try {
+      behind ??= compareCommitted(snapshots);
+      progress?.('schema');
+      catalogs ??= {
+        schema: await compareSchemas(snapshots),
+        types: await Promise.all(snapshots.map(readNodeTypes)),
+        passwords: await comparePasswords(snapshots),
+      };
+      const data = await compareTables(snapshots, rowLimit, results, progress);
+      if (behind === undefined)
+        equal.set(key, new Map([...results].filter(([, { differences }]) => differences.length === 0)));
+      const unpaused = snapshots.flatMap(({ name, committed: { problem } }) =>
+        problem === undefined ? [] : [`${name} could not take its snapshot between two commits: ${problem}`],
+      );
+      return { ...catalogs, data: { ...data, notes: [...data.notes, ...unpaused] }, behind };
+    } catch (error) {
+      interruptions = results.size > before ? 0 : interruptions + 1;
+      if (errorCode(error) !== INTERRUPTED || interruptions >= MAX_INTERRUPTIONS) throw error;
+    } finally {
+      await closeSnapshots(snapshots);
+    }
+  }
+}

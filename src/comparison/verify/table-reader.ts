@@ -1,0 +1,179 @@
+import type pg from 'pg';
+import { COMPARED_COLUMN, comparedRow } from '../../catalog/sql/fragments.ts';
+import { CommandError } from '../../cluster/links/command-channel.ts';
+import { queryRows, type TableSource } from './read-table.ts';
+import { INTERRUPTED, pagesOf, type LocalSnapshot } from './snapshot.ts';
+
+export interface Table extends TableSource {
+  readonly unlogged: boolean;
+  /** The estimated size. */
+  readonly bytes: number;
+}
+
+interface KnownTable extends Table {
+  readonly oid: number;
+  readonly filenode: number;
+  /** An expression such as `ROW(a, b)`. The columns are sorted by name, so their order in the table does not matter. */
+  readonly row: string;
+}
+
+interface Column {
+  /** The name, quoted if necessary. */
+  readonly name: string;
+  readonly isKey: boolean;
+  /** The expression that is shown, and the list of expressions that are compared. */
+  readonly shown: string;
+  readonly compared: string;
+}
+
+/** The rows of a table whose hashes have one of the values `buckets` in their lowest `bits` bits. */
+export interface Selection {
+  readonly table: string;
+  /** Whether only the key is hashed, so that all versions of a row are in the same bucket. */
+  readonly byKey: boolean;
+  readonly bits: number;
+  readonly buckets: readonly string[];
+}
+
+/** A distinct row. The arrays are in the order of `TableReader.columns`. */
+export interface FoundRow {
+  readonly bucket: string;
+  readonly hash: string;
+  readonly count: string;
+  readonly row: string;
+  readonly values: readonly (string | null)[];
+  readonly hashes: readonly string[];
+}
+
+/** The number of characters after which the text of a row, and of one value, is cut off. */
+const MAX_ROW = 65_536;
+const MAX_VALUE = 200;
+
+const plainColumn = (name: string, isKey: boolean, shown = name): Column => ({ name, isKey, shown, compared: shown });
+
+/** The catalogs that store large objects. Owners are compared by name, because their OIDs can differ. */
+const CATALOGS = new Map([
+  ['pg_catalog.pg_largeobject', [plainColumn('data', false), plainColumn('loid', true), plainColumn('pageno', true)]],
+  [
+    'pg_catalog.pg_largeobject_metadata',
+    [
+      plainColumn('oid', true),
+      plainColumn('lomowner', false, 'pg_catalog.pg_get_userbyid(lomowner)'),
+      plainColumn('lomacl', false),
+      plainColumn('comment', false, `pg_catalog.obj_description(oid, 'pg_largeobject')`),
+    ],
+  ],
+]);
+
+/** Lists the relations to compare: ordinary tables (including leaf partitions), materialized views, and CATALOGS. */
+const TABLES = `
+SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged, c.relkind AS kind, c.oid,
+  c.relfilenode AS filenode, c.relpages * current_setting('block_size')::float8 AS bytes, ${comparedRow('c.oid')} AS row
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND (c.relkind = 'r' OR c.relispopulated)
+  AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster')
+  AND n.nspname NOT LIKE 'pg\\_temp\\_%' OR c.oid = ANY ('{${[...CATALOGS.keys()].join()}}'::regclass[])`;
+
+const COLUMNS = `
+SELECT quote_ident(a.attname) AS name, quote_ident(a.attname) AS shown, ${COMPARED_COLUMN} AS compared, coalesce((
+  SELECT a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1]) FROM pg_index i
+  WHERE i.indrelid = a.attrelid AND (i.indisprimary OR i.indisreplident) ORDER BY i.indisprimary DESC LIMIT 1
+), false) AS "isKey"
+FROM pg_attribute a WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum`;
+
+const IS_UNCHANGED = 'SELECT WHERE to_regclass($1) = $2::oid AND pg_relation_filenode($2::oid) = $3';
+
+const rowOf = (columns: readonly Column[]): string => `ROW(${columns.map(({ compared }) => compared).join(', ')})`;
+/** The "C" collation gives a text the same hash on every server. */
+const textOf = (row: string): string => `(${row})::text COLLATE "C"`;
+const shortened = (text: string, max: number): string =>
+  `left(${text}, ${max}) || CASE WHEN length(${text}) > ${max} THEN '...' ELSE '' END`;
+const bucketOf = (bits: number): string => `(h & ${BigInt.asIntN(64, (1n << BigInt(bits)) - 1n)})`;
+const isSelected = ({ bits, buckets }: Selection): string =>
+  `${bucketOf(bits)} = ANY ('{${buckets.map(BigInt).join()}}'::int8[])`;
+
+/** Reads the tables of one snapshot. A caller's table name only selects an entry of `list`, and never becomes SQL. */
+export class TableReader {
+  readonly #snapshot: LocalSnapshot;
+  readonly #tables = new Map<string, KnownTable>();
+
+  constructor(snapshot: LocalSnapshot) {
+    this.#snapshot = snapshot;
+  }
+
+  async *list(): AsyncGenerator<Table[]> {
+    for await (const page of pagesOf<KnownTable>(this.#snapshot.client, TABLES)) {
+      for (const table of page) {
+        const columns = CATALOGS.get(table.name);
+        this.#tables.set(table.name, columns === undefined ? table : { ...table, row: rowOf(columns) });
+      }
+      yield page.map(({ name, kind, unlogged, bytes }) => ({ name, kind, unlogged, bytes }));
+    }
+  }
+
+  async columns(table: string): Promise<readonly Column[]> {
+    return CATALOGS.get(table) ?? (await this.#snapshot.client.query<Column>(COLUMNS, [this.#find(table).oid])).rows;
+  }
+
+  /**
+   * Computes a table's digest. Each row is hashed with two seeds, and the 64-bit hashes are summed for each seed, so
+   * the probability of a collision is 2^-128. A sum does not depend on row order and, unlike XOR, does not let
+   * identical rows cancel out.
+   */
+  async digest(table: string): Promise<{ readonly rows: number; readonly text: string }> {
+    const [{ rows, a, b }] = await this.#query<Record<'rows' | 'a' | 'b', string>>(
+      table,
+      [],
+      `SELECT count(*)::text AS rows, coalesce(sum(hashtextextended(t, 0)::numeric), 0)::text AS a,
+         coalesce(sum(hashtextextended(t, 1)::numeric), 0)::text AS b FROM source`,
+    );
+    return { rows: Number(rows), text: `${rows} rows, digest ${a}/${b}` };
+  }
+
+  /** Divides the selected rows by the lowest `bits` bits of their hashes, and returns a checksum of each bucket. */
+  async sums(selection: Selection, bits: number): Promise<Record<'bucket' | 'sum', string>[]> {
+    return await this.#query(
+      selection.table,
+      [await this.#hash(selection)],
+      `SELECT ${bucketOf(bits)}::text AS bucket, count(*) || '/' || sum(hashtextextended(t, 1)::numeric) AS sum
+       FROM source WHERE ${isSelected(selection)} GROUP BY 1`,
+    );
+  }
+
+  async rows(selection: Selection): Promise<FoundRow[]> {
+    const columns = await this.columns(selection.table);
+    // format() calls the type's output function, whereas a cast to text could call a user's function.
+    const values = columns.map(
+      ({ shown }) => `CASE num_nulls(${shown}) WHEN 0 THEN ${shortened(`format('%s', ${shown})`, MAX_VALUE)} END`,
+    );
+    const hashes = columns.map((column) => `hashtextextended(${textOf(rowOf([column]))}, 0)`);
+    const array = (items: readonly string[]): string => `ARRAY[${items.map(textOf).join(', ')}]::text[]`;
+    return await this.#query(
+      selection.table,
+      [await this.#hash(selection), `${array(values)} AS v`, `${array(hashes)} AS hashes`],
+      `SELECT h::text AS bucket, hashtextextended(t, 1)::text AS hash, ${shortened('t', MAX_ROW)} AS row, v AS values,
+         hashes, count(*)::text AS count FROM source WHERE ${isSelected(selection)} GROUP BY 1, 2, 3, 4, 5`,
+    );
+  }
+
+  async #hash({ table, byKey }: Selection): Promise<string> {
+    const row = byKey ? rowOf((await this.columns(table)).filter(({ isKey }) => isKey)) : this.#find(table).row;
+    return `hashtextextended(${textOf(row)}, 0) AS h`;
+  }
+
+  /** Runs a query on `source`, which has the text of each row in column `t`, and the columns `more`. */
+  async #query<Row extends pg.QueryResultRow>(name: string, more: readonly string[], query: string): Promise<Row[]> {
+    const table = this.#find(name);
+    const rows = await queryRows<Row>(this.#snapshot, table, [`${textOf(table.row)} AS t`, ...more].join(', '), query);
+    // A table that was truncated, rewritten or replaced after the snapshot appears empty in that snapshot.
+    const { rowCount } = await this.#snapshot.second.query(IS_UNCHANGED, [name, table.oid, table.filenode]);
+    if (rowCount === 0) throw new CommandError(INTERRUPTED, `table ${name} was rewritten while it was being compared`);
+    return rows;
+  }
+
+  #find(name: string): KnownTable {
+    const table = this.#tables.get(name);
+    if (table === undefined) throw new Error(`table ${name} is not among the tables to compare`);
+    return table;
+  }
+}

@@ -1,0 +1,115 @@
+import { spawn } from 'node:child_process';
+import { join } from 'node:path';
+import pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { targetsOfConfig, verify, type Targets } from '../../src/cli/verify.ts';
+import { formatReport } from '../../src/cli/verify/report.ts';
+import { agree, closeSnapshots, openSnapshots } from '../../src/cli/verify/snapshot.ts';
+import { compareTables } from '../../src/cli/verify/tables.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+
+describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with commit order %s', (order) => {
+  let c: ReplayCluster;
+  let file: string;
+  /** The nodes, whose servers refuse direct connections. */
+  let links: Targets;
+  /** A connection to node 3's server that bypasses its proxy. */
+  let direct: pg.Client;
+
+  beforeAll(async () => {
+    c = await ReplayCluster.start({ settings: { commit: { order } } });
+    file = join(c.cluster.dir, 'node1', 'pgmm.yaml');
+    const all = targetsOfConfig(file);
+    const connection = (): never => {
+      throw new Error('refused');
+    };
+    links = { ...all, targets: all.targets.map((target) => ({ ...target, connection })) };
+    direct = new pg.Client({ connectionString: c.cluster.node(3).postgresUri });
+    await direct.connect();
+    await direct.query('SET session_replication_role = replica');
+    await c.run('CREATE TABLE busy (n int)');
+  });
+  afterAll(async () => {
+    await direct.end();
+    await c.stop();
+  });
+
+  it('finds no difference under writes', async () => {
+    const stop = new AbortController();
+    const writers = [1, 1, 2, 2, 3, 3].map(async (node) => {
+      const client = await c.connect(node);
+      while (!stop.signal.aborted) await client.query(`INSERT INTO busy VALUES (${node})`);
+      await client.end();
+    });
+    try {
+      for (let round = 0; round < 5; round++) {
+        const snapshots = await openSnapshots(links.targets, c.cluster.database, 20_000);
+        const { differences } = await compareTables(snapshots, 1).finally(() => closeSnapshots(snapshots));
+        expect([agree(snapshots), differences]).toEqual([true, []]);
+      }
+      expect((await verify(links)).differences).toEqual([]);
+    } finally {
+      stop.abort();
+      await Promise.all(writers);
+    }
+  });
+
+  if (order === 'relaxed') return;
+
+  it('names the node, the table and the columns, as XX001 does', async () => {
+    await c.run('CREATE TABLE t (id int PRIMARY KEY, c int)', 'INSERT INTO t VALUES (7777, 8), (1, 2)');
+    await direct.query('DELETE FROM t WHERE c = 8; UPDATE t SET c = NULL');
+    const text = formatReport(await verify(links, { waitMs: 0 })).join('\n');
+    expect(text).toContain('columns that differ: c\n');
+    expect(text).toContain('node 1 1×, node 2 1×, node 3 0×: id=7777, c=8\n');
+    expect(text).toContain('node 1 0×, node 2 0×, node 3 1×: id=1, c=NULL\n');
+    for (const node of [1, 3]) expect(text).toContain(`--table public.t --from ${node}`);
+    expect(await c.refusal(1, 'UPDATE t SET c = 9')).toMatchObject({
+      code: 'XX001',
+      message: 'could not replay a transaction: row to update not found in table "public"."t", by columns ("id")',
+      detail: 'Node 3 could not replay the transaction from node 1. The data of these two nodes differs.',
+    });
+    await direct.query('ALTER TABLE t RENAME c TO d');
+    expect((await c.refusal(2, 'INSERT INTO t VALUES (3, 3)'))?.detail).toMatch(/^Node 3 .* from node 2/);
+    expect((await c.refusal(1, 'CREATE TABLE u (LIKE t)'))?.detail).toMatch(/^Node 3 .*\(id integer, d integer\)/);
+    await c.run('DROP TABLE t');
+  });
+
+  it('accepts only its own operations and tables', async () => {
+    const service = await links.targets[1].proxy!();
+    await service.call('connect', c.cluster.database);
+    await service.call('snapshot', { after: 0, timeout: 0 });
+    await service.call('page', 'tables');
+    await expect(service.call('constructor')).rejects.toThrow('unknown operation');
+    await expect(service.call('digest', 'pg_catalog.pg_authid')).rejects.toThrow('not among the tables');
+    const selection = { table: 'public.busy', byKey: false, bits: 0, buckets: ["'"] };
+    await expect(service.call('rows', selection)).rejects.toThrow('Invalid');
+    await service.close();
+  });
+
+  it('shows progress, and leaves no session when it is killed during a query', async () => {
+    const count = async (condition: string): Promise<number | null> => {
+      await direct.query('SELECT pg_stat_clear_snapshot()');
+      const own = `SELECT FROM pg_stat_activity WHERE application_name = 'pgmm verify'`;
+      return (await direct.query(`${own} AND ${condition}`)).rowCount;
+    };
+    await direct.query('BEGIN; LOCK busy IN EXCLUSIVE MODE');
+    const command = spawn(process.execPath, ['bin/pgmm.js', 'verify', '--config', file]);
+    let progress = '';
+    command.stderr.on('data', (text: Buffer) => (progress += text.toString()));
+    await expect.poll(() => progress).toContain('table 3 of 3 (public.busy)');
+    await expect.poll(() => count(`wait_event = 'relation'`)).toBe(1);
+    command.kill('SIGKILL');
+    await expect.poll(() => count('true')).toBe(0);
+    await direct.query('ROLLBACK');
+  });
+
+  it('names a node whose proxy is stopped, unless it can read the server directly', async () => {
+    await c.cluster.dev('kill', '3', 'proxy');
+    const report = await verify(links, { waitMs: 0 });
+    expect(report).toMatchObject({ same: false, nodes: ['node 1', 'node 2'] });
+    expect(formatReport(report).at(-1)).toBe('incomplete: could not read node 3; 0 differences between the others');
+    const { same, notes } = await verify(targetsOfConfig(file));
+    expect([same, notes[0]]).toEqual([true, expect.stringContaining('node 3 is read directly')]);
+  });
+});
