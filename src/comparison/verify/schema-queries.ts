@@ -242,7 +242,7 @@ WHERE (d.objoid >= 16384 OR d.classoid = 'pg_namespace'::regclass) AND ${isPerma
 
 /**
  * Roles, memberships, settings and the database's own properties. Only the presence of a password is compared here,
- * because differing verifiers are only a warning (passwords.ts).
+ * because differing verifiers are only a warning (cli/verify/passwords.ts).
  */
 const globals = `
 SELECT 'role ' || quote_ident(r.rolname) AS object, ${all(
