@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 import { loadProgram } from './cli/program.ts';
 import { asServiceUser } from './cli/service.ts';
+import { isBug } from './runtime/errors.ts';
 
 try {
   await asServiceUser(
@@ -8,8 +9,6 @@ try {
     (program) => program.parseAsync(),
   );
 } catch (error) {
-  // An expected failure is explained by its message. Print the stack trace only for errors that indicate a bug.
-  const isBug = !(error instanceof Error) || error instanceof TypeError || error instanceof RangeError;
-  console.error(isBug ? error : `pgmm: ${error.message}`);
+  console.error(isBug(error) ? error : `pgmm: ${(error as Error).message}`);
   process.exitCode = 1;
 }

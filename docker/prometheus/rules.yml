@@ -7,6 +7,16 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: 'pgmm at {{ $labels.instance }} does not answer.' }
+      - alert: PgmmCritical
+        expr: pgmm_finding{severity="critical"} == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations: { summary: '{{ $labels.instance }} reports {{ $labels.code }}: pgmm status says what to do.' }
+      - alert: PgmmWarning
+        expr: pgmm_finding{severity="warning"} == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: '{{ $labels.instance }} reports {{ $labels.code }}: pgmm status says what to do.' }
       - alert: PgmmNoLeader
         expr: sum by (job) (pgmm_log_leader) == 0
         for: 30s

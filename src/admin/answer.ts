@@ -1,4 +1,6 @@
-import { advise } from './advice.ts';
+import { diagnose } from './diagnosis/diagnose.ts';
+import { serverState } from './diagnosis/server.ts';
+import { asParagraph } from './diagnosis/text.ts';
 import type { ClusterEvent } from './events.ts';
 import type { Totals } from './metrics.ts';
 import type { ClusterStatus, StatusAnswer } from './status.ts';
@@ -18,7 +20,17 @@ export function buildStatusResponse(
 ): StatusAnswer {
   const undecided = status.inDoubt.filter(({ state }) => state !== 'decided');
   const counts = { undecided: undecided.length, decided: status.inDoubt.length - undecided.length };
-  const answer = { ...status, advice: advise(status), headcount: headcount(status), inDoubtCounts: counts, ...more };
+  const findings = diagnose(status);
+  const advice = findings.map(asParagraph);
+  const answer = {
+    ...status,
+    findings,
+    advice,
+    serverState: serverState(status),
+    headcount: headcount(status),
+    inDoubtCounts: counts,
+    ...more,
+  };
   if (!brief) return answer;
   return {
     ...answer,

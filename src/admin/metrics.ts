@@ -1,5 +1,6 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { ComparisonStatus } from '../comparison/comparison.ts';
+import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
 
 /**
@@ -106,6 +107,7 @@ export class Metrics {
   readonly checksumFailures: Counter;
   readonly #differences: Gauge<'node' | 'database'>;
   readonly #compared: Gauge;
+  readonly #findings: Gauge<'code' | 'severity'>;
   /** 1 while the referee can vote. The series exists only if a referee is configured. */
   readonly refereeUp: Gauge<'server'>;
   readonly refereeSeconds: Histogram;
@@ -231,6 +233,11 @@ export class Metrics {
       'database',
     ]);
     this.#compared = gauge('compared_timestamp_seconds', 'When the last comparison of all data ended; 0 before that.');
+    this.#findings = gauge('finding', '1 while the status has this finding. See docs/how-to/troubleshooting.md.', [
+      'code',
+      'severity',
+    ]);
+    this.setFindings([]);
     this.checksumFailures = counter(
       'checksum_failures_total',
       'Replays that this node refused because the changes did not match their checksum.',
@@ -317,6 +324,11 @@ export class Metrics {
     this.#member.remove({ node });
     this.#lag.remove({ node });
     this.#lagBytes.remove({ node });
+  }
+
+  setFindings(findings: readonly Finding[]): void {
+    for (const [code, severity] of Object.entries(SEVERITIES))
+      this.#findings.set({ code, severity }, Number(findings.some((one) => one.code === code)));
   }
 
   setComparison({ differences, completedAt }: ComparisonStatus): void {

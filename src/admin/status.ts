@@ -1,4 +1,6 @@
 import type { TableConflicts } from './conflicts.ts';
+import type { Finding } from './diagnosis/finding.ts';
+import type { Observations } from './diagnosis/observations.ts';
 import type { ClusterEvent } from './events.ts';
 import type { Totals } from './metrics.ts';
 import type { LockStatus } from '../commit/core/advisory-locks.ts';
@@ -87,6 +89,10 @@ export interface ClusterStatus {
   /** Null unless the node is in maintenance or drains before a shutdown. Witnesses and older proxies omit it. */
   readonly drain?: DrainStatus | null;
   readonly startedAt: string;
+  /** The path of the configuration, for suggested commands. Older proxies omit this field. */
+  readonly configFile?: string;
+  /** Further input of the diagnosis, whose form may change. Older proxies omit this field. */
+  readonly observed?: Observations;
 }
 
 export interface DrainStatus {
@@ -113,9 +119,9 @@ export interface NodeStatus {
   readonly state: MemberState;
   /** The log index of the node's latest admission; 0 if it has never been admitted. */
   readonly epoch: number;
-  /** Whether the peer link to the node is up. A node always reports itself as reachable. */
+  /** Whether the link is up and a heartbeat has arrived within `heartbeat.timeout`. Always true for this node. */
   readonly reachable: boolean;
-  /** The log index up to which the node's PostgreSQL has committed; null if unknown. */
+  /** The log index up to which the node's PostgreSQL had committed at its last heartbeat; null if unknown. */
   readonly committed: number | null;
   /** The number of decided log entries that the node has yet to commit. */
   readonly lag: number | null;
@@ -146,10 +152,14 @@ interface PostgresStatus {
 
 /** The response to `/status`. Older proxies send only the fields of ClusterStatus. */
 export interface StatusAnswer extends ClusterStatus {
-  /** The actions that an operator should take, as sentences, the most urgent first. */
+  /** What is wrong and what to do about it, causes first. */
+  readonly findings: readonly Finding[];
+  /** The findings as text. */
   readonly advice: readonly string[];
   /** The number of reachable members as text, such as `2 of 3 nodes`. */
   readonly headcount: string;
+  /** The state of PostgreSQL as text: `up`, `down`, `not in use` or `unknown`. */
+  readonly serverState: string;
   /**
    * The numbers of in-doubt transactions. The `decided` ones only have to be committed on this node. Both counts are
    * complete even in `/status?brief`, which shortens the `inDoubt` list.

@@ -6,6 +6,7 @@ import { isWitness, type Config } from '../config/schema.ts';
 import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
 import { connectToCheck } from './check/client.ts';
 import { checkDatabase } from './check/database.ts';
+import { checkDiagnosis } from './check/diagnosis.ts';
 import { checkWorkers } from './check/extensions.ts';
 import { checkPassword, connectionFix } from './check/connection.ts';
 import { checkMachine, checkPorts } from './check/machine.ts';
@@ -35,6 +36,7 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
         const config = loadConfig(options.config);
         results = [
           ok('configuration', options.config),
+          ...(await checkDiagnosis(config, options.config)),
           ...(await checkMachine(config)),
           ...(await checkPorts(config)),
           ...checkProxyProtocol(config),

@@ -1,5 +1,7 @@
 import { resolve } from 'node:path';
 import { Command } from 'commander';
+import { diagnose } from '../admin/diagnosis/diagnose.ts';
+import { asParagraph } from '../admin/diagnosis/text.ts';
 import { Invitations } from '../admin/invitation.ts';
 import { copiedSettings } from '../config/copied-settings.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
@@ -19,7 +21,8 @@ import { refuseUnfinishedRestore } from './restore/state.ts';
 import { configOption } from './config-option.ts';
 import { refuseUnfinishedDecision } from './force-quorum/decision.ts';
 import { VERSION } from '../runtime/version.ts';
-import { commandText } from '../runtime/command-text.ts';
+import { asFailure } from '../proxy/observer.ts';
+import { isBug } from '../runtime/errors.ts';
 import { readServerSetup } from '../proxy/operations/server-setup.ts';
 
 /**
@@ -127,9 +130,9 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     }
     stop('SIGTERM');
   } catch (error) {
-    const { code, message } = error as NodeJS.ErrnoException;
-    if (code === 'EADDRINUSE') log.fatal(`could not start the proxy: ${message}; "${commandText('check')}" says more`);
-    else log.fatal({ err: error }, `could not start the proxy: ${message}`);
+    const [cause] = diagnose({ node: config.node, configFile: file, proxy: 'stopped', failure: asFailure(error) });
+    const fields = { finding: cause.code, ...(isBug(error) && { err: error }) };
+    log.fatal(fields, `could not start the proxy: ${asParagraph(cause)}`);
     process.exit(1);
   }
 }

@@ -1,16 +1,32 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command, InvalidArgumentError } from 'commander';
+import { diagnose, findingsOf } from '../admin/diagnosis/diagnose.ts';
+import type { Finding } from '../admin/diagnosis/finding.ts';
 import type { ClusterStatus } from '../admin/status.ts';
+import { PlaygroundDirectory } from './dev/directory.ts';
 import { loadConfig } from '../config/load.ts';
 import { adminAddress, askStatus } from './status/ask.ts';
-import { formatStatus } from './status/format.ts';
+import { formatFinding, formatStatus } from './status/format.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
 interface Options {
   readonly config?: string;
   readonly dir?: string;
   readonly json?: true;
+}
+
+interface Target {
+  readonly url: string;
+  /** The node's configuration, if the node is on this machine. */
+  readonly file?: string;
+}
+
+interface Answer {
+  readonly url: string;
+  readonly status?: ClusterStatus;
+  readonly failure?: string;
+  readonly findings: readonly Finding[];
 }
 
 /** `pgmm status` queries admin ports, and prints each node's view of itself, its peers and in-doubt transactions. */
@@ -22,31 +38,44 @@ export function statusCommand(print: (line: string) => void = console.log): Comm
     .option('--dir <dir>', 'query all nodes of this playground')
     .option('--json', 'print one JSON object per node')
     .action(async (urls: string[], options: Options) => {
-      const answers = await Promise.all(addresses(urls, options).map(ask));
-      for (const { url, status, failure } of answers) {
-        if (options.json) print(JSON.stringify({ url, ...(status ?? { failure }) }));
-        else for (const line of status === undefined ? [`${url}: ${failure ?? ''}`] : formatStatus(status)) print(line);
+      const answers = await Promise.all(targets(urls, options).map(ask));
+      for (const { url, status, failure, findings } of answers) {
+        if (options.json) print(JSON.stringify({ url, ...(status ?? { failure }), findings }));
+        else if (status !== undefined) for (const line of formatStatus(status)) print(line);
+        else for (const line of [`${url}: ${failure ?? ''}`, ...findings.flatMap(formatFinding)]) print(line);
       }
       if (answers.some(({ status }) => status === undefined)) process.exitCode = 1;
     });
 }
 
-function addresses(urls: readonly string[], { config, dir }: Options): string[] {
+function targets(urls: readonly string[], { config, dir }: Options): Target[] {
   if ([urls.length > 0, config !== undefined, dir !== undefined].filter(Boolean).length > 1)
     throw new InvalidArgumentError('Specify one of --config, --dir, or addresses.');
-  if (urls.length === 0 && dir === undefined) return [adminAddress(loadConfig(config ?? DEFAULT_CONFIG_FILE))];
-  if (dir === undefined) return [...urls];
+  const file = config ?? DEFAULT_CONFIG_FILE;
+  if (urls.length === 0 && dir === undefined) return [{ url: adminAddress(loadConfig(file)), file }];
+  if (dir === undefined) return urls.map((url) => ({ url }));
   const { nodes, witnesses } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Record<
     'nodes' | 'witnesses',
-    { metrics: string }[]
+    { id: number; metrics: string }[]
   >;
-  return [...nodes, ...witnesses].map(({ metrics }) => new URL('/', metrics).href);
+  const directory = new PlaygroundDirectory(dir);
+  return [...nodes, ...witnesses].map(({ id, metrics }) => ({
+    url: new URL('/', metrics).href,
+    file: directory.node(id).config,
+  }));
 }
 
-async function ask(url: string): Promise<{ url: string; status?: ClusterStatus; failure?: string }> {
+async function ask({ url, file }: Target): Promise<Answer> {
   try {
-    return { url, status: await askStatus(url) };
+    const status = await askStatus(url);
+    return { url, status, findings: findingsOf(status) };
   } catch (error) {
-    return { url, failure: (error as Error).message };
+    return { url, failure: (error as Error).message, findings: file === undefined ? [] : await explainSilence(file) };
   }
+}
+
+async function explainSilence(file: string): Promise<Finding[]> {
+  // The checks load much of the proxy, which would slow down every other use of this command.
+  const { examineProxy } = await import('./status/proxy-down.ts');
+  return diagnose(await examineProxy(loadConfig(file), file));
 }

@@ -166,6 +166,15 @@ export interface NodeReport {
   /** The size of the retained WAL, in bytes. */
   readonly retainedWal: number;
   readonly profile: readonly (readonly [name: string, value: string])[];
+  /** The sender's findings about itself, causes first. Not sent by older versions. */
+  readonly problems?: readonly ReportedProblem[];
+  /** The log index after which the sender has history; 0 if unknown. Not sent by older versions. */
+  readonly historyFrom?: number;
+}
+
+export interface ReportedProblem {
+  readonly code: string;
+  readonly headline: string;
 }
 
 /**
@@ -270,6 +279,8 @@ export interface Chunk {
 export interface Heartbeat {
   /** The sender's hybrid logical clock, which supplies the time in its gids. */
   readonly clock: number;
+  /** The sender's wall clock in milliseconds, used only to report skew. Not sent by older versions. */
+  readonly wall?: number;
   readonly committed: LogIndex;
   /** The sender's epoch, or 0 if the sender is not a member. */
   readonly epoch: Epoch;

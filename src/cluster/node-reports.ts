@@ -29,6 +29,8 @@ export class NodeReports {
   #sent = new Map<NodeId, NodeReport>();
   #profile: NamedValues = [];
   #refreshedAt = -Infinity;
+  /** Separate from `#refreshedAt`, because the report is also resent while PostgreSQL is down. */
+  #resentAt = -Infinity;
   #isReading = false;
 
   constructor(options: NodeReportsOptions) {
@@ -58,11 +60,14 @@ export class NodeReports {
   }
 
   #refresh(now: number): void {
+    if (now - this.#resentAt >= REFRESH) {
+      this.#resentAt = now;
+      this.#sent.clear();
+    }
     const reading = this.#isReading ? undefined : this.#options.readProfile();
     if (reading === undefined) return;
     this.#refreshedAt = now;
     this.#isReading = true;
-    this.#sent.clear();
     void reading
       .then(
         (profile) => (this.#profile = profile),

@@ -12,6 +12,7 @@ import { faultPoint } from '../runtime/fault-points.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { HeartbeatPace } from './heartbeat-pace.ts';
+import { HeartbeatTimes } from './heartbeat-times.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import { NodeCore } from './core/node-core.ts';
@@ -84,6 +85,7 @@ export class ClusterNode implements LocalNode {
   readonly clock: HybridClock;
   /** Lets callers wait for a state of NodeCore. The conditions are checked after it has handled events. */
   readonly conditions = new Conditions();
+  readonly heartbeatTimes = new HeartbeatTimes();
   readonly #options: ClusterNodeOptions;
   readonly #lastHeartbeats = new Map<NodeId, Heartbeat>();
   readonly #heartbeatPace: HeartbeatPace;
@@ -160,7 +162,8 @@ export class ClusterNode implements LocalNode {
       nodes: formatNodeIds(this.#options.settings.voters),
       voters: formatNodeIds(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
-    if (this.#heartbeatPace.isDue(state, now)) links.broadcast({ t: 'beat', clock: this.clock.next(), ...state });
+    if (this.#heartbeatPace.isDue(state, now))
+      links.broadcast({ t: 'beat', clock: this.clock.next(), wall: Date.now(), ...state });
   }
 
   /**
@@ -296,7 +299,9 @@ export class ClusterNode implements LocalNode {
     if (own !== undefined) return own;
     const others = this.withoutVotingRight;
     if (others.length === 0) return undefined;
-    return `node ${others.join(', ')} has a new decision log and cannot vote until a majority of the others admits it`;
+    if (others.length > 1)
+      return `nodes ${others.join(', ')} have new decision logs and cannot vote until they are admitted`;
+    return `node ${others[0]} has a new decision log and cannot vote until a majority of the others admits it`;
   }
 
   // ---- events from links, Raft and PostgreSQL
@@ -332,6 +337,7 @@ export class ClusterNode implements LocalNode {
       case 'beat':
         this.clock.receive(message.clock);
         this.#lastHeartbeats.set(from, message);
+        this.heartbeatTimes.record(from, performance.now(), message.wall === undefined ? 0 : message.wall - Date.now());
         break;
       case 'let-in':
         if (this.#options.mayGrantVotingRight?.(from) === false) return;

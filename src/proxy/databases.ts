@@ -24,6 +24,7 @@ import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
 import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
+import { readUsage, type ServerUsage } from '../postgres/server-usage.ts';
 
 /**
  * A part of the proxy that keeps connections to databases. `leave` disconnects it from the database with the given key.
@@ -358,6 +359,10 @@ export class Databases implements ServerObjects {
 
   profile(): Promise<NamedValues> {
     return this.#withClient(readProfile);
+  }
+
+  usage(): Promise<ServerUsage> {
+    return this.#withClient(readUsage);
   }
 
   /** Returns the subscriptions in the replicated databases that are currently open. */

@@ -40,6 +40,7 @@ export interface NodeParts extends Pick<
   readonly observer: CommitObserver;
   readonly events: EventLog;
   readonly overview: () => object;
+  readonly cause: () => string;
   readonly log: Logger;
 }
 
@@ -86,7 +87,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
 
 function createCommits(
   config: Config,
-  { databases, replica, links, catchUp, overview, log }: NodeParts,
+  { databases, replica, links, catchUp, overview, cause, log }: NodeParts,
   known: { readonly node: () => ClusterNode; readonly outcomes: Outcomes; readonly observer: CommitObserver },
 ): ClientCommits {
   const { node, cluster, reads, conflicts, advisoryLocks } = config;
@@ -122,6 +123,7 @@ function createCommits(
     links,
     catchUp,
     overview,
+    cause,
     log,
   });
 }

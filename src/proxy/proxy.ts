@@ -63,6 +63,7 @@ import {
   startingVoters,
 } from './parts.ts';
 import { createJobs, createSubscriptions, localServer, victimRegistry } from './job-parts.ts';
+import { MEASURE_EVERY } from './observer.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
 import { createNode, createObserver, createReporter } from './node-parts.ts';
@@ -246,6 +247,7 @@ export class Proxy {
       events: this.#events,
       log,
       overview: () => this.#status.overview(),
+      cause: () => this.#status.cause(),
       persistVotingRight: (founders) => this.#identity.persistVotingRight(founders),
       mayGrantVotingRight: (id) => this.#nodes.mayGrantVotingRight(id),
       countedVoters: () => this.#nodes.voters,
@@ -325,6 +327,8 @@ export class Proxy {
       events: this.#events,
       databases: this.#databases,
       conflicts,
+      peerLogs: this.#peerLogs,
+      logRefusal: this.#logRefusal,
       log,
     });
     this.#admin = new AdminServer({
@@ -365,6 +369,7 @@ export class Proxy {
     services.add({ stop: () => this.#catchUp.stop() });
     services.add(this.#node);
     services.every(Math.max(heartbeat.interval, 500), () => this.#status.sample());
+    services.every(MEASURE_EVERY, () => this.#status.observer.measure());
     services.add(this.#maintenance);
     services.every(500, () => {
       this.#maintenance.poll();

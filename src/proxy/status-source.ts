@@ -1,5 +1,9 @@
 import { performance } from 'node:perf_hooks';
 import type { ConflictLog } from '../admin/conflicts.ts';
+import { diagnose } from '../admin/diagnosis/diagnose.ts';
+import type { Finding, FindingCode } from '../admin/diagnosis/finding.ts';
+import type { Observations } from '../admin/diagnosis/observations.ts';
+import { asParagraph } from '../admin/diagnosis/text.ts';
 import type { EventLog } from '../admin/events.ts';
 import { DIRECTIONS, type Direction, type Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus, Lag, NodeStatus, Readiness, StatusSource } from '../admin/status.ts';
@@ -30,6 +34,10 @@ import { REPORTS_SINCE } from '../commit/core/protocol-version.ts';
 import { findDrift, versionIn } from '../postgres/server-profile.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Databases } from './databases.ts';
+import { asFailure, Observer } from './observer.ts';
+import type { Refusal } from '../cluster/identity/identity.ts';
+import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
+import { currentConfigFile } from '../runtime/command-text.ts';
 
 interface Parts {
   readonly config: Config;
@@ -50,7 +58,9 @@ interface Parts {
   readonly jobs: JobCenter;
   readonly comparison: Comparison;
   readonly events: EventLog;
-  readonly databases: Pick<Databases, 'profile'>;
+  readonly databases: Pick<Databases, 'profile' | 'usage'>;
+  readonly peerLogs: PeerLogs;
+  readonly logRefusal: Refusal | undefined;
   readonly conflicts: ConflictLog;
   readonly log: Logger;
 }
@@ -62,13 +72,34 @@ const REPORT_EVERY = 5000;
 const SHOWN_LOCKS = 200;
 const SHOWN_ADDRESSES = 50;
 
+/** The findings that are logged when they appear. The causes of the others are logged where they occur. */
+const LOGGED: readonly FindingCode[] = [
+  'log-lost',
+  'wrong-server',
+  'wrong-secret',
+  'replay-failing',
+  'data-dir-missing',
+  'data-dir-unusable',
+  'data-dir-full',
+  'postgres-disk-full',
+  'disk-low',
+  'proxy-connections',
+  'postgres-connections',
+  'clock-skew',
+];
+/** The findings that are not sent to peers, because each peer derives its own finding about the same problem. */
+const UNREPORTED: readonly FindingCode[] = ['clock-skew', 'data-differs', 'wrong-secret', 'writes-refused'];
+
 /** Collects the state of this node and its peers, for `/status` and for the gauges in `/metrics`. */
 export class NodeStatusSource implements StatusSource {
   readonly reports: NodeReports;
+  readonly observer: Observer;
   readonly #parts: Parts;
   readonly #startedAt = new Date().toISOString();
   readonly #progress = new CatchUpProgress();
   #reported = 0;
+  /** The findings at the last sample. */
+  #findings: readonly Finding[] = [];
   #counted: Readonly<Record<Direction, number>> = {
     client_to_server: 0,
     server_to_client: 0,
@@ -79,6 +110,7 @@ export class NodeStatusSource implements StatusSource {
   constructor(parts: Parts) {
     this.#parts = parts;
     const { config, node, links, replica, listener, maintenance, databases, log } = parts;
+    this.observer = new Observer({ ...parts, server: { isUp: () => replica.isUp, usage: () => databases.usage() } });
     this.reports = new NodeReports({
       describe: () => ({
         version: VERSION,
@@ -87,6 +119,11 @@ export class NodeStatusSource implements StatusSource {
         maintenance: maintenance.drainingSince,
         clients: listener.addresses.slice(0, SHOWN_ADDRESSES),
         retainedWal: Math.max(0, ...replica.retainedWal.values()),
+        historyFrom: this.#historyFrom,
+        problems: this.#findings
+          .filter(({ code, severity }) => severity !== 'notice' && !UNREPORTED.includes(code))
+          .filter(({ nodes }) => nodes.includes(config.node))
+          .map(({ code, headline }) => ({ code, headline })),
       }),
       readProfile: () => (replica.isUp ? databases.profile() : undefined),
       peers: () =>
@@ -131,6 +168,31 @@ export class NodeStatusSource implements StatusSource {
   }
 
   status(): ClusterStatus {
+    const { node, commits, replica, conflicts, jobs } = this.#parts;
+    const summary = this.#summary();
+    return {
+      ...summary,
+      nodes: summary.nodes.map((one) => ({
+        ...one,
+        report: one.reachable ? this.#report(one.id as NodeId) : undefined,
+      })),
+      postgres: { ...summary.postgres, version: versionIn(this.reports.own.profile) },
+      inDoubt: commits.inDoubt(),
+      largeTransactions: replica.largeTransactions,
+      lease: commits.lease.status,
+      conflicts: conflicts.list,
+      jobs: jobs.status,
+      advisoryLocks: node.core.logState.locks.list(SHOWN_LOCKS),
+    };
+  }
+
+  /** Returns the headline of the finding that explains why this node refuses writes. */
+  cause(): string {
+    return diagnose(this.#summary())[0].headline;
+  }
+
+  /** Returns the status without its long lists. It is cheap enough for every sample and every refused write. */
+  #summary(): ClusterStatus {
     const { config, node, raft, replica, listener } = this.#parts;
     const { role, term, leader, lastIndex, commitIndex } = raft.status;
     const { writable, reasons } = this.readiness();
@@ -144,22 +206,18 @@ export class NodeStatusSource implements StatusSource {
       term,
       leader,
       log: { last: lastIndex, committed: commitIndex },
-      nodes: dataNodes(config).map((other) => ({ ...this.#node(other), report: this.#report(other.id) })),
-      witnesses: witnessesOf(config, (id) => this.#parts.links.isUp(id)),
+      nodes: dataNodes(config).map((other) => this.#node(other)),
+      witnesses: witnessesOf(config, (id) => this.observer.isReachable(id)),
       links: this.#parts.links.protections,
       referee: this.#parts.referee?.status ?? null,
       voiceless: node.core.votingRightProblem ?? null,
       voicelessPeers: node.withoutVotingRight,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
-      inDoubt: this.#parts.commits.inDoubt(),
-      largeTransactions: replica.largeTransactions,
-      lease: this.#parts.commits.lease.status,
-      conflicts: this.#parts.conflicts.list,
-      jobs: this.#parts.jobs.status,
-      advisoryLocks: node.core.logState.locks.list(SHOWN_LOCKS),
+      inDoubt: [],
+      advisoryLocks: [],
       postgres: {
         state: replica.isUp ? 'up' : 'down',
-        version: versionIn(this.reports.own.profile),
+        version: null,
         address: `${config.postgres.host}:${config.postgres.port}`,
       },
       bypasses: this.#parts.bypasses.current,
@@ -171,7 +229,33 @@ export class NodeStatusSource implements StatusSource {
       maintenance: this.#parts.maintenance.since,
       drain: this.#parts.maintenance.drain,
       startedAt: this.#startedAt,
+      configFile: currentConfigFile(),
+      observed: this.#observations(),
     };
+  }
+
+  #observations(): Observations {
+    const { config, replica, listener, catchUp, logRefusal } = this.#parts;
+    const { observations } = this.observer;
+    const serverFailure = replica.failure && asFailure(replica.failure);
+    return {
+      ...observations,
+      peers: observations.peers.map((peer) => {
+        const { problems, historyFrom } = this.reports.of(peer.id as NodeId) ?? {};
+        return { ...peer, problems, historyFrom };
+      }),
+      proxyConnections: { used: listener.sessions, limit: config.session.maxConnections },
+      failure: logRefusal === undefined ? serverFailure : { code: logRefusal.code, message: logRefusal.reason },
+      replayFailure: catchUp.replayFailure,
+      isHistoryLost: catchUp.lostHistory !== undefined,
+      historyFrom: this.#historyFrom,
+    };
+  }
+
+  /** The replica's value is infinite while it has no databases, which a report must not contain. */
+  get #historyFrom(): number {
+    const { historyFrom } = this.#parts.replica;
+    return Number.isSafeInteger(historyFrom) ? historyFrom : 0;
   }
 
   /** Returns the data for the cluster views in PostgreSQL; see catalog/sql/monitoring/cluster-views.sql. */
@@ -204,7 +288,7 @@ export class NodeStatusSource implements StatusSource {
   }
 
   #node({ id, client }: Config['nodes'][number]): NodeStatus {
-    const { config, node, links, raft } = this.#parts;
+    const { config, node, raft } = this.#parts;
     const isSelf = id === config.node;
     const epoch = node.core.logState.lastEpoch(id);
     const isMember = node.core.logState.members.has(id);
@@ -214,7 +298,7 @@ export class NodeStatusSource implements StatusSource {
       id,
       state: isMember ? 'member' : joining ? 'joining' : epoch === 0 ? 'unknown' : 'excluded',
       epoch,
-      reachable: isSelf || links.isUp(id),
+      reachable: isSelf || this.observer.isReachable(id),
       committed,
       lag: committed === null ? null : Math.max(0, raft.status.commitIndex - committed),
       client: client === undefined ? null : `${client.host}:${client.port}`,
@@ -256,10 +340,15 @@ export class NodeStatusSource implements StatusSource {
     this.#counted = now;
   }
 
-  /** Polls the state that changes without an event: writability and the progress of catch-up. Called periodically. */
+  /** Polls the state that changes without an event: writability, catch-up and findings. Called periodically. */
   sample(): void {
     this.#parts.events.writable(this.readiness().reasons);
     this.#watchCatchUp();
+    const known = new Set(this.#findings.map(({ headline }) => headline));
+    this.#findings = diagnose(this.#summary());
+    for (const one of this.#findings)
+      if (LOGGED.includes(one.code) && !known.has(one.headline))
+        this.#parts.log.warn({ finding: one.code }, asParagraph(one));
   }
 
   #setGauges(): void {
@@ -291,6 +380,7 @@ export class NodeStatusSource implements StatusSource {
     metrics.catchUpRemaining.set(progress?.remaining ?? 0);
     metrics.catchUpSeconds.set(progress?.secondsLeft ?? 0);
     metrics.setComparison(this.#parts.comparison.status);
+    metrics.setFindings(diagnose(this.status()));
     this.#countTraffic();
     for (const { id } of dataNodes(config)) {
       metrics.setMember(id, node.core.logState.members.has(id));

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { diagnose } from '../admin/diagnosis/diagnose.ts';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
@@ -35,6 +36,8 @@ import {
   startingVoters,
   witnessesOf,
 } from './parts.ts';
+import { MEASURE_EVERY, Observer } from './observer.ts';
+import { currentConfigFile } from '../runtime/command-text.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { VERSION } from '../runtime/version.ts';
@@ -63,6 +66,7 @@ export class Witness {
   readonly #peerLogs: PeerLogs;
   #own: Identity;
   readonly #voterState: VoterState;
+  readonly #observer: Observer;
   readonly #admin: AdminServer;
   readonly #metrics = new Metrics();
   readonly #events: EventLog;
@@ -135,6 +139,8 @@ export class Witness {
     );
     this.#node = this.#createNode(lastIndexOf(restored));
     this.#nodes = createNodeList(config, log, { voters, node: this.#node, raft: this.#raft, links: this.#links });
+    this.#observer = new Observer({ config, log, node: this.#node, links: this.#links, peerLogs: this.#peerLogs });
+    this.#metrics.refresh = () => this.#metrics.setFindings(diagnose(this.#status()));
     this.#admin = new AdminServer({
       ...adminSettings(config, log),
       metrics: this.#metrics,
@@ -209,6 +215,7 @@ export class Witness {
       links: this.#links,
     });
     services.add({ stop: () => departure.handOver() });
+    services.every(MEASURE_EVERY, () => this.#observer.measure());
     services.every(HOUSEKEEPING_INTERVAL, () => void this.#housekeeping());
   }
 
@@ -327,13 +334,13 @@ export class Witness {
           id,
           epoch,
           committed,
-          reachable: this.#links.isUp(id),
+          reachable: this.#observer.isReachable(id),
           state: logState.members.has(id) ? 'member' : epoch === 0 ? 'unknown' : 'excluded',
           lag: committed === null ? null : Math.max(0, commitIndex - committed),
           client: client === undefined ? null : `${client.host}:${client.port}`,
         };
       }),
-      witnesses: witnessesOf(this.#config, (id) => this.#links.isUp(id)),
+      witnesses: witnessesOf(this.#config, (id) => this.#observer.isReachable(id)),
       links: this.#links.protections,
       referee: null,
       voiceless: this.#node.core.votingRightProblem ?? null,
@@ -347,6 +354,8 @@ export class Witness {
       postgres: { state: 'down', version: null, address: 'none' },
       clients: 0,
       startedAt: this.#startedAt,
+      configFile: currentConfigFile(),
+      observed: this.#observer.observations,
     };
   }
 

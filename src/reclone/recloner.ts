@@ -7,7 +7,7 @@ import type { LostHistory } from '../cluster/catch-up/catch-up-problems.ts';
 import { IncompatibleDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 import { describeSlots } from './foreign-slots.ts';
-import { commandText } from '../runtime/command-text.ts';
+import { commandText, COPY_REQUESTED } from '../runtime/command-text.ts';
 
 /**
  * The file in `data_dir` by which `pgmm reclone` requests a copy. It is empty, or contains the ID of the required
@@ -73,7 +73,6 @@ export interface RecloneOptions {
   readonly log: Logger;
 }
 
-const ASKED = 'a copy of the data was requested';
 const HISTORY_LOST = 'no other node still has the history that this node lacks';
 const manualRecloneHint = (): string =>
   `copy another node's data with "${commandText('reclone')}" (docs/how-to/reclone.md)`;
@@ -186,7 +185,7 @@ export class Recloner {
     const size = statSync(request, { throwIfNoEntry: false })?.size;
     if (size !== undefined) {
       const from = size === 0 ? 0 : Number(readFileSync(request, 'utf8'));
-      return { asked: true, reason: ASKED, ...(from > 0 && { from }) };
+      return { asked: true, reason: COPY_REQUESTED, ...(from > 0 && { from }) };
     }
     const lost = hopeless();
     if (lost === undefined || isMember()) return undefined;

@@ -180,6 +180,11 @@ export class LocalReplica {
 
   /** The reason why PostgreSQL is unavailable; undefined if it is available, or before the first attempt has ended. */
   get problem(): string | undefined {
+    return this.failure?.message;
+  }
+
+  /** The error behind `problem`. */
+  get failure(): Error | undefined {
     return this.#connector.problem;
   }
 

@@ -9,6 +9,8 @@ export function useConfigFile(file: string): void {
   configFile = file;
 }
 
+export const currentConfigFile = (): string => configFile;
+
 /** Quotes a word for the shell, if necessary. */
 export const shellWord = (word: string): string =>
   /^[\w./:=@-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
@@ -18,6 +20,9 @@ export const shellWord = (word: string): string =>
  */
 export const commandText = (words: string, file = configFile): string =>
   `pgmm ${words}${file === DEFAULT_CONFIG_FILE ? '' : ` --config ${shellWord(file)}`}`;
+
+/** The start of the problem of a blocked reclone that an operator has already requested. */
+export const COPY_REQUESTED = 'a copy of the data was requested';
 
 /** The message that a fenced node shows to its clients and its operator. */
 export const FENCED =

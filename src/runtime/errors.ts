@@ -34,6 +34,10 @@ export class PgError extends Error {
   }
 }
 
+/** Whether an error indicates a bug, and so needs its stack trace. Other errors are explained by their messages. */
+export const isBug = (error: unknown): boolean =>
+  !(error instanceof Error) || error instanceof TypeError || error instanceof RangeError;
+
 /** Whether a file system error means that the disk is full or a quota is exceeded. */
 export function isDiskFull(error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException;

@@ -27,7 +27,10 @@ ul, ol { margin: 0; padding: 0; list-style: none }
 #reasons::first-letter { text-transform: uppercase }
 #state { font-size: 1.4rem; font-weight: 650; line-height: 1.2; margin: 0 }
 .good #state { color: var(--good) } .bad #state { color: var(--bad) } .soso #state { color: var(--soso) }
-#advice { list-style: decimal; padding-left: 1.3rem } #advice li { margin: .35rem 0 }
+#advice { list-style: decimal; padding-left: 1.3rem } #advice li { margin: .7rem 0; overflow-wrap: anywhere }
+#advice .critical strong { color: var(--bad) } #advice .warning strong { color: var(--soso) }
+#advice p { margin: .1rem 0 .3rem } #advice small { color: var(--dim) }
+#advice code { display: block; background: var(--card); padding: .3rem .5rem; user-select: all }
 table { border-collapse: collapse; width: 100% }
 th, td { text-align: left; padding: .4rem .6rem .4rem 0; border-bottom: 1px solid var(--line);
   vertical-align: top; overflow-wrap: break-word }

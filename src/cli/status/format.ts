@@ -1,17 +1,23 @@
 import type { ClusterStatus, NodeStatus } from '../../admin/status.ts';
-import { advise } from '../../admin/advice.ts';
+import { findingsOf } from '../../admin/diagnosis/diagnose.ts';
+import type { Finding } from '../../admin/diagnosis/finding.ts';
+import { commandLines, named } from '../../admin/diagnosis/text.ts';
+import { serverState } from '../../admin/diagnosis/server.ts';
 import { headcount } from '../../admin/votes.ts';
 
 /** Formats the status of one node as lines of text for the operator. */
 export function formatStatus(status: ClusterStatus): string[] {
   const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
-  const writes = status.writable ? 'accepts writes' : `does not accept writes: ${status.reasons.join('; ')}`;
+  const findings = findingsOf(status);
+  const reasons = status.reasons.join('; ');
+  const cause = status.writable || postgres.address === 'none' ? undefined : findings.at(0)?.headline;
+  const writes = status.writable ? 'accepts writes' : `does not accept writes: ${cause ?? reasons}`;
   return [
     `node ${node} of cluster "${cluster}" (${headcount(status)}): ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
     '  PostgreSQL     ' +
-      (postgres.address === 'none' ? 'none' : `${postgres.state} (${postgres.address}), ${clients} clients`),
+      (postgres.address === 'none' ? 'none' : `${serverState(status)} (${postgres.address}), ${clients} clients`),
     ...describeLease(status.lease).map((line) => `  write lease    ${line}`),
     ...describeVotes(status).map((line) => `  votes          ${line}`),
     ...(status.witnesses ?? []).map(describeWitness),
@@ -27,12 +33,21 @@ export function formatStatus(status: ClusterStatus): string[] {
     ...(status.reclone === null ? [] : [`  copy of data   ${describeReclone(status.reclone)}`]),
     ...aligned([
       ['', 'node', 'state', 'epoch', 'reachable', 'committed', 'behind', 'pgmm', 'PostgreSQL', 'WAL kept', 'clients'],
-      ...nodes.map((one) => ['', ...describeNode(one), ...describeReport(one)]),
+      ...nodes.map((one) => ['', ...describeNode(one, leader !== null), ...describeReport(one)]),
     ]),
     ...(status.jobs ?? []).map(describeJob),
     ...(status.largeTransactions ?? []).map(describeLarge),
     ...describeAllInDoubt(inDoubt.filter(({ ageMs }) => ageMs >= IN_DOUBT_AFTER_MS)),
-    ...advise(status).map((line) => `  to do          ${line}`),
+    ...findings.flatMap(formatFinding),
+  ];
+}
+
+export function formatFinding(finding: Finding): string[] {
+  const { severity, headline, code, explanation } = finding;
+  return [
+    `  ${severity.toUpperCase().padEnd(15)}${headline} [${code}]`,
+    `  to do          ${explanation}`,
+    ...commandLines(finding).map((line) => `                 ${line}`),
   ];
 }
 
@@ -87,7 +102,7 @@ function describeJob({ database, statement, goal, nodes }: NonNullable<ClusterSt
     .filter(({ error }) => error !== null)
     .map(({ node, error }) => `failed on node ${node}: ${error}`);
   const verb = goal === 'undo' ? 'being undone' : 'running on every node';
-  const state = [verb, ...(done.length === 0 ? [] : [`done on node ${done.join(', ')}`]), ...failed].join('; ');
+  const state = [verb, ...(done.length === 0 ? [] : [`done on ${named(done)}`]), ...failed].join('; ');
   return `  job            ${state} (database ${database}): ${statement.replaceAll(/\s+/g, ' ').slice(0, 200)}`;
 }
 
@@ -164,9 +179,13 @@ function describeCatchUp({
   return `${remaining} entries remaining, ${done} done, ${Math.round(entriesPerSecond)} a second, ${read}, ${eta}`;
 }
 
-function describeNode({ id, state, epoch, reachable, committed, lag, report }: NodeStatus): string[] {
+/** Without a leader, this node does not learn of exclusions or new entries, so states and lags are unknown. */
+function describeNode(node: NodeStatus, hasLeader: boolean): string[] {
+  const { id, epoch, reachable, committed, lag, report } = node;
+  const state = hasLeader ? node.state : 'unknown';
   const shown = typeof report?.maintenance === 'string' ? `${state}, in maintenance` : state;
-  return [String(id), shown, String(epoch), reachable ? 'yes' : 'no', String(committed ?? '?'), String(lag ?? '?')];
+  const progress = reachable ? [committed, hasLeader ? lag : null] : [null, null];
+  return [String(id), shown, String(epoch), reachable ? 'yes' : 'no', ...progress.map((one) => String(one ?? '?'))];
 }
 
 function describeReport({ report }: NodeStatus): string[] {

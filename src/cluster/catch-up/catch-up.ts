@@ -70,6 +70,8 @@ interface Wanted {
    * committed.
    */
   mustBeNext?: true;
+  /** The number of failed replays, and the last error. */
+  failed?: { readonly times: number; readonly error: ErrorReport };
 }
 
 /** The read position in one database's history. */
@@ -93,6 +95,9 @@ const IN_ORDER_DELAY = 3;
 const RETRY_DELAY = 500;
 /** If a history has not been read for this many milliseconds, the next read restarts at this node's committed index. */
 const STALE_AFTER = 10_000;
+
+/** The number of failed replays of one transaction from which the status reports them. */
+const REPORTED_FAILURES = 5;
 
 /** The SQLSTATE with which a replay fails if it cannot read the spool. */
 const IO_ERROR = '58030';
@@ -129,6 +134,14 @@ export class CatchUp {
   /** Set while catch-up is stalled because donors have discarded history that this node needs. */
   get lostHistory(): LostHistory | undefined {
     return this.#problems.lostHistory;
+  }
+
+  /** The error of a transaction whose replay keeps failing. */
+  get replayFailure(): { index: LogIndex; code: string; message: string } | undefined {
+    for (const [index, { failed }] of this.#wanted)
+      if (failed !== undefined && failed.times >= REPORTED_FAILURES)
+        return { index, code: failed.error.sqlstate, message: failed.error.message };
+    return undefined;
   }
 
   /** Bytes of changes read from donors since the program started. */
@@ -170,6 +183,7 @@ export class CatchUp {
     this.#applying.delete(gid);
     const wanted = this.#wanted.get(index);
     if (wanted?.gid !== gid) return true;
+    if (error !== undefined) wanted.failed = { times: (wanted.failed?.times ?? 0) + 1, error };
     if (error === undefined) {
       this.#wanted.delete(index);
       this.#release(index);

@@ -68,6 +68,8 @@ export interface ClientCommitsOptions {
   readonly outcomes: Outcomes;
   /** Returns the cluster's status for `Commits.overview`. */
   readonly overview: () => object;
+  /** Returns the headline of the finding that explains why this node refuses writes. */
+  readonly cause: () => string;
   readonly log: Logger;
   readonly observer: CommitObserver;
 }
@@ -196,8 +198,9 @@ export class ClientCommits implements Commits {
   }
 
   refusal(): PgError | undefined {
+    const { self, cause } = this.#options;
     const reason = this.unwritable;
-    return reason === undefined ? undefined : toPgError(reports.notWritable(reason, this.#options.self));
+    return reason === undefined ? undefined : toPgError(reports.notWritable(reason, self, cause()));
   }
 
   readRefusal(): PgError | undefined {

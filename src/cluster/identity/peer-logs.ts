@@ -41,6 +41,7 @@ export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();
   /** The name of the log that each peer has presented since this process started. */
   readonly #presented = new Map<NodeId, string>();
+  readonly #regressions = new Map<NodeId, { readonly value: string; readonly at: number }>();
   #records: PeerLogRecords;
 
   constructor(records: PeerLogRecords = {}) {
@@ -60,8 +61,17 @@ export class PeerLogs {
    */
   checkerFor(node: NodeId): (presented: PresentedLog | undefined) => LogRegression | undefined {
     const known = this.#known.get(node);
-    return (presented) =>
-      known === undefined || presented === undefined ? undefined : findRegression(node, known, presented);
+    return (presented) => {
+      const regression = known && presented && findRegression(node, known, presented);
+      if (regression === undefined) this.#regressions.delete(node);
+      else this.#regressions.set(node, { value: regression.reason, at: performance.now() });
+      return regression;
+    };
+  }
+
+  /** Returns the reason and the monotonic time, if the last log that the peer presented was refused. */
+  lastRegression(node: NodeId): { readonly value: string; readonly at: number } | undefined {
+    return this.#regressions.get(node);
   }
 
   /** Called when a peer has authenticated and its log has passed the check. */

@@ -39,6 +39,12 @@ const START_TLS = `${JSON.stringify({ tls: true })}\n`;
 /** `control` carries messages in order; `bulk` carries the chunks of large transactions. */
 export type LinkKind = 'control' | 'bulk';
 
+/** Why a handshake failed although the peer's address answered. */
+export type HandshakeFailure = 'wrong-secret' | 'refused';
+
+/** The listening node's proof does not match the connecting node's secret. */
+export class WrongSecret extends Error {}
+
 /** The timeout in milliseconds for the peer handshake, and for the TLS handshake. */
 export const HANDSHAKE_TIMEOUT = 2000;
 
@@ -179,7 +185,7 @@ export async function greet(
     return proofs.some((given) => sameProof(given, expected));
   });
   if (secret === undefined) {
-    throw new Error(`node ${identity.to} does not know this cluster's secret`);
+    throw new WrongSecret(`node ${identity.to} does not know this cluster's secret`);
   }
   socket.write(`${JSON.stringify({ proof: proof(secret, 'dialler', hello, challenge), log: ownLog() })}\n`);
   return { socket, hello, challenge, secret };

@@ -7,7 +7,15 @@ import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/socke
 import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import { FrameWriter } from './frames.ts';
-import { greet, HANDSHAKE_TIMEOUT, readObjection, type Greeting, type LinkKind } from './handshake.ts';
+import {
+  greet,
+  HANDSHAKE_TIMEOUT,
+  readObjection,
+  WrongSecret,
+  type Greeting,
+  type HandshakeFailure,
+  type LinkKind,
+} from './handshake.ts';
 import type { LinkSecrets } from './link-secrets.ts';
 import type { LinkTls } from './link-tls.ts';
 import type { PeerTraffic } from './traffic.ts';
@@ -63,6 +71,8 @@ const UNENCRYPTED: LinkProtection = { encrypted: false, problem: null };
 
 /** A connection on which this node sends to one peer. It reconnects until it is stopped. */
 export class OutgoingLink {
+  /** The last handshake that was answered but failed, with its monotonic time. Cleared when the link comes up. */
+  failedHandshake: { readonly value: HandshakeFailure; readonly at: number } | undefined;
   readonly #options: OutgoingLinkOptions;
   readonly #peer: NodeId;
   readonly #kind: LinkKind;
@@ -119,7 +129,11 @@ export class OutgoingLink {
           clearTimeout(timer);
           this.#onAuthenticated(greeting);
         },
-        (error: unknown) => socket.destroy(error as Error),
+        (error: unknown) => {
+          const value = error instanceof WrongSecret ? 'wrong-secret' : 'refused';
+          if (socket.bytesRead > 0) this.failedHandshake = { value, at: performance.now() };
+          socket.destroy(error as Error);
+        },
       );
     });
   }
@@ -185,6 +199,7 @@ export class OutgoingLink {
     this.#writer = new FrameWriter(socket);
     this.#lastFailure = '';
     this.#wasEverUp = true;
+    this.failedHandshake = undefined;
     this.#events?.up();
   }
 

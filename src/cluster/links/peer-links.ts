@@ -116,6 +116,11 @@ export class PeerLinks {
     return this.#outgoing.get(peer)?.control.isUp ?? false;
   }
 
+  /** Only connections to the peer's configured address count, because any host can connect under a node's ID. */
+  failedHandshake(peer: NodeId): OutgoingLink['failedHandshake'] {
+    return this.#outgoing.get(peer)?.control.failedHandshake;
+  }
+
   /** For each connected peer, whether the link to it is encrypted, and any problem with its certificate. */
   get protections(): readonly (LinkProtection & { readonly id: NodeId })[] {
     return [...this.#outgoing].flatMap(([id, { control }]) =>

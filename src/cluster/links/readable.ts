@@ -173,6 +173,7 @@ const memory = object<VoterState>({ name: text, counts: flag, founders: founders
 const MESSAGES: Variants<PeerMessage, 't'> = {
   raft: { m: openUnion(RAFT, ofTerm) },
   beat: {
+    wall: number.optional(),
     clock: number,
     committed: count,
     epoch: count,
@@ -238,6 +239,8 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     clients: z.array(z.tuple([text, count])),
     retainedWal: estimate,
     profile: z.array(z.tuple([text, text])),
+    problems: z.array(z.object({ code: text, headline: text })).optional(),
+    historyFrom: count.optional(),
   },
   'not-active': { gid: text, asOf: count },
   ask: { gids: z.array(text) },

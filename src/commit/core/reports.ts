@@ -124,15 +124,13 @@ export function notReadable(reason: string, node: NodeId): ErrorReport {
 
 export const NO_LEADER = 'no quorum: this node cannot reach a leader of the decision log';
 
-/** The error for a write on a node that does not currently accept writes. */
-export function notWritable(reason: string, node: NodeId): ErrorReport {
+/** The error for a write on a node that does not currently accept writes. `cause` is a finding's headline. */
+export function notWritable(reason: string, node: NodeId, cause: string): ErrorReport {
   return {
     sqlstate: '57P03',
     message: 'cannot write: this node is not a member of the cluster now',
     detail: `Node ${node}: ${reason}`,
-    hint:
-      'Writes resume when a majority of the nodes is reachable and this node has caught up.' +
-      (reason.startsWith(NO_LEADER) ? ' If the majority is lost permanently, see "pgmm force-quorum --dry-run".' : ''),
+    hint: `${cause}. Try another node. "pgmm status" on node ${node} says what to do.`,
   };
 }
 

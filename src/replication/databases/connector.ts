@@ -74,7 +74,7 @@ export class Connector {
   /** Incremented whenever connecting begins or a connection is lost, so that events of old connections are ignored. */
   #generation = 0;
   #up = false;
-  #problem: string | undefined;
+  #problem: Error | undefined;
   #lossCause: Error | undefined;
   #stopped = false;
   /** The number of parallel committers, which is chosen when connecting to PostgreSQL. */
@@ -108,7 +108,7 @@ export class Connector {
     return this.#generation;
   }
 
-  get problem(): string | undefined {
+  get problem(): Error | undefined {
     return this.#problem;
   }
 
@@ -156,11 +156,12 @@ export class Connector {
         return;
       } catch (error) {
         // Report the original cause. Losing one connection closes the others, which then fail with secondary errors.
-        const { message } = (generation === this.#generation ? undefined : this.#lossCause) ?? (error as Error);
+        const cause = (generation === this.#generation ? undefined : this.#lossCause) ?? (error as Error);
+        const { message } = cause;
         const level = error instanceof AwaitsCopy ? 'info' : 'warn';
         if (message !== reported) this.#options.log[level](`could not connect to the local PostgreSQL yet: ${message}`);
         reported = message;
-        this.#problem = message;
+        this.#problem = cause;
         for (const database of this.#opening.values()) database.close();
         this.#opening = new Map();
         if (ReconnectWindow.isServerDown(error)) this.giveUp();
@@ -230,7 +231,7 @@ export class Connector {
     if (generation !== this.#generation || this.#stopped) return;
     this.#generation += 1;
     this.#lossCause = error;
-    this.#problem = error.message;
+    this.#problem = error;
     const what = isLost ? 'lost a connection to the local PostgreSQL' : 'the local PostgreSQL can no longer be used';
     this.#options.log.error(`${what}: ${error.message}`);
     const wasUp = this.#up;

@@ -291,10 +291,11 @@ export class Reception {
   /** Refuses a client because PostgreSQL is unavailable. A FATAL error is passed on, and others become 57P03. */
   #unreachable(socket: Socket, error: unknown): void {
     this.#options.log.warn({ err: error }, 'could not connect to the local PostgreSQL server');
+    const hint = this.#options.commits.refusal()?.hint;
     const isFatal = error instanceof PgError && error.severity === 'FATAL';
     refuseClient(
       socket,
-      errorResponse(isFatal ? error : fatal('57P03', 'could not connect to the local PostgreSQL server')),
+      errorResponse(isFatal ? error : fatal('57P03', 'could not connect to the local PostgreSQL server', { hint })),
     );
   }
 

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { advise } from '../../../src/admin/advice.ts';
+import { diagnose } from '../../../src/admin/diagnosis/diagnose.ts';
+import { asParagraph } from '../../../src/admin/diagnosis/text.ts';
 import type { ClusterStatus, NodeStatus } from '../../../src/admin/status.ts';
 import { nodeId, type Gid } from '../../../src/runtime/ids.ts';
 
@@ -39,6 +40,8 @@ const HEALTHY: ClusterStatus = {
   startedAt: '2025-01-01T00:00:00.000Z',
 };
 const REFUSES = { writable: false, reasons: ['something'] };
+
+const advise = (status: ClusterStatus): string[] => diagnose(status).map(asParagraph);
 
 describe('advice', () => {
   it('is empty when all is well', () => expect(advise(HEALTHY)).toEqual([]));
@@ -82,7 +85,9 @@ describe('advice', () => {
 
   it('explains how to replace data that are too old', () => {
     const reclone = { state: 'held', method: null, donor: null, bytes: 0, total: 0, problem: 'reclone.mode is manual' };
-    expect(advise({ ...HEALTHY, ...REFUSES, reclone } as ClusterStatus)[0]).toContain('"pgmm reclone" here');
+    expect(advise({ ...HEALTHY, ...REFUSES, reclone } as ClusterStatus)[0]).toContain(
+      'On node 1, run "sudo pgmm reclone --wait"',
+    );
   });
 
   it('says what old transactions in doubt wait for', () => {

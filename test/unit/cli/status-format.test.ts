@@ -54,6 +54,7 @@ it('names a node whose older proxy has security gaps', () => {
   const added = formatStatus({ ...STATUS, insecurePeers: [2] }).filter((line) => !formatStatus(STATUS).includes(line));
   expect(added).toEqual([
     '  security       node 2 runs an older proxy with known gaps: upgrade it',
+    '  WARNING        Node 2 runs an older proxy with known security gaps [old-proxy]',
     expect.stringContaining('to do          Upgrade pgmm on node 2.'),
   ]);
 });

@@ -1,5 +1,5 @@
 // Updates the document. Unchanged content is not replaced, because it may be selected or being read aloud.
-/* exported setText, setList, setRows */
+/* exported setText, setList, setRows, setFindings */
 
 /** @typedef {{ text: string, detail?: string | null, className?: string }} Item A list item or a table cell. */
 
@@ -56,6 +56,25 @@ function setText(id, text) {
 function setList(id, items, ifEmpty) {
   const list = items.length === 0 && ifEmpty !== undefined ? [{ text: ifEmpty }] : items;
   if (hasChanged(id, list)) byId(id).replaceChildren(...list.map((item) => render('li', item)));
+}
+
+/** @typedef {Omit<import('../../diagnosis/finding.ts').Finding, 'code' | 'nodes'>} ShownFinding */
+
+/** @param {ShownFinding} finding */
+function renderFinding({ severity, headline, explanation, commands }) {
+  const item = render('li', { text: '', className: severity });
+  item.append(render('strong', { text: headline }), render('p', { text: explanation }));
+  for (const { node, line, condition } of commands) {
+    const place = `On node ${node}${condition === null ? '' : `, ${condition}`}:`;
+    item.append(render('small', { text: place }), render('code', { text: line }));
+  }
+  return item;
+}
+
+/** @param {readonly ShownFinding[]} findings */
+function setFindings(findings) {
+  if (hasChanged('advice', findings)) byId('advice').replaceChildren(...findings.map(renderFinding));
+  setText('calm', findings.length === 0 ? 'Nothing.' : '');
 }
 
 /** @type {(id: string, rows: Item[][]) => void} */

@@ -38,5 +38,9 @@ async function poll() {
   timer = window.setTimeout(() => void poll(), POLL_INTERVAL);
 }
 
-document.addEventListener('visibilitychange', () => void poll());
+document.addEventListener('visibilitychange', () => {
+  // A hidden page does not poll, so its content would be stale when it is shown again.
+  if (!document.hidden) showUnknown();
+  void poll();
+});
 void poll();

@@ -1,5 +1,5 @@
 // Turns an answer of /status into the page's text.
-/* exported showStatus, showFailure */
+/* exported showStatus, showFailure, showUnknown */
 
 /** @typedef {import('../../status.ts').StatusAnswer} Status */
 
@@ -23,9 +23,18 @@ function age(ms) {
   return ms < 7_200_000 ? `${Math.floor(ms / 60_000)} min` : `${Math.floor(ms / 3_600_000)} h`;
 }
 
-/** @type {(node: Status['nodes'][number]) => Item} */
-function stateCell({ state, reachable, report }) {
+/** @type {(status: Status, node: Status['nodes'][number]) => Item} */
+function stateCell({ leader, findings }, { id, state: logged, reachable, report }) {
+  // Without a leader, this node does not learn of exclusions.
+  const state = leader === null ? 'unknown' : logged;
+  const problem = findings.find(({ severity, nodes }) => severity !== 'notice' && nodes.includes(id));
   if (!reachable) return { text: `${state}, no answer`, className: 'bad' };
+  if (problem)
+    return {
+      text: state,
+      detail: problem.code,
+      className: problem.severity === 'critical' || state === 'excluded' ? 'bad' : 'soso',
+    };
   if (report?.maintenance) return { text: `${state}, in maintenance`, className: 'soso' };
   return { text: state, className: SHADES[state] };
 }
@@ -38,9 +47,9 @@ function nodeRow(status, node) {
   const clients = report?.clients.slice(0, 5).map(({ sessions, address }) => `${sessions} from ${address}`);
   return [
     { text: String(id), detail: roles.join(', ') },
-    stateCell(node),
-    { text: number(node.lag) },
-    { text: number(node.committed), className: 'more' },
+    stateCell(status, node),
+    { text: number(node.reachable && status.leader !== null ? node.lag : null) },
+    { text: number(node.reachable ? node.committed : null), className: 'more' },
     { text: versions ?? 'unknown', detail: report && `since ${time(report.startedAt)}`, className: 'more' },
     { text: typeof report?.retainedWal === 'number' ? megabytes(report.retainedWal) : 'unknown', className: 'more' },
     { text: node.client ?? 'not configured', detail: clients?.join(', ') },
@@ -118,7 +127,7 @@ function eventItem({ kind, node, reason, at }) {
 function* factItems(status) {
   const { version, startedAt, clients, postgres, leader, log, witnesses = [], links = [], referee, bypasses } = status;
   yield { text: `pgmm ${version}`, detail: `since ${time(startedAt)}, ${plural(clients, 'client')}` };
-  yield { text: `PostgreSQL is ${postgres.state}`, detail: postgres.address };
+  yield { text: `PostgreSQL: ${status.serverState}`, detail: postgres.address };
   const decided = `${number(log.committed)} of ${number(log.last)} log entries decided`;
   yield {
     text: leader === null ? 'No leader' : `Node ${leader} leads`,
@@ -146,28 +155,28 @@ function setVerdict({ shade, state, reasons, since = '' }) {
   setText('since', since);
 }
 
-/** @param {readonly string[]} advice */
-function setAdvice(advice, ifEmpty = '') {
-  const items = advice.map((text) => ({ text }));
-  setList('advice', items);
-  setText('calm', advice.length === 0 ? ifEmpty : '');
-}
+/** @type {Status | undefined} */
+let lastStatus;
 
 /** @param {Status} status */
 function showStatus(status) {
-  const { cluster, writable, advice } = status;
+  const { cluster, writable, findings } = status;
+  const isWitness = status.postgres.address === 'none';
+  lastStatus = status;
   document.body.className = '';
   document.title = `${writable ? '' : '(!) '}${cluster} / node ${status.node}`;
   setText('title', `Cluster ${cluster}, node ${status.node}`);
   setVerdict({
-    shade: !writable ? 'bad' : advice.length > 0 ? 'soso' : 'good',
+    shade:
+      !writable || findings.some(({ severity }) => severity === 'critical')
+        ? 'bad'
+        : findings.length > 0
+          ? 'soso'
+          : 'good',
     state: `Writes are ${writable ? 'accepted' : 'refused'}: ${status.headcount}`,
-    reasons: status.reasons.join(' '),
+    reasons: isWitness ? status.reasons.join(' ') : (findings.at(0)?.headline ?? ''),
   });
-  setAdvice(
-    advice,
-    writable ? 'Nothing.' : 'Wait: this node should recover automatically. If it does not, read its log.',
-  );
+  setFindings(findings);
   const rows = status.nodes.map((node) => nodeRow(status, node));
   setRows('nodes', rows);
   setList('work', [...workItems(status)], 'Nothing.');
@@ -177,17 +186,44 @@ function showStatus(status) {
   setList('facts', [...factItems(status)]);
 }
 
+/** Withdraws what the last answer said about the present. Events and conflicts remain, because they are history. */
+function forgetStatus() {
+  document.body.className = 'old';
+  if (lastStatus === undefined) return;
+  const status = lastStatus;
+  document.title = `(?) ${status.cluster} / node ${status.node}`;
+  const rows = status.nodes.map((node) =>
+    nodeRow(status, node).map(({ text, className }, column) => ({
+      text: column === 0 ? text : 'unknown',
+      className: className === 'more' ? className : '',
+    })),
+  );
+  setRows('nodes', rows);
+  for (const id of ['work', 'doubt', 'facts']) setList(id, [], 'Unknown.');
+}
+
 /** @type {(error: unknown, msSinceAnswer: number) => void} */
 function showFailure(error, msSinceAnswer) {
-  document.body.className = 'old';
+  forgetStatus();
   setVerdict({
     shade: 'bad',
     state: 'This node does not answer',
-    reasons: 'pgmm is not running, or the network to it is down. The information below is out of date.',
+    reasons: 'The state of the cluster is unknown.',
     since: `Last answer ${age(msSinceAnswer)} ago (${error instanceof Error ? error.message : String(error)})`,
   });
-  setAdvice([
-    'Start pgmm on this node, and read its log if it stops again.',
-    'Open the status page of another node: it says whether the cluster goes on.',
+  setFindings([
+    {
+      severity: 'critical',
+      headline: 'The proxy is stopped or hung, or the network to it is down',
+      explanation: 'The status page of another node says whether the cluster still accepts writes.',
+      commands: lastStatus ? [{ node: lastStatus.node, line: 'sudo pgmm status', condition: null }] : [],
+    },
   ]);
+}
+
+function showUnknown() {
+  forgetStatus();
+  setVerdict({ shade: '', state: 'Querying this node', reasons: '' });
+  setFindings([]);
+  setText('calm', 'Unknown.');
 }

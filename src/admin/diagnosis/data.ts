@@ -1,0 +1,87 @@
+/** Findings about differences between the nodes, and about transactions in doubt. */
+import type { ClusterStatus } from '../status.ts';
+import { runHere } from './facts.ts';
+import { finding, type Finding } from './finding.ts';
+import { named, subject } from './text.ts';
+
+/** A transaction that is in doubt for this many milliseconds is considered stuck. */
+const LONG_IN_DOUBT = 30_000;
+
+/** No repair command is suggested, because only the operator can choose which node's rows to keep. */
+const REPAIR =
+  'Compare the nodes, and decide which has the right rows. Then "pgmm repair" makes a table equal to that of the ' +
+  'node that you name.';
+
+export function diagnoseBypasses(status: ClusterStatus): Finding[] {
+  const { node, bypasses } = status;
+  if (bypasses.last === null) return [];
+  const { tables, database } = bypasses.last;
+  return [
+    finding(
+      'bypassed',
+      [node],
+      `A write bypassed the proxy of node ${node}, so its data may differ`,
+      `The last such write changed ${tables.join(', ')} in database ${database}. ${REPAIR}`,
+      [runHere(status, 'verify')],
+    ),
+  ];
+}
+
+export function diagnoseDifferences(status: ClusterStatus): Finding[] {
+  const differences = status.comparison?.differences ?? [];
+  if (differences.length === 0) return [];
+  const others = [...new Set(differences.map(({ node }) => node))];
+  const objects = [...new Set(differences.map(({ object, database }) => `${object} of database ${database}`))];
+  const more = objects.length > 3 ? ` and ${objects.length - 3} more` : '';
+  const differsFromAll = others.length > 1 && differences.length >= objects.length * (status.nodes.length - 1);
+  const [odd, rest] = differsFromAll ? [[status.node], others] : [others, [status.node]];
+  return [
+    finding(
+      'data-differs',
+      odd,
+      `The data of ${named(odd)} differs from that of ${named(rest)}`,
+      `This node differs from ${named(others)} in ${objects.slice(0, 3).join(', ')}${more}. ${REPAIR}`,
+      [runHere(status, 'verify')],
+    ),
+  ];
+}
+
+export function diagnoseInDoubt({ node, inDoubt }: ClusterStatus): Finding[] {
+  const late = inDoubt.filter(({ state, ageMs }) => state !== 'decided' && ageMs >= LONG_IN_DOUBT);
+  if (late.length === 0) return [];
+  const oldest = late.reduce((a, b) => (a.ageMs >= b.ageMs ? a : b));
+  return [
+    finding(
+      'in-doubt',
+      [node],
+      `Transactions are in doubt on node ${node}`,
+      `In doubt for more than ${LONG_IN_DOUBT / 1000} s: ${late.length}. The oldest waits for ` +
+        `${oldest.waitsFor.join(', ')}. They hold their locks until then. Never resolve them by hand.`,
+    ),
+  ];
+}
+
+export function diagnoseDrift({ node, nodes }: ClusterStatus): Finding[] {
+  return nodes.flatMap(({ id, report }) => {
+    const drift = (report?.drift ?? []).map(({ name, here, there }) => `${name} is '${there}', not '${here}'`);
+    if (drift.length === 0) return [];
+    return finding(
+      'servers-differ',
+      [id],
+      `PostgreSQL is set up differently on nodes ${node} and ${id}`,
+      `Make the PostgreSQL servers alike, or results depend on the node. On node ${id}, ${drift.join('; ')}.`,
+    );
+  });
+}
+
+export function diagnoseVersions({ insecurePeers: ids = [] }: ClusterStatus): Finding[] {
+  if (ids.length === 0) return [];
+  return [
+    finding(
+      'old-proxy',
+      ids,
+      `${subject(ids, 'runs', 'run')} an older proxy with known security gaps`,
+      `Upgrade pgmm on ${named(ids)}. Through an older proxy, any role can gain a superuser's privileges.`,
+    ),
+  ];
+}

@@ -1,0 +1,123 @@
+import { FENCED } from '../../runtime/command-text.ts';
+import { plural } from '../../runtime/plural.ts';
+import type { ClusterStatus, StatusAnswer } from '../status.ts';
+import { diagnoseBypasses, diagnoseDifferences, diagnoseDrift, diagnoseInDoubt, diagnoseVersions } from './data.ts';
+import { isWitness, runHere, type ProxyDown } from './facts.ts';
+import { finding, type Finding } from './finding.ts';
+import {
+  diagnoseAbsence,
+  diagnoseClocks,
+  diagnoseLinks,
+  diagnoseMembers,
+  diagnoseReferee,
+  diagnoseReported,
+  noLeader,
+  peersOf,
+  type Peer,
+} from './peers.ts';
+import { diagnoseConnections, diagnoseRefusal, diagnoseReturn, diagnoseServer, diagnoseStale } from './server.ts';
+import {
+  diagnoseDataDir,
+  diagnoseLog,
+  diagnoseLowDisks,
+  diagnosePostgresDisk,
+  diagnoseProxyDown,
+  fenced,
+} from './storage.ts';
+
+/**
+ * Returns what is wrong and what to do about it; nothing if all is well. A cause precedes its effects, and an effect
+ * that needs no action of its own is omitted. If the node refuses writes, the first finding says why.
+ *
+ * The function is pure. The status page, `pgmm status`, `pgmm check`, `pgmm_finding`, the error of a failed start and
+ * the HINT of a refused client all show its result.
+ */
+export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
+  if ('proxy' in facts) return diagnoseProxyDown(facts);
+  if (facts.reasons.some((reason) => reason.includes(FENCED))) return [fenced(facts)];
+  const dataDir = diagnoseDataDir(facts);
+  const log = diagnoseLog(facts, facts.observed?.failure);
+  // A node without its log takes no part in Raft and does not use its server, so it knows nothing about either.
+  if (log.length > 0) return [...dataDir.filter(({ code }) => code !== 'data-dir-missing'), ...log];
+  const peers = peersOf(facts);
+  const own = [...dataDir, ...diagnoseOwnServer(facts)];
+  return [
+    ...own,
+    ...(facts.leader === null ? withoutLeader(facts, peers, own) : withLeader(facts, peers, own)),
+    ...diagnoseLowDisks(facts),
+    ...diagnoseClocks(facts, peers),
+    ...diagnoseDrift(facts),
+    ...diagnoseVersions(facts),
+    ...diagnoseMembers(facts, peers),
+  ];
+}
+
+/** Returns the findings in a proxy's answer. An older proxy sends none, so they are derived from its status. */
+export const findingsOf = (status: ClusterStatus & Partial<StatusAnswer>): readonly Finding[] =>
+  status.findings ?? diagnose(status);
+
+function diagnoseOwnServer(status: ClusterStatus): Finding[] {
+  if (isWitness(status)) return diagnoseStale(status);
+  const disk = diagnosePostgresDisk(status);
+  return [
+    ...(disk.length > 0 ? disk : diagnoseServer(status)),
+    ...diagnoseStale(status),
+    ...(status.postgres.state === 'up' ? [] : diagnoseConnections(status)),
+  ];
+}
+
+/** Reports used-up connections while the proxy has its own, in which case they explain no refusal of writes. */
+const diagnoseLoad = (status: ClusterStatus): Finding[] =>
+  status.postgres.state === 'up' ? diagnoseConnections(status) : [];
+
+/** Omits stalled copies, catch-up and transactions in doubt, all of which wait for a leader. */
+function withoutLeader(status: ClusterStatus, peers: readonly Peer[], own: readonly Finding[]): Finding[] {
+  const links = diagnoseLinks(status, peers);
+  const absence = diagnoseAbsence(status, peers);
+  const reported = diagnoseReported(peers);
+  // A peer's problem can explain the lack of a leader only if enough nodes run.
+  const isMajorityLost = absence.some(({ code }) => code === 'majority-lost');
+  const others = isMajorityLost ? [...absence, ...reported] : [...reported, ...absence];
+  const causes = [...links, ...others, ...diagnoseReferee(status)];
+  return [
+    ...(causes.length + own.length > 0 ? causes : [noLeader(status)]),
+    ...diagnoseMaintenance(status),
+    ...diagnoseBypasses(status),
+    ...diagnoseDifferences(status),
+    ...diagnoseLoad(status),
+  ];
+}
+
+function withLeader(status: ClusterStatus, peers: readonly Peer[], own: readonly Finding[]): Finding[] {
+  const isDiskFull = own.some(({ code }) => code === 'postgres-disk-full');
+  const state = [...(isDiskFull ? [] : diagnoseReturn(status)), ...diagnoseMaintenance(status)];
+  const isUnexplained = !status.writable && !isWitness(status) && own.length + state.length === 0;
+  return [
+    ...(isUnexplained ? [diagnoseRefusal(status)] : state),
+    ...diagnoseLinks(status, peers),
+    ...diagnoseBypasses(status),
+    ...diagnoseReported(peers),
+    ...diagnoseDifferences(status),
+    ...diagnoseAbsence(status, peers),
+    ...diagnoseReferee(status),
+    ...diagnoseInDoubt(status),
+    ...diagnoseLoad(status),
+  ];
+}
+
+function diagnoseMaintenance(status: ClusterStatus): Finding[] {
+  const { node, maintenance = null, drain = null } = status;
+  const left = describeDrain(status);
+  if (maintenance === null)
+    return drain === null ? [] : [finding('maintenance', [node], `Node ${node} is shutting down`, left)];
+  const end = runHere(status, 'maintenance off', 'to admit clients again');
+  return [finding('maintenance', [node], `Node ${node} is in maintenance`, left, [end])];
+}
+
+function describeDrain({ drain, clients }: ClusterStatus): string {
+  if (drain?.phase === 'announcing') return `It accepts new clients for another ${drain.secondsLeft} s.`;
+  if (clients === 0) return 'No client is left.';
+  if (drain?.phase === 'waiting')
+    return `It waits another ${drain.secondsLeft} s for ${plural(clients, 'client')} to disconnect.`;
+  return `Transactions of ${plural(clients, 'client')} are still open.`;
+}
