@@ -92,6 +92,7 @@ export class ClusterNode implements LocalNode {
   readonly #events: NodeEvent[] = [];
   #stepping = false;
   #postgresUp = false;
+  #hasStartedVoting = false;
   #ticker: NodeJS.Timeout | undefined;
   /** The timer that NodeCore has requested, which sends it a `wake` event. */
   #wakeTimer: NodeJS.Timeout | undefined;
@@ -155,7 +156,8 @@ export class ClusterNode implements LocalNode {
       postgres: this.#postgresUp,
       bypassed: data?.bypassed ?? false,
       needed: data?.needed,
-      votes: core.votingRightProblem === undefined,
+      // An unconfirmed log must not claim the right, or the peers would refuse the node's real log from then on.
+      votes: this.#hasStartedVoting && core.votingRightProblem === undefined,
       decided: raft.decided,
       version: PROTOCOL_VERSION,
       security: SECURITY_LEVEL,
@@ -269,6 +271,7 @@ export class ClusterNode implements LocalNode {
    */
   startVoting(voterState: VoterState): void {
     this.step({ type: 'voting', memory: voterState });
+    this.#hasStartedVoting = true;
     const { votingRightProblem: withoutVotingRight } = this.core;
     if (withoutVotingRight !== undefined)
       this.#options.log.info(`this node's vote does not count yet: ${withoutVotingRight}`);
