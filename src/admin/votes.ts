@@ -16,7 +16,9 @@ export function otherVotes(status: ClusterStatus): { votes: number; missing: str
 }
 
 /** Returns a text such as `2 of 3 nodes`, which counts the members that this node can reach, including itself. */
-export function headcount({ nodes }: Pick<ClusterStatus, 'nodes'>): string {
+export function headcount({ nodes, leader }: Pick<ClusterStatus, 'nodes' | 'leader'>): string {
   const present = nodes.filter(({ state, reachable }) => state === 'member' && reachable);
+  // A proxy that has had no leader since its start does not know the members.
+  if (present.length === 0 && leader === null) return 'members unknown';
   return `${present.length} of ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}`;
 }

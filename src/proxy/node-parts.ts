@@ -40,7 +40,7 @@ export interface NodeParts extends Pick<
   readonly observer: CommitObserver;
   readonly events: EventLog;
   readonly overview: () => object;
-  readonly cause: () => string;
+  readonly cause: (reason: string) => string;
   readonly log: Logger;
 }
 

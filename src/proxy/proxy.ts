@@ -247,7 +247,7 @@ export class Proxy {
       events: this.#events,
       log,
       overview: () => this.#status.overview(),
-      cause: () => this.#status.cause(),
+      cause: (reason) => this.#status.cause(reason),
       persistVotingRight: (founders) => this.#identity.persistVotingRight(founders),
       mayGrantVotingRight: (id) => this.#nodes.mayGrantVotingRight(id),
       countedVoters: () => this.#nodes.voters,

@@ -87,7 +87,7 @@ const LOGGED: readonly FindingCode[] = [
   'postgres-connections',
   'clock-skew',
 ];
-/** The findings that are not sent to peers, because each peer derives its own finding about the same problem. */
+/** The findings that are not sent to peers, because each peer has its own finding about the same problem. */
 const UNREPORTED: readonly FindingCode[] = ['clock-skew', 'data-differs', 'wrong-secret', 'writes-refused'];
 
 /** Collects the state of this node and its peers, for `/status` and for the gauges in `/metrics`. */
@@ -98,6 +98,7 @@ export class NodeStatusSource implements StatusSource {
   readonly #startedAt = new Date().toISOString();
   readonly #progress = new CatchUpProgress();
   #reported = 0;
+  #cause: { readonly reason: string; readonly headline: string } | undefined;
   /** The findings at the last sample. */
   #findings: readonly Finding[] = [];
   #counted: Readonly<Record<Direction, number>> = {
@@ -186,12 +187,16 @@ export class NodeStatusSource implements StatusSource {
     };
   }
 
-  /** Returns the headline of the finding that explains why this node refuses writes. */
-  cause(): string {
-    return diagnose(this.#summary())[0].headline;
+  /**
+   * Returns the headline of the finding that explains why this node refuses writes. Every read on such a node asks for
+   * it, so it is cached until the reason changes or the next sample is taken.
+   */
+  cause(reason: string): string {
+    if (this.#cause?.reason !== reason) this.#cause = { reason, headline: diagnose(this.#summary())[0].headline };
+    return this.#cause.headline;
   }
 
-  /** Returns the status without its long lists. It is cheap enough for every sample and every refused write. */
+  /** Returns the status without its long lists, which is cheap enough for every sample. */
   #summary(): ClusterStatus {
     const { config, node, raft, replica, listener } = this.#parts;
     const { role, term, leader, lastIndex, commitIndex } = raft.status;
@@ -344,6 +349,7 @@ export class NodeStatusSource implements StatusSource {
   sample(): void {
     this.#parts.events.writable(this.readiness().reasons);
     this.#watchCatchUp();
+    this.#cause = undefined;
     const known = new Set(this.#findings.map(({ headline }) => headline));
     this.#findings = diagnose(this.#summary());
     for (const one of this.#findings)

@@ -2,7 +2,7 @@
 import type { ClusterStatus } from '../status.ts';
 import { runHere } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
-import { named, subject } from './text.ts';
+import { capitalized, named, subject } from './text.ts';
 
 /** A transaction that is in doubt for this many milliseconds is considered stuck. */
 const LONG_IN_DOUBT = 30_000;
@@ -72,6 +72,11 @@ export function diagnoseDrift({ node, nodes }: ClusterStatus): Finding[] {
       `Make the PostgreSQL servers alike, or results depend on the node. On node ${id}, ${drift.join('; ')}.`,
     );
   });
+}
+
+export function diagnoseSecretChange({ secretChange }: ClusterStatus): Finding[] {
+  if (secretChange === undefined) return [];
+  return [finding('secret-change', [], 'A change of the secret is unfinished', `${capitalized(secretChange)}.`)];
 }
 
 export function diagnoseVersions({ insecurePeers: ids = [] }: ClusterStatus): Finding[] {

@@ -1,7 +1,14 @@
 import { FENCED } from '../../runtime/command-text.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { ClusterStatus, StatusAnswer } from '../status.ts';
-import { diagnoseBypasses, diagnoseDifferences, diagnoseDrift, diagnoseInDoubt, diagnoseVersions } from './data.ts';
+import {
+  diagnoseBypasses,
+  diagnoseDifferences,
+  diagnoseDrift,
+  diagnoseInDoubt,
+  diagnoseSecretChange,
+  diagnoseVersions,
+} from './data.ts';
 import { isWitness, runHere, type ProxyDown } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 import {
@@ -27,7 +34,7 @@ import {
 
 /**
  * Returns what is wrong and what to do about it; nothing if all is well. A cause precedes its effects, and an effect
- * that needs no action of its own is omitted. If the node refuses writes, the first finding says why.
+ * that needs no action of its own is omitted. A data node that refuses writes has at least one finding.
  *
  * The function is pure. The status page, `pgmm status`, `pgmm check`, `pgmm_finding`, the error of a failed start and
  * the HINT of a refused client all show its result.
@@ -48,6 +55,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...diagnoseClocks(facts, peers),
     ...diagnoseDrift(facts),
     ...diagnoseVersions(facts),
+    ...diagnoseSecretChange(facts),
     ...diagnoseMembers(facts, peers),
   ];
 }

@@ -44,6 +44,7 @@ export const SEVERITIES = {
   'clock-skew': 'warning',
   'servers-differ': 'warning',
   'old-proxy': 'warning',
+  'secret-change': 'notice',
   starting: 'notice',
   'awaiting-voters': 'notice',
   copying: 'notice',

@@ -86,7 +86,7 @@ function diagnoseSecret(node: number, peers: readonly Peer[]): Finding[] {
       'wrong-secret',
       suspects,
       `${subject(wrong, 'has', 'have')} a different cluster.secret than ${named(right)}`,
-      'The proxies run, but refuse each other. Compare cluster.secret on these nodes, and put back the one with ' +
+      'The proxies refuse each other. Compare cluster.secret on these nodes, and put back the one with ' +
         'which the cluster last worked. If the secrets are equal, another program answers at nodes[].peer.',
       suspects.map((id) => command(id, 'systemctl restart pgmm', 'after correcting its secret')),
     ),
@@ -130,7 +130,7 @@ export function diagnoseAbsence(status: ClusterStatus, peers: readonly Peer[]): 
         waiting,
         `${subject(waiting, 'has', 'have')} a new decision log and cannot vote yet`,
         'Start all nodes: a new cluster starts when all are running. In an existing cluster, a majority of the ' +
-          'other voters must admit such a node.',
+          'other voters must admit such a node; if they are lost, see docs/how-to/lost-majority.md.',
         silent.map(start),
       ),
     ];
@@ -143,10 +143,12 @@ function majorityLost(status: ClusterStatus, peers: readonly Peer[], silent: rea
   const { node, nodes, observed } = status;
   const ids = idsOf(silent);
   const isAlone = peers.every(
-    ({ contact, silentMs = observed?.uptimeMs ?? 0 }) => contact === 'silent' && silentMs >= LONG_SILENCE,
+    ({ silentMs = observed?.uptimeMs ?? 0, handshake, regression, contact }) =>
+      contact === 'silent' &&
+      Math.min(silentMs, handshake?.ageMs ?? Infinity, regression?.ageMs ?? Infinity) >= LONG_SILENCE,
   );
   // The first node that joins stops its proxy to install its copy of the data, which can take long.
-  const isBeingSetUp = nodes.every(({ id, epoch }) => (id === node) === epoch > 0);
+  const isBeingSetUp = nodes.every(({ id, epoch }) => (id === node ? epoch > 0 : epoch === 0));
   const condition = `only if ${named(ids)} will never run again`;
   return finding(
     'majority-lost',
@@ -226,9 +228,7 @@ export function diagnoseMembers(status: ClusterStatus, peers: readonly Peer[]): 
         { ...statusOn(id), condition: 'if its lag does not decrease' },
       ]),
     );
-  const voting = reachable.filter(
-    ({ id, problems = [] }) => !voicelessPeers.includes(id) && !problems.some(({ code }) => code === 'log-lost'),
-  ).length;
+  const voting = reachable.filter(({ id }) => !voicelessPeers.includes(id)).length;
   const isVoteMissing = voting < peers.length || (referee !== null && referee.state !== 'active');
   if (isVoteMissing && spareVotes(status, peers, voting) <= 0) {
     const explanation = 'Do not stop another node: if one more fails, all writes stop.';

@@ -150,11 +150,11 @@ export function diagnoseStale({ node, observed, postgres }: ClusterStatus): Find
 }
 
 /** Explains a refusal of writes for which no cause was found. */
-export function diagnoseRefusal({ node, postgres, catchUp, reasons }: ClusterStatus): Finding {
+export function diagnoseRefusal({ node, postgres, reasons }: ClusterStatus): Finding {
   const reported = `It reports: ${reasons.join('; ')}.`;
   if (postgres.state !== 'up') return finding('starting', [node], `Node ${node} is starting`, `Wait. ${reported}`);
   // A catch-up that is stalled has its problem appended to the reason.
-  if (catchUp !== null && reasons.some((reason) => reason.endsWith('catching up with the cluster')))
+  if (reasons.some((reason) => reason.endsWith('catching up with the cluster')))
     return finding('catching-up', [node], `Node ${node} is catching up`, 'Wait: it will then accept writes again.');
   return finding('writes-refused', [node], `Node ${node} refuses writes`, reported);
 }

@@ -21,7 +21,8 @@ export async function checkDiagnosis(config: Config, file: string): Promise<Chec
     .filter(({ code }) => code !== 'proxy-stopped')
     .map((one) => {
       const result = one.severity === 'critical' && one.nodes.includes(config.node) ? failed : warning;
-      return result(one.code, one.headline, [one.explanation, ...commandLines(one)].join('\n'));
+      const commands = one.commands.filter(({ line }) => !line.startsWith('sudo pgmm check'));
+      return result(one.code, one.headline, [one.explanation, ...commandLines({ ...one, commands })].join('\n'));
     });
   return results.length > 0 ? results : [ok('diagnosis', 'no findings')];
 }

@@ -6,6 +6,7 @@ import type { Failure } from '../../admin/diagnosis/observations.ts';
 import { readBypasses } from '../../cluster/bypass-record.ts';
 import { IdentityError, NodeIdentity } from '../../cluster/identity/node-identity.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
+import { RefereeRecordFile } from '../../consensus/referee/record-file.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { validateHbaRules } from '../../proxy/access-check.ts';
 import { asFailure, visibleSpace } from '../../proxy/observer.ts';
@@ -53,6 +54,7 @@ async function readFiles(config: Config): Promise<void> {
   // A witness replaces a lost log by itself.
   if (refusal !== undefined && !(isWitness(config) && refusal.code === 'log-lost')) throw new IdentityError(refusal);
   readBypasses(dataDir);
+  if (config.referee !== undefined) new RefereeRecordFile(dataDir);
 }
 
 async function checkSurroundings(config: Config): Promise<void> {

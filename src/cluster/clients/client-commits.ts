@@ -69,7 +69,7 @@ export interface ClientCommitsOptions {
   /** Returns the cluster's status for `Commits.overview`. */
   readonly overview: () => object;
   /** Returns the headline of the finding that explains why this node refuses writes. */
-  readonly cause: () => string;
+  readonly cause: (reason: string) => string;
   readonly log: Logger;
   readonly observer: CommitObserver;
 }
@@ -200,7 +200,7 @@ export class ClientCommits implements Commits {
   refusal(): PgError | undefined {
     const { self, cause } = this.#options;
     const reason = this.unwritable;
-    return reason === undefined ? undefined : toPgError(reports.notWritable(reason, self, cause()));
+    return reason === undefined ? undefined : toPgError(reports.notWritable(reason, self, cause(reason)));
   }
 
   readRefusal(): PgError | undefined {

@@ -41,7 +41,7 @@ export function warnOfOldData(context: Context): void {
   const warning = new PgError('01000', 'data may be out of date: this node is not a member of the cluster now', {
     severity: 'WARNING',
     detail: refusal.detail,
-    hint: 'Connect to another node.',
+    hint: refusal.hint,
   });
   context.client.push(noticeResponse(warning));
 }
