@@ -7,6 +7,7 @@ import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -125,6 +126,7 @@ describe('clocks that jump by hours', () => {
       await cluster.dev('start', node, 'proxy');
       await waitFor(`node ${node} is back`, () => isReady(cluster, Number(node)), PATIENCE);
     }
+    await waitForFinding(cluster, 1, 'clock-skew');
     const counters = NODES.map((node) => new Counter(node).start());
     await waitFor('all count', () => counters.every(({ hot, own }) => hot >= 10 && own >= 10), PATIENCE);
     for (const counter of counters) counter.stopped = true;

@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { isDiskFull } from '../../src/runtime/errors.ts';
 import { has } from '../support/programs.ts';
+import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
@@ -66,6 +67,7 @@ describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
       message: expect.stringContaining(disks[0]) as string,
     });
     await c.each(insert(1), insert(1), insert(1));
+    await waitForFinding(c.cluster, 2, 'data-dir-full');
     free();
     await c.on(2, insert(3000));
     await c.on(1, 'CREATE DATABASE more');
@@ -89,6 +91,7 @@ describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
     await waitFor('the others go on', async () => (await c.refusal(1, insert(100))) === undefined, PATIENCE);
     const url = new URL('/readyz', c.cluster.node(3).metrics);
     await waitFor('it says why', async () => /no space left/i.test(await (await fetch(url)).text()), PATIENCE);
+    await waitForFinding(c.cluster, 3, 'postgres-disk-full');
     free();
     await waitFor('it is back', () => isReady(c.cluster, 3), PATIENCE);
     await c.expectSame();

@@ -8,6 +8,7 @@ import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { pace } from '../support/pace.ts';
+import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -82,6 +83,7 @@ describe('a node that is away for longer than others keep what it needs', () => 
         { ...PATIENCE, everyMs: 500 },
       );
       await waitFor('the WAL is let go', async () => (await retained(1)) < 200e6, PATIENCE);
+      expect((await waitForFinding(cluster, 1, 'retention-exceeded')).nodes).toEqual([3]);
 
       await cluster.dev('start', '3', 'both');
       await isCopying();

@@ -93,10 +93,13 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
     expect((await own.locator('figure path').first().getAttribute('d'))!.split(/[LM]/).length).toBeGreaterThan(2);
     await cluster.dev('kill', '3');
     await shows(own, '#state', /This node does not answer/);
+    expect(await own.innerText('#nodes')).not.toMatch(/member|leader/);
+    expect(await own.locator('.good').count()).toBe(0);
     for (const page of [desk, phone]) {
       await shows(page, '#nodes tr:last-child', /excluded, no answer/);
       await shows(page, '#events', /Node 3 was excluded/);
       await shows(page, '#advice', /node 3/i);
+      await shows(page, '#advice code', /^sudo systemctl start postgresql pgmm$/);
       await shows(page, '#state', /Writes are accepted: 2 of 3 nodes/);
     }
     await writeFor(SCREENSHOTS === undefined ? 1 : 15);

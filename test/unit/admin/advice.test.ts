@@ -1,45 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { diagnose } from '../../../src/admin/diagnosis/diagnose.ts';
 import { asParagraph } from '../../../src/admin/diagnosis/text.ts';
-import type { ClusterStatus, NodeStatus } from '../../../src/admin/status.ts';
+import type { ClusterStatus } from '../../../src/admin/status.ts';
 import { nodeId, type Gid } from '../../../src/runtime/ids.ts';
-
-const node = (id: number, change: Partial<NodeStatus> = {}): NodeStatus => ({
-  id,
-  state: 'member',
-  epoch: id,
-  reachable: true,
-  committed: 9,
-  lag: 0,
-  client: `10.0.0.${id}:6432`,
-  ...change,
-});
-const away = { state: 'excluded', reachable: false } as const;
-
-const HEALTHY: ClusterStatus = {
-  version: '0.1.0',
-  cluster: 'dev',
-  node: 1,
-  role: 'leader',
-  term: 4,
-  leader: 1,
-  writable: true,
-  reasons: [],
-  log: { last: 10, committed: 9 },
-  nodes: [node(1), node(2), node(3)],
-  advisoryLocks: [],
-  inDoubt: [],
-  catchUp: null,
-  reclone: null,
-  referee: null,
-  voiceless: null,
-  postgres: { state: 'up', version: null, address: '/run/postgresql:5432' },
-  bypasses: { count: 0, last: null, unseen: [] },
-  clients: 3,
-  voicelessPeers: [],
-  startedAt: '2025-01-01T00:00:00.000Z',
-};
-const REFUSES = { writable: false, reasons: ['something'] };
+import { away, HEALTHY, node, REFUSES } from './statuses.ts';
 
 const advise = (status: ClusterStatus): string[] => diagnose(status).map(asParagraph);
 

@@ -1,0 +1,17 @@
+import type { Finding, FindingCode } from '../../src/admin/diagnosis/finding.ts';
+import type { StatusAnswer } from '../../src/admin/status.ts';
+import { askStatus } from '../../src/cli/status/ask.ts';
+import type { RunningCluster } from './running-cluster.ts';
+import { waitFor } from './wait-for.ts';
+
+export function waitForFinding(cluster: RunningCluster, node: number, code: FindingCode): Promise<Finding> {
+  let findings: readonly Finding[] = [];
+  return waitFor(
+    `node ${node} reports ${code}`,
+    async () => {
+      ({ findings } = (await askStatus(cluster.node(node).metrics)) as StatusAnswer);
+      return findings.find((one) => one.code === code);
+    },
+    { timeoutMs: 60_000, everyMs: 250, describe: () => findings },
+  );
+}

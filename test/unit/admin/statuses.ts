@@ -1,0 +1,38 @@
+import type { ClusterStatus, NodeStatus } from '../../../src/admin/status.ts';
+
+export const node = (id: number, change: Partial<NodeStatus> = {}): NodeStatus => ({
+  id,
+  state: 'member',
+  epoch: id,
+  reachable: true,
+  committed: 9,
+  lag: 0,
+  client: `10.0.0.${id}:6432`,
+  ...change,
+});
+export const away = { state: 'excluded', reachable: false } as const;
+
+export const HEALTHY: ClusterStatus = {
+  version: '0.1.0',
+  cluster: 'dev',
+  node: 1,
+  role: 'leader',
+  term: 4,
+  leader: 1,
+  writable: true,
+  reasons: [],
+  log: { last: 10, committed: 9 },
+  nodes: [node(1), node(2), node(3)],
+  advisoryLocks: [],
+  inDoubt: [],
+  catchUp: null,
+  reclone: null,
+  referee: null,
+  voiceless: null,
+  postgres: { state: 'up', version: null, address: '/run/postgresql:5432' },
+  bypasses: { count: 0, last: null, unseen: [] },
+  clients: 3,
+  voicelessPeers: [],
+  startedAt: '2025-01-01T00:00:00.000Z',
+};
+export const REFUSES = { writable: false, reasons: ['something'] };
