@@ -5,7 +5,7 @@ import { diagnose, findingsOf } from '../admin/diagnosis/diagnose.ts';
 import type { Finding } from '../admin/diagnosis/finding.ts';
 import type { ClusterStatus } from '../admin/status.ts';
 import { PlaygroundDirectory } from './dev/directory.ts';
-import { loadConfig } from '../config/load.ts';
+import { ConfigError, loadConfig } from '../config/load.ts';
 import { adminAddress, askStatus } from './status/ask.ts';
 import { formatFinding, formatStatus } from './status/format.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
@@ -70,12 +70,19 @@ async function ask({ url, file }: Target): Promise<Answer> {
     const status = await askStatus(url);
     return { url, status, findings: findingsOf(status) };
   } catch (error) {
-    return { url, failure: (error as Error).message, findings: file === undefined ? [] : await explainSilence(file) };
+    const failure = (error as Error).message;
+    return file === undefined ? { url, failure, findings: [] } : await explainSilence(url, failure, file);
   }
 }
 
-async function explainSilence(file: string): Promise<Finding[]> {
+async function explainSilence(url: string, failure: string, file: string): Promise<Answer> {
   // The checks load much of the proxy, which would slow down every other use of this command.
   const { examineProxy } = await import('./status/proxy-down.ts');
-  return diagnose(await examineProxy(loadConfig(file), file));
+  try {
+    return { url, failure, findings: diagnose(await examineProxy(loadConfig(file), file)) };
+  } catch (error) {
+    // One invalid file must not hide the other nodes of a playground.
+    if (!(error instanceof ConfigError)) throw error;
+    return { url, failure: `${failure}; ${error.message}`, findings: [] };
+  }
 }

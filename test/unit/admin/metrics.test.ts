@@ -26,8 +26,8 @@ describe('metrics', () => {
         'pgmm_compared_timestamp_seconds',
         'pgmm_conflicts_total',
         'pgmm_differences',
-        'pgmm_finding',
         'pgmm_event_loop_lag_seconds',
+        'pgmm_finding',
       ],
       ...[
         'pgmm_group_transactions',
