@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { Command } from 'commander';
 import { isMap, type YAMLSeq } from 'yaml';
 import { adminToken } from '../admin/token.ts';
+import { recordFormerOutcomes } from '../cluster/clients/former-outcomes.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
@@ -12,7 +13,7 @@ import { FENCED } from '../runtime/command-text.ts';
 import { lockDirectory, lockHolder } from '../runtime/directory-lock.ts';
 import { configOption } from './config-option.ts';
 import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/decision.ts';
-import { examineSurvivor, type Salvage } from './force-quorum/survivor.ts';
+import { examineSurvivor, hasLostOnlyLog, withoutRows, type Salvage } from './force-quorum/survivor.ts';
 import { joinLine } from './join/token.ts';
 import { startProxy } from './join/watch.ts';
 import { ask, type Print } from './progress.ts';
@@ -58,10 +59,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   const decision = unfinished ?? (await decide(config, options));
   const { former, cluster, lines } = decision;
   const text = singleNodeConfig(file, config, decision);
-  for (const line of lines.length > MAX_PRINTED_LINES && !dryRun
-    ? [...lines.slice(0, MAX_PRINTED_LINES), '…', lines.at(-1)!]
-    : lines)
-    print(line);
+  for (const line of dryRun ? lines : shortened(lines)) print(line);
   print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
   if (dryRun) return;
   const isRunning = lockHolder(dataDir) !== undefined;
@@ -70,7 +68,8 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   if (isRunning) await controlService({ action: 'stop' });
   const release = lockDirectory(dataDir);
   try {
-    if (unfinished === undefined && (await decide(config, options)).lines.join() !== lines.join())
+    const current = unfinished ?? (await decide(config, options));
+    if (withoutRows(current.lines).join() !== withoutRows(lines).join())
       throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
     await recordDecision(dataDir, decision);
     await endPrepared(config, await findPrepared(config, former), decision.toCommit);
@@ -79,6 +78,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
     await inDatabase(config, config.postgres.database, dropOwnSlots);
     await forgetLog(config, [node]);
     const aside = await putLogAside(dataDir);
+    if (decision.outcomes !== undefined) await recordFormerOutcomes(dataDir, decision.outcomes);
     await rewriteConfig(file, text);
     print(`this list is kept in ${await archiveDecision(dataDir, aside)}`);
   } finally {
@@ -91,11 +91,17 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   print(`take a new backup, and run this on each further machine, one after the other:\n  ${joinLine(alone)}`);
 }
 
+function shortened(lines: readonly string[]): readonly string[] {
+  if (lines.length <= MAX_PRINTED_LINES) return lines;
+  return [...withoutRows(lines).slice(0, -1).slice(0, MAX_PRINTED_LINES), '… (--dry-run shows all)', lines.at(-1)!];
+}
+
 /** Plans the new cluster. Throws if the old cluster still has a quorum, or if another node may have newer data. */
 async function decide(config: Config, { commit = [], pointInTime, force }: Options): Promise<Decision> {
   const running = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
   const others = await runningOthers(config);
-  if ((running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config)) {
+  const hasQuorum = (running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config);
+  if (hasQuorum && !(await hasLostOnlyLog(config))) {
     const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
     throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
   }
@@ -103,8 +109,14 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   const objection = salvage.isFenced ? FENCED : await checkOtherSurvivors(config, others, salvage);
   if (objection !== undefined && force !== true) throw new Error(`${objection} (--force overrides this)`);
   const { name } = config.cluster;
-  const { toCommit, lines } = salvage;
-  return { former: name, cluster: `${baseClusterName(name)}-r${randomBytes(4).toString('hex')}`, toCommit, lines };
+  const { toCommit, lines, outcomes } = salvage;
+  return {
+    former: name,
+    cluster: `${baseClusterName(name)}-r${randomBytes(4).toString('hex')}`,
+    toCommit,
+    lines,
+    outcomes,
+  };
 }
 
 /**

@@ -8,10 +8,12 @@ import { Donor } from '../cluster/donor.ts';
 import type { DataObserver, LocalData } from '../cluster/local-data.ts';
 import type { LogCompaction } from '../cluster/log-compaction.ts';
 import { ClusterNode, type ClusterNodeOptions } from '../cluster/node.ts';
+import { formerOutcomesIn } from '../cluster/clients/former-outcomes.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { CloneSender, Replica } from '../cluster/ports.ts';
 import { connect } from '../postgres/connect.ts';
+import { FORMER_OUTCOMES_SINCE } from '../commit/core/protocol-version.ts';
 import { winnerOf } from '../commit/core/reports.ts';
 import type { Config } from '../config/schema.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
@@ -151,6 +153,12 @@ function createOutcomes(
     hasEnded: (node, epoch) => created().node.core.logState.hasEnded(node, epoch),
     isClientPrepared: (gid) => created().node.core.logState.clientPrepared.has(gid),
     followsCompaction: (parts) => compaction.commits.excludes(parts, raft.status.firstIndex),
+    former: {
+      clusters: config.cluster.supersedes ?? [],
+      successor: config.cluster.name,
+      recorded: formerOutcomesIn(config.dataDir),
+      canAskPeers: () => created().node.core.logState.version >= FORMER_OUTCOMES_SINCE,
+    },
     members: () => created().node.core.logState.members.keys(),
     isInProgress: (gid) => created().commits.isInProgress(gid),
     send: (to, message) => links.send(to, message),

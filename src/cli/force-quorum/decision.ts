@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { z } from 'zod';
+import { FORMER_OUTCOMES } from '../../cluster/clients/former-outcomes.ts';
 import { sync } from '../../reclone/files.ts';
 import { commandText } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
@@ -18,6 +19,8 @@ const DECISION = z.object({
   cluster: z.string(),
   toCommit: z.array(z.string()).readonly(),
   lines: z.array(z.string()).readonly(),
+  // Older versions did not record outcomes.
+  outcomes: FORMER_OUTCOMES.optional(),
 });
 
 export type Decision = z.infer<typeof DECISION>;

@@ -1,16 +1,26 @@
+import type { FormerOutcomes } from '../../cluster/clients/former-outcomes.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
+import { gidsIn } from '../../commit/core/commit-queue.ts';
 import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
-import { findPrepared } from '../../proxy/operations/prepared.ts';
+import { findPrepared, type Prepared } from '../../proxy/operations/prepared.ts';
 import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
 import { readStoredLog } from '../stored-log.ts';
 import { readStoredProgress } from '../stored-progress.ts';
+import { readPreparedRows, type PreparedRows } from './prepared-rows.ts';
+
+/** The number of commits whose gids are kept for `multimaster.outcome()`. */
+const KEPT_COMMITS = 20_000;
+const ROW_INDENT = ' '.repeat(11);
+
+/** Returns a report without the lines that describe rows. */
+export const withoutRows = (lines: readonly string[]): string[] => lines.filter((line) => !line.startsWith(ROW_INDENT));
 
 /** The state of the surviving node, and the plan for its unfinished transactions. */
 export interface Salvage {
@@ -24,6 +34,7 @@ export interface Salvage {
   readonly toCommit: readonly string[];
   /** The report for the operator, with the outcome of each transaction. */
   readonly lines: readonly string[];
+  readonly outcomes: FormerOutcomes;
 }
 
 const WRITTEN_TABLES = `
@@ -62,6 +73,7 @@ export async function examineSurvivor(
   });
   const plan = withChoices(isAtTarget ? planned.map(withoutCommit) : planned, wanted);
   const details = await describePrepared(config, new Set(prepared.map(({ database }) => database)));
+  const rows = await readRows(config, prepared);
   const skipped = state !== undefined && state.lastCommit > progress.highest;
   const lacking = entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index));
   return {
@@ -70,13 +82,55 @@ export async function examineSurvivor(
     lastIndex,
     isFenced,
     toCommit: plan.filter(({ action }) => action === 'commit').map(({ gid }) => gid),
+    outcomes: outcomesAfter(
+      plan,
+      entries.filter(({ index }) => progress.has(index)),
+      rows,
+    ),
     lines: [
       ...(skipped ? [`LOST       all commits from entry ${progress.highest + 1} to entry ${state.lastCommit}`] : []),
-      ...plan.map((one) => describe(one, details.get(one.gid))),
+      ...plan.flatMap((one) => [
+        describe(one, details.get(one.gid)),
+        ...(rows.get(one.gid)?.lines ?? []).map((line) => ROW_INDENT + line),
+      ]),
       ...(plan.length === 0 && !skipped ? ['no transaction is in doubt'] : []),
       describeUnknownCommits(config, entries),
     ],
   };
+}
+
+/** Whether the cluster has only this node, and its decision log lacks entries that PostgreSQL has committed. */
+export async function hasLostOnlyLog(config: Config): Promise<boolean> {
+  if (config.nodes.length > 1) return false;
+  const { highest } = await readStoredProgress(config);
+  return highest > (await readStoredLog(config.dataDir)).lastIndex;
+}
+
+/** Decodes the prepared transactions, of every database that has any. */
+async function readRows(config: Config, prepared: readonly Prepared[]): Promise<Map<string, PreparedRows>> {
+  const rows = new Map<string, PreparedRows>();
+  for (const database of new Set(prepared.map((one) => one.database))) {
+    const gids = prepared.filter((one) => one.database === database).map(({ gid }) => gid);
+    for (const [gid, found] of await readPreparedRows(config, database, gids)) rows.set(gid, found);
+  }
+  return rows;
+}
+
+/**
+ * Lists the outcomes that are certain once the plan is carried out. `done` has the entries that PostgreSQL has
+ * committed. A rollback may concern only a duplicate or a dissolved group, so a commit of the same gid overrides it.
+ */
+function outcomesAfter(
+  plan: readonly Resolution[],
+  done: readonly LogEntry[],
+  rows: ReadonlyMap<string, PreparedRows>,
+): FormerOutcomes {
+  const gidsWith = (action: Resolution['action']): string[] =>
+    plan.filter((one) => one.action === action).flatMap(({ gid }) => [gid, ...(rows.get(gid)?.members ?? [])]);
+  const logged = done.flatMap(({ command }) => (command?.type === 'commit' ? gidsIn(command) : []));
+  const committed = new Set([...logged, ...gidsWith('commit')]);
+  const aborted = [...gidsWith('roll back'), ...gidsWith('lost')].filter((gid) => !committed.has(gid));
+  return { committed: [...committed].slice(-KEPT_COMMITS), aborted };
 }
 
 const withoutCommit = (one: Resolution): Resolution =>

@@ -20,8 +20,10 @@ const STATE_SCHEMA = z.object({ former: z.string(), cluster: z.string() });
  * Matches the files in `data_dir` that a restore moves aside: the decision log, and the proxy's state that depends on
  * the log or on the data. Other files stay, because they may be the operator's.
  */
-const LOG_FILES =
-  /^(raft|spool|reclone-request|(identity|history-\d+|bypasses|early-writes|sequences|logical-copy|referee)\.json)$/;
+const LOG_FILES = new RegExp(
+  '^(raft|spool|reclone-request|' +
+    String.raw`(identity|history-\d+|bypasses|early-writes|sequences|logical-copy|referee|former-outcomes)\.json)$`,
+);
 
 const SUFFIX = /-r[0-9a-f]{8}$/;
 

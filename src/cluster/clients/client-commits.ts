@@ -266,7 +266,8 @@ export class ClientCommits implements Commits {
   async outcome(text: string): Promise<string> {
     const { cluster } = this.#options;
     const parts = parseGid(text);
-    if (parts?.cluster !== cluster || !this.#options.nodes.includes(parts.node)) {
+    const isCurrent = parts?.cluster === cluster && this.#options.nodes.includes(parts.node);
+    if (!isCurrent && !this.#options.outcomes.isFormer(text)) {
       throw new PgError('22023', `"${text}" is not the name of a transaction of cluster "${cluster}"`, {
         hint: 'The name is in the DETAIL of error 08007, and multimaster.current_gid() returns it before COMMIT.',
       });

@@ -30,6 +30,15 @@ export interface OutcomesOptions {
   readonly isClientPrepared?: (gid: Gid) => boolean;
   /** True if the transaction's COMMIT cannot be among the entries that compaction removed. Omitted on a witness. */
   readonly followsCompaction?: (parts: GidParts) => boolean;
+  /** The transactions of the clusters that `pgmm force-quorum` has superseded. Omitted on a witness. */
+  readonly former?: {
+    readonly clusters: readonly string[];
+    /** The name of the current cluster. */
+    readonly successor: string;
+    /** Only the node that ran the command has records. */
+    readonly recorded: (gid: Gid) => TransactionOutcome;
+    readonly canAskPeers: () => boolean;
+  };
   readonly members?: () => Iterable<NodeId>;
   /** Whether a transaction of this node is being committed, or may still be prepared. */
   readonly isInProgress: (gid: Gid) => boolean;
@@ -72,18 +81,30 @@ export class Outcomes {
   }
 
   /**
-   * Returns the outcome for a gid, which must belong to this cluster. Rejects with OutcomeUnavailable if the leader is
-   * unreachable, or is lost before this node has read the log.
+   * Returns the outcome for a gid, which must belong to this cluster or a former one. Rejects with OutcomeUnavailable
+   * if the leader is unreachable, or is lost before this node has read the log.
    */
   async outcome(gid: Gid): Promise<TransactionOutcome> {
     const { self } = this.#options;
     const parts = partsOf(gid);
+    if (this.isFormer(gid)) return await this.#formerOutcome(gid);
     await this.readUpToNow();
     const found = this.#inLog(gid, parts);
     if (found === 'unknown') return await this.#askMembers(gid, parts);
     if (found !== undefined) return found;
     // The transaction's epoch is still open, so only its origin knows whether it may yet commit.
     return parts.node === self ? await this.#ownOutcome(gid) : await this.#askOrigin(gid, parts.node);
+  }
+
+  /** Whether the text is a gid of a cluster that this cluster supersedes. */
+  isFormer(text: string): boolean {
+    return this.#options.former?.clusters.includes(parseGid(text)?.cluster ?? '') === true;
+  }
+
+  async #formerOutcome(gid: Gid): Promise<TransactionOutcome> {
+    const { former, members } = this.#options;
+    const own = await this.#ownOutcome(gid);
+    return own === 'unknown' && former?.canAskPeers() === true ? await this.#askAll(gid, members?.() ?? []) : own;
   }
 
   #inLog(gid: Gid, parts: GidParts): TransactionOutcome | undefined {
@@ -100,7 +121,8 @@ export class Outcomes {
   }
 
   async #ownOutcome(gid: Gid): Promise<TransactionOutcome> {
-    const { isInProgress } = this.#options;
+    const { isInProgress, former } = this.#options;
+    if (former !== undefined && partsOf(gid).cluster !== former.successor) return former.recorded(gid);
     if (isInProgress(gid)) return 'in progress';
     // The transaction may have committed since the log was searched, so read and search the log again.
     await this.readUpToNow();
@@ -116,7 +138,11 @@ export class Outcomes {
     const { self, hasEnded, members, isInProgress } = this.#options;
     const isOpen = !hasEnded(node, epoch);
     if (isOpen && node === self && isInProgress(gid)) return 'in progress';
-    const asked = (isOpen ? [node] : [...(members?.() ?? [])]).filter((id) => id !== self);
+    return await this.#askAll(gid, isOpen ? [node] : (members?.() ?? []));
+  }
+
+  async #askAll(gid: Gid, nodes: Iterable<NodeId>): Promise<TransactionOutcome> {
+    const asked = [...nodes].filter((id) => id !== this.#options.self);
     const outcomes = await Promise.all(asked.map((peer) => this.#askMember(gid, peer)));
     return outcomes.find((outcome) => outcome !== 'unknown') ?? 'unknown';
   }

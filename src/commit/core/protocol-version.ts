@@ -73,6 +73,9 @@ export const FIRST_VERSION = 1;
 /** The first version in which every node replays a transaction's sequence messages (catalog/sequence-message.ts). */
 export const SEQUENCE_BLOCKS_SINCE = 2;
 
+/** The first version in which a node answers for transactions of a cluster that `pgmm force-quorum` superseded. */
+export const FORMER_OUTCOMES_SINCE = 15;
+
 /** The first version in which every node stores the state of subscriptions. */
 export const SUBSCRIPTIONS_SINCE = 5;
 
