@@ -1,22 +1,83 @@
+import { existsSync } from 'node:fs';
 import { Command } from 'commander';
+import { IdentityFile, OUTDATED } from '../cluster/identity/identity.ts';
 import { loadConfig } from '../config/load.ts';
-import { adopt } from '../proxy/operations/adopt.ts';
+import { isWitness, type Config } from '../config/schema.ts';
+import { adopt, adoptLocked } from '../proxy/operations/adopt.ts';
+import { commandText } from '../runtime/command-text.ts';
+import { whyUnreachable } from './check/machine.ts';
 import { configOption } from './config-option.ts';
+import { poll } from './dev/poll.ts';
+import { refuseUnfinishedDecision } from './force-quorum/decision.ts';
+import { hasLostOnlyLog } from './force-quorum/survivor.ts';
+import { startProxy } from './join/watch.ts';
+import type { Print } from './progress.ts';
+import { majorityOf, runningOthers } from './quorum.ts';
+import { refuseUnfinishedRestore } from './restore/state.ts';
+import { controlService, requireRoot } from './service.ts';
 
 interface Options {
   readonly config: string;
   readonly lostLog?: true;
+  readonly start?: true;
   readonly dryRun?: true;
 }
 
-export function adoptCommand(print: (line: string) => void = console.log): Command {
+export function adoptCommand(print: Print = console.log): Command {
   return new Command('adopt')
-    .description("accept a manual copy of another node's data as this node's; stop the proxy first")
+    .description("accept a manual copy of another node's data, or continue after the loss of the decision log")
     .addOption(configOption())
-    .option('--lost-log', 'start with an empty decision log (see docs/reference/identity.md)')
+    .option('--lost-log', 'replace a lost, old or damaged data_dir (see docs/how-to/lost-state.md)')
+    .option('--start', 'as root: stop the service first, and start it afterwards')
     .option('--dry-run', 'show what would be done, but change nothing')
-    .action(async ({ config, lostLog, dryRun }: Options) => {
-      for (const line of await adopt(loadConfig(config), lostLog === true, dryRun === true)) print(line);
-      if (dryRun !== true) print('start the proxy now');
-    });
+    .action((options: Options) => run(loadConfig(options.config), options, print));
+}
+
+async function run(config: Config, options: Options, print: Print): Promise<void> {
+  const { lostLog = false, start = false, dryRun = false } = options;
+  if (start) requireRoot();
+  refuseUnfinishedRestore(config.dataDir);
+  refuseUnfinishedDecision(config.dataDir);
+  // Always begin with a dry run, so that a refusal leaves the service running.
+  const plan = await adoptLocked(config, lostLog, true);
+  if (dryRun) return print(plan.join('\n'));
+  if (start) await stopService(config);
+  await refuseRunningProxy(config);
+  for (const line of await adopt(config, lostLog)) print(line);
+  if (lostLog && (await hasLostOnlyLog(config)))
+    return print(`no other node has the decision log: begin a new one with "${commandText('force-quorum')}"`);
+  const awaitsVoters = lostLog && (await lacksVoters(config));
+  if (awaitsVoters)
+    print(
+      `node ${config.node} votes again when ${majorityOf(config)} other voters have admitted it, and fewer are ` +
+        'running: start them, or see docs/how-to/lost-majority.md',
+    );
+  if (!start) return print('start the proxy now');
+  if (awaitsVoters || isWitness(config)) return controlService({ action: 'start' });
+  await startProxy(config, print, (status) => {
+    if (status?.reclone?.state === 'held') return status.reclone.problem ?? undefined;
+    const needsCopy = status?.reclone === null && new IdentityFile(config.dataDir).current?.data === 'outdated';
+    return needsCopy ? `${OUTDATED}: run "${commandText('reclone --wait')}"` : undefined;
+  });
+}
+
+async function stopService({ dataDir }: Config): Promise<void> {
+  await controlService({ action: 'stop' });
+  if (existsSync(dataDir)) return;
+  // The service user may lack the right to create `data_dir`. systemd creates it whenever the service starts.
+  await controlService({ action: 'start' });
+  await poll(`the service creates ${dataDir}`, () => existsSync(dataDir), { timeoutMs: 60_000 });
+  await controlService({ action: 'stop' });
+}
+
+/** Checks the peer port, because the lock file of a running proxy may have been deleted with `data_dir`. */
+async function refuseRunningProxy({ peerListen: { host, port } }: Config): Promise<void> {
+  if ((await whyUnreachable({ host: ['0.0.0.0', '::'].includes(host) ? '127.0.0.1' : host, port })) === undefined)
+    throw new Error(`the proxy is running, as port ${port} is in use: stop it first, or use sudo and --start`);
+}
+
+/** Whether too few voters are running to admit this node's new decision log. */
+async function lacksVoters(config: Config): Promise<boolean> {
+  const votes = (await runningOthers(config)).length + Number(config.referee !== undefined);
+  return config.nodes.length > 1 && votes < majorityOf(config);
 }

@@ -1,6 +1,6 @@
 import { chmodSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { Command } from 'commander';
+import { Command, Option } from 'commander';
 import { readBypasses } from '../cluster/bypass-record.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
@@ -9,15 +9,22 @@ import { otherNodes } from '../proxy/parts.ts';
 import { confirmDroppedSlots, dropSlotsOption, type SlotOptions } from './drop-slots.ts';
 import { watchCopy } from './join/watch.ts';
 import { configOption } from './config-option.ts';
+import { dropOldData, listOldData } from './old-data.ts';
+import { tryAskOwnStatus } from './status/ask.ts';
+import { lockHolder } from '../runtime/directory-lock.ts';
 import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
 import { commandText } from '../runtime/command-text.ts';
 
 interface Options extends SlotOptions, ForceOptions {
   readonly config: string;
   readonly from?: string;
+  readonly listOld?: true;
+  readonly dropOld?: string;
   readonly wait?: true;
   readonly dryRun?: true;
 }
+
+const COPY_OPTIONS = ['from', 'wait'];
 
 /** `pgmm reclone` asks the proxy to replace this node's data with a copy of another node's. */
 export function recloneCommand(print: (line: string) => void = console.log): Command {
@@ -27,6 +34,13 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
     .option('--from <node>', 'id of the node to copy (default: any member)')
     .option('--wait', 'show progress until the node is a member again')
     .option('--dry-run', 'show what would be done, but change nothing')
+    .addOption(new Option('--list-old', 'only list the data that earlier reclones have kept').conflicts(COPY_OPTIONS))
+    .addOption(
+      new Option('--drop-old <time>', 'only delete the data that one reclone has kept').conflicts([
+        ...COPY_OPTIONS,
+        'listOld',
+      ]),
+    )
     .addOption(dropSlotsOption())
     .addOption(forceOption())
     .action(async (options: Options) => {
@@ -34,11 +48,14 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       const config = loadConfig(file);
       const { dataDir, node, reclone } = config;
       if (isWitness(config)) throw new Error(`node ${node} is a witness: it has no data to replace`);
+      if (options.listOld) return listOldData(config, print);
+      if (options.dropOld !== undefined) return dropOldData(config, options.dropOld, dryRun === true, print);
       if (reclone.method === 'physical' && reclone.dataDirectory === undefined)
         throw new Error(`${file} is not set up for a copy: set reclone.data_directory, stop and start`);
       const others = otherNodes(config).map(String);
       if (from !== undefined && !others.includes(from))
         throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
+      await refuseLostLog(config);
       await refuseToBreakQuorum(config, options);
       for (const line of lostWrites(config)) print(line);
       await confirmDroppedSlots(config, options, print);
@@ -55,8 +72,19 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       print(
         `requested: the proxy of node ${node} copies and installs another node's data; see "${commandText('status')}"`,
       );
+      if (reclone.keepOld) print(`the former data is kept: see "${commandText('reclone --list-old')}"`);
       if (wait) await watchCopy(config, print);
     });
+}
+
+/** Throws if the proxy refuses its decision log. It then knows no members, and could never choose a donor. */
+async function refuseLostLog(config: Config): Promise<void> {
+  const status = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
+  if (status?.observed?.failure?.code === 'log-lost')
+    throw new Error(
+      `node ${config.node} has lost its decision log, which a copy does not replace: first run ` +
+        `"sudo ${commandText('adopt --lost-log --start')}"`,
+    );
 }
 
 /** Returns a warning if writes have bypassed this node's proxy. No donor has those writes, so the copy lacks them. */

@@ -105,6 +105,12 @@ export function forgetBypasses(directory: string): void {
   rmSync(join(directory, FILE), { force: true });
 }
 
+/** Replaces a damaged file of recorded bypasses with the record that any write may have bypassed the proxy. */
+export function assumeBypasses(directory: string, database: string): void {
+  const unseen: UnscannedWal[] = [{ database, from: null, at: new Date().toISOString() }];
+  replaceFile(join(directory, FILE), JSON.stringify({ ...NONE, unseen }));
+}
+
 export function replaceFile(path: string, text: string): void {
   const file = openSync(`${path}.new`, 'w', 0o600);
   try {

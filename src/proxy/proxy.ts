@@ -14,7 +14,7 @@ import type { Departure } from '../cluster/departure.ts';
 import type { CloneServer } from '../reclone/clone-server.ts';
 import type { Recloner } from '../reclone/recloner.ts';
 import { HistoryClient } from '../cluster/catch-up/history-client.ts';
-import type { Refusal } from '../cluster/identity/identity.ts';
+import { OUTDATED, type Refusal } from '../cluster/identity/identity.ts';
 import { LocalData, type LocalDataOptions } from '../cluster/local-data.ts';
 import { LogCompaction } from '../cluster/log-compaction.ts';
 import { NodeIdentity } from '../cluster/identity/node-identity.ts';
@@ -223,7 +223,7 @@ export class Proxy {
       lastIndex: () => this.#raft.status.durableIndex,
       onChecked: () => this.#startVoting(),
     });
-    this.#catchUp = this.#createCatchUp(log, history, spool);
+    this.#catchUp = this.#createCatchUp(log, history, spool, restart);
     const cloneClient = new CloneClient((to, message) => this.#links.send(to, message));
     const conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
     const reporter = createReporter(config, log, this.#raft, this.#databases);
@@ -495,7 +495,12 @@ export class Proxy {
     });
   }
 
-  #createCatchUp(log: Logger, history: HistoryClient, spool: TransactionSpool): CatchUp {
+  #createCatchUp(
+    log: Logger,
+    history: HistoryClient,
+    spool: TransactionSpool,
+    restart: Supervisor['restart'],
+  ): CatchUp {
     return new CatchUp({
       databases: () => this.#replica.databases,
       skipIfUnlisted: (database) => this.#databases.skipIfUnlisted(database),
@@ -504,7 +509,13 @@ export class Proxy {
       spool,
       log,
       committed: () => this.#node.core.committed,
-      apply: (gid, database, source) => this.#replica.apply(gid, database, source),
+      apply: (gid, database, source) => {
+        // A server that lacks a transaction of its own clients was rolled back. Replaying that transaction would not
+        // advance the sequences, which would then return the same values again.
+        if (this.#identity.doubtsData && parseGid(gid)?.node === this.#config.node)
+          void this.#settleData(false).then(() => restart(OUTDATED));
+        else this.#replica.apply(gid, database, source);
+      },
       inOrder: (database) => this.#replica.hasJobs(database),
       caughtUp: (gid, index, database) => this.#node.step({ type: 'caught-up', gid, index, database }),
       gapFilled: (from, to, entries) => this.#node.step({ type: 'gap-filled', from, to, entries }),
@@ -595,7 +606,14 @@ export class Proxy {
     }
   }
 
+  async #settleData(isCurrent: boolean): Promise<void> {
+    await this.#identity.settleData(isCurrent).catch((error: unknown) => {
+      this.#log.error({ err: error }, 'could not record whether PostgreSQL was rolled back');
+    });
+  }
+
   async #persistIdentity(): Promise<void> {
+    if (this.#commits.isWritable) await this.#settleData(true);
     const { stored } = this.#node.core;
     await this.#identity
       .persistPositions(this.#raft.status.deliveredIndex, stored, this.#replica.flushed, this.#peerLogs.records)

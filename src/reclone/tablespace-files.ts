@@ -120,6 +120,13 @@ export async function swapTablespaces(copy: string, suffix: string): Promise<voi
   }
 }
 
+/** Removes `pgmm-old-<suffix>` from the tablespace locations of the given data directories. */
+export async function removeRetired(directories: readonly string[], suffix: string): Promise<void> {
+  for (const directory of directories)
+    for (const location of (await linksOf(directory)).values())
+      await rm(join(location, oldName(suffix)), { recursive: true, force: true });
+}
+
 /**
  * Removes the old tablespace files after the data directory `former` has been replaced by `present`:
  *
@@ -131,8 +138,7 @@ export async function swapTablespaces(copy: string, suffix: string): Promise<voi
 export async function removeFormer(former: string, present: string, suffix: string): Promise<void> {
   const inUse = new Set((await linksOf(present)).values());
   const left = new Set((await linksOf(former)).values());
-  for (const location of new Set([...inUse, ...left]))
-    await rm(join(location, oldName(suffix)), { recursive: true, force: true });
+  await removeRetired([present, former], suffix);
   const prefix = await versionPrefix(present);
   for (const location of left) {
     if (inUse.has(location) || !(await exists(location))) continue;

@@ -4,6 +4,16 @@ import { z } from 'zod';
 /** The schema of a non-negative integer, such as a log index, a term or a count. */
 export const count = z.int().nonnegative();
 
+/** A state file exists, but its contents are invalid. */
+export class StateFileDamaged extends Error {
+  readonly path: string;
+
+  constructor(path: string, problem: string, options?: ErrorOptions) {
+    super(`${path} is damaged: ${problem}`, options);
+    this.path = path;
+  }
+}
+
 /**
  * Reads and validates a JSON state file in `data_dir`. Returns undefined if the file does not exist. Throws an error
  * with the path if the file is invalid, because a damaged file must not be mistaken for a missing file, or for a file
@@ -22,13 +32,13 @@ export function readStateFile<T>(path: string, schema: z.ZodType<T>): T | undefi
   const [{ path: place, message }] = error.issues;
   // zod reports a missing field as "received undefined".
   const problem = message.replace('received undefined', 'found nothing');
-  throw new Error(`${path} is damaged: ${place.length === 0 ? '' : `${place.join('.')}: `}${problem}`);
+  throw new StateFileDamaged(path, `${place.length === 0 ? '' : `${place.join('.')}: `}${problem}`);
 }
 
 function fromJson(path: string, text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    throw new Error(`${path} is damaged: it is not JSON`, { cause: error });
+    throw new StateFileDamaged(path, 'it is not JSON', { cause: error });
   }
 }

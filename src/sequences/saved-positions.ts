@@ -1,10 +1,15 @@
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { z } from 'zod';
 import { hasOwnTable } from '../catalog/own-schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { readStateFile } from '../runtime/state-file.ts';
+
+const FILE = 'sequences.json';
+
+export const readSavedPositions = (dataDir: string): SavedPositions =>
+  readStateFile(join(dataDir, FILE), FILE_SCHEMA) ?? {};
 
 /**
  * Preserves this node's sequence positions across a reclone. Positions are not replicated, and each node takes values
@@ -22,7 +27,7 @@ export class SavedSequencePositions {
     { dataDir, databases, node }: { dataDir: string; databases: readonly KnownDatabase[]; node: number },
     connect: (database: string) => Promise<ControlClient>,
   ) {
-    this.#file = join(dataDir, 'sequences.json');
+    this.#file = join(dataDir, FILE);
     this.#databases = databases;
     this.#node = node;
     this.#connect = connect;
@@ -31,14 +36,18 @@ export class SavedSequencePositions {
   /**
    * Saves the current positions of the sequences. The proxy must not be running. A saved position is never moved back,
    * because this call may be a retry that already sees the donor's data.
+   *
+   * `isCurrent` is false if the server may have been rolled back. Its positions in sequence blocks are then omitted,
+   * because the node may have returned the values that follow. Without a position, a sequence continues in a new block.
    */
-  async save(): Promise<void> {
+  async save(isCurrent = true): Promise<void> {
     const saved = this.#read();
     for (const { key, name: database } of this.#databases) {
       const reached = (saved[key] ??= {});
       await this.#withClient(database, async (client) => {
         if (!(await this.#isOwn(client))) return;
-        for (const { oid, name, ascending } of (await client.ask<FoundSequence>(SEQUENCES)).rows) {
+        const query = isCurrent ? SEQUENCES : INTERLEAVED_SEQUENCES;
+        for (const { oid, name, ascending } of (await client.ask<FoundSequence>(query)).rows) {
           const [{ last }] = (await client.ask<{ last: string | null }>(LAST_VALUE, [oid])).rows;
           if (last !== null) reached[name] = further({ last, ascending }, reached[name]);
         }
@@ -110,7 +119,7 @@ export class SavedSequencePositions {
   }
 
   #read(): SavedPositions {
-    return readStateFile(this.#file, FILE_SCHEMA) ?? {};
+    return readSavedPositions(dirname(this.#file));
   }
 }
 
@@ -133,6 +142,7 @@ FROM pg_catalog.pg_sequence s
 JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND c.oid >= 16384 AND n.nspname <> 'multimaster' AND n.nspname NOT LIKE 'pg\\_temp\\_%'
   AND NOT s.seqcycle`;
+const INTERLEAVED_SEQUENCES = `${SEQUENCES} AND c.oid IN (SELECT k.sequence FROM multimaster.sequence k)`;
 
 /** Reads the position of one sequence; null if it is unused. A query for all sequences would lock them all at once. */
 const LAST_VALUE = 'SELECT pg_catalog.pg_sequence_last_value($1::pg_catalog.oid)::pg_catalog.text AS last';

@@ -173,10 +173,13 @@ describe('a node whose data or log has been lost or replaced', () => {
     expect(readIdentity(own(3)).decided).toBeGreaterThanOrEqual(decided);
     await cluster.dev('kill', '3', 'proxy');
     await adopt(cluster, 3, '--lost-log');
-    await cluster.dev('start', '3', 'proxy');
+    await stop(3);
+    await refusedWith(3, 'went-back');
+    await run(process.execPath, ['dist/main.js', 'reclone', '--config', join(cluster.dir, 'node3', 'pgmm.yaml')]);
     await back(3);
     await write(3);
     await expectSame();
+    expect(await query(3, 'SELECT n FROM t GROUP BY n HAVING count(*) > 1')).toEqual([]);
   });
 
   interface IdentityFile {

@@ -19,19 +19,22 @@ const POLL_INTERVAL_MS = 1000;
  */
 const MIN_MESSAGE_INTERVAL_MS = 20_000;
 
+/** Returns the last message to print if the node cannot become a member without the operator. */
+type Obstacle = (status: ClusterStatus | undefined) => string | undefined;
+
 /** Starts the proxy's systemd service, and waits until the node accepts writes. */
-export async function startProxy(config: Config, print: Print): Promise<void> {
+export async function startProxy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const isRunning = (): boolean => lockHolder(config.dataDir) !== undefined;
   if (!isRunning()) await controlService({ action: 'start' });
   await poll('the proxy starts', isRunning, { timeoutMs: 60_000, describe: () => 'see "journalctl -u pgmm"' });
-  await watchCopy(config, print);
+  await watchCopy(config, print, obstacle);
 }
 
 /**
  * Prints progress until the node is a member, and has installed any requested copy of a donor's data. Unanswered status
  * requests are expected, because the proxy does not answer while it installs the copy.
  */
-export async function watchCopy(config: Config, print: Print): Promise<void> {
+export async function watchCopy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
   let lastPrinted = '';
   let printedAt = performance.now();
@@ -40,6 +43,8 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
     const isRequested = existsSync(join(config.dataDir, REQUEST_FILE));
     const status = await tryAskOwnStatus(config);
     wasRequested ||= isRequested;
+    const last = isRequested ? undefined : obstacle?.(status);
+    if (last !== undefined) return print(last);
     if (!isRequested && status?.reclone === null) {
       if (wasRequested) await startAfterCopy(config);
       wasRequested = false;

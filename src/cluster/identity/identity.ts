@@ -43,7 +43,14 @@ export interface Identity {
   readonly judgesClients?: true;
   /** The last known state of each peer's decision log: its random name (see `log`) and its highest decided index. */
   readonly peers?: PeerLogRecords;
+  /**
+   * `unconfirmed` from `pgmm adopt --lost-log` until the node has caught up: the server may have been rolled back with
+   * the log. `outdated` once that is known, until a copy replaces the data.
+   */
+  readonly data?: 'unconfirmed' | 'outdated' | undefined;
 }
+
+export const OUTDATED = 'PostgreSQL lacks transactions that this node had committed';
 
 /** The reason why this node must not use its log or server. `code` names a paragraph of docs/reference/identity.md. */
 export interface Refusal {
@@ -88,6 +95,7 @@ export function validatePostgres(
   lastIndex: LogIndex,
 ): Refusal | undefined {
   if (found.inRecovery) return refusal('standby', 'PostgreSQL is a standby, or is being restored');
+  if (own.data === 'outdated') return refusal('went-back', OUTDATED);
   return validateMark(own, isNew, found) ?? validateHistory(own.postgres, found) ?? validateIndex(found, lastIndex);
 }
 
@@ -211,6 +219,7 @@ const FILE_SCHEMA = z.looseObject({
     .nullable(),
   decided: count,
   voice: z.looseObject({ counts: z.boolean(), founders: FOUNDERS }).optional(),
+  data: z.enum(['unconfirmed', 'outdated']).optional(),
   judgesClients: z.literal(true).optional(),
   peers: z
     .record(z.string(), z.looseObject({ log: z.string(), decided: count, former: z.array(z.string()) }))

@@ -71,6 +71,16 @@ export class NodeIdentity {
     return this.#own.postgres !== null;
   }
 
+  /** Whether the server may have been rolled back together with a lost decision log; see `Identity.data`. */
+  get doubtsData(): boolean {
+    return this.#own.data !== undefined;
+  }
+
+  /** Records whether catch-up has shown the server to have all of this node's commits. The first result is final. */
+  async settleData(isCurrent: boolean): Promise<void> {
+    if (this.#own.data === 'unconfirmed') await this.#save({ ...this.#own, data: isCurrent ? undefined : 'outdated' });
+  }
+
   logRefusal(lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
     return validateLog(this.#own, lastIndex, isNew);
   }
@@ -153,6 +163,7 @@ export class NodeIdentity {
       next.committed === saved?.postgres?.committed &&
       next.flushed === saved.postgres.flushed &&
       updated.decided === saved.decided &&
+      updated.data === saved.data &&
       peers === saved.peers;
     if (!isSame) await this.#save(updated);
   }

@@ -1,19 +1,28 @@
+import { join } from 'node:path';
 import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { forgetBypasses } from '../../cluster/bypass-record.ts';
 import { forgetFirstCopy } from '../../cluster/early-writes.ts';
-import { IdentityFile, validatePostgres, newIdentity } from '../../cluster/identity/identity.ts';
-import type { Config } from '../../config/schema.ts';
+import { IdentityFile, validatePostgres, newIdentity, type Identity } from '../../cluster/identity/identity.ts';
+import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
+import { isWitness, type Config } from '../../config/schema.ts';
+import { nodeDisk } from '../../consensus/disk.ts';
+import { copyName } from '../../reclone/logical-copy/names.ts';
 import { connect } from '../../postgres/connect.ts';
 import { forgetSlots } from '../../replication/slots/database-slots.ts';
 import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replication/databases/known-databases.ts';
 import { markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
+import { FENCED } from '../../runtime/command-text.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { SavedSequencePositions } from '../../sequences/saved-positions.ts';
+import { findDamaged, moveAside } from './damaged-files.ts';
+import { inDatabase } from './own-connection.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
+/** The end of a log that no server can be ahead of. */
+const ANY_INDEX = logIndex(Number.MAX_SAFE_INTEGER);
 
 /**
  * Selects the prepared transactions that change a sequence's position, so that they can be rolled back. Otherwise
@@ -29,58 +38,110 @@ WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM p
 
 /**
  * Implements `pgmm adopt`: records, on the operator's authority, that the local PostgreSQL data belongs to this node.
- * With `lostLog`, the node also starts over with an empty decision log. The proxy must be stopped. Returns lines that
- * describe what was done.
+ * With `lostLog`, the node also gives up its voting right, and damaged files are moved aside. The proxy must be
+ * stopped. Returns lines that describe what was done.
  */
-export async function adopt(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
+export async function adopt(config: Config, lostLog: boolean): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
-    return await adoptLocked(config, lostLog, dryRun);
+    return await adoptLocked(config, lostLog);
   } finally {
     release();
   }
 }
 
-/** Like `adopt`, for a caller that already holds the lock on `data_dir`. */
+/** Like `adopt`, for a caller that already holds the lock on `data_dir`. A dry run needs no lock. */
 export async function adoptLocked(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
-  const file = new IdentityFile(config.dataDir);
-  const before = file.current;
-  if (before === undefined && !lostLog)
-    throw new Error(`there is no identity in ${config.dataDir}: if its decision log is lost, specify --lost-log`);
-  const { name } = config.cluster;
+  const { dataDir, node } = config;
+  const damaged = lostLog ? await findDamaged(config) : [];
+  const before = damaged.includes('identity.json') ? undefined : new IdentityFile(dataDir).current;
+  const own = nextIdentity(config, before, lostLog);
+  const server = isWitness(config) ? undefined : await examineServer(config, own);
+  const source = server?.description ?? 'a new decision log';
+  if (dryRun)
+    return [
+      ...damaged.map((name) => `${join(dataDir, name)} is damaged, and would be moved aside`),
+      `node ${node} would continue with ${source}`,
+    ];
+  // Files with votes are moved only after the node has given up its voting right. After a crash in between, it could
+  // otherwise vote without them.
+  const withVotes = damaged.filter((name) => name === 'raft' || name === 'referee.json');
+  const others = damaged.filter((name) => !withVotes.some((one) => one === name));
+  const lines = await moveAside(config, others);
+  if (server === undefined) await new IdentityFile(dataDir).save(own);
+  else {
+    const data = lostLog ? await dataAfterLostLog(config, server.node, before) : undefined;
+    await adoptServer(config, { ...own, data }, server.node);
+  }
+  lines.push(...(await moveAside(config, withVotes)));
+  if (lostLog) await nodeDisk.makeDirectory(join(dataDir, 'raft'));
+  return [...lines, `node ${node} continues with ${source}`];
+}
+
+/** Returns the identity to save, which names no server yet. With `lostLog`, it has no voting right. */
+function nextIdentity(config: Config, before: Identity | undefined, lostLog: boolean): Identity {
+  const { dataDir, cluster, node } = config;
+  if (before?.decided === SUPERSEDED) throw new Error(FENCED);
+  if (before !== undefined && before.cluster !== cluster.name)
+    throw new Error(`${dataDir} belongs to cluster "${before.cluster}"`);
   // Keep the recorded state of the peers' logs, which stays valid when this node's own log is lost.
-  const fresh = { ...newIdentity(name, config.node), peers: before?.peers ?? {} };
-  const identity = lostLog || before === undefined ? fresh : { ...before, postgres: null };
+  if (lostLog) return { ...newIdentity(cluster.name, node), peers: before?.peers ?? {} };
+  if (isWitness(config)) throw new Error(`node ${node} is a witness: it has no data to adopt`);
+  if (before === undefined)
+    throw new Error(`there is no identity in ${dataDir}: if its decision log is lost, specify --lost-log`);
+  return { ...before, postgres: null, data: undefined };
+}
+
+/** Returns the node whose data the server has. Throws if that data cannot be adopted. */
+async function examineServer(config: Config, own: Identity): Promise<{ node: number; description: string }> {
+  const found = await inDatabase(config, config.databases[0], readPostgresIdentity);
+  const { mark, committed } = found;
+  const marked = { ...found, mark: { ...own, node: config.node } };
+  const refused = validatePostgres(own, false, marked, ANY_INDEX);
+  if (refused !== undefined) throw new Error(refused.reason);
+  if (mark === undefined)
+    throw new Error('this PostgreSQL has never been part of a cluster, so its data cannot be adopted');
+  if (mark.cluster !== own.cluster) throw new Error(`this PostgreSQL belongs to cluster "${mark.cluster}"`);
+  const from = mark.node === config.node ? 'its own earlier data' : `a copy of node ${mark.node}`;
+  return { node: mark.node, description: `${from}, which has committed entry ${committed}` };
+}
+
+/**
+ * Returns how far the data of node `from` can be trusted without the state in `data_dir`. If a donor's data lies beside
+ * staging databases, a logical copy may have replaced only some of the databases.
+ */
+async function dataAfterLostLog(config: Config, from: number, before: Identity | undefined): Promise<Identity['data']> {
+  if (from === config.node) return before?.data ?? 'unconfirmed';
+  const { present } = await inDatabase(config, config.databases[0], findDatabases);
+  return present.some(({ name }) => name.endsWith(copyName(''))) ? 'outdated' : undefined;
+}
+
+/** Saves the identity, and marks the server, which has the data of node `from`, as belonging to it. */
+async function adoptServer(config: Config, identity: Identity, from: number): Promise<void> {
   const sequences = await ownSequences(config);
-  const client = await connect(config, config.databases[0], APPLICATION_NAME);
-  try {
-    const found = await readPostgresIdentity(client);
-    const marked = { ...found, mark: { cluster: name, node: config.node, log: identity.log } };
-    const refused = validatePostgres(identity, false, marked, logIndex(Number.MAX_SAFE_INTEGER));
-    if (refused !== undefined) throw new Error(refused.reason);
-    if (found.mark === undefined)
-      throw new Error('this PostgreSQL has never been part of a cluster, so its data cannot be adopted');
-    if (found.mark.cluster !== name) throw new Error(`this PostgreSQL belongs to cluster "${found.mark.cluster}"`);
-    const from = found.mark.node === config.node ? 'its own earlier data' : `a copy of node ${found.mark.node}`;
-    if (dryRun)
-      return [`node ${config.node} would continue with ${from}, which has committed entry ${found.committed}`];
-    if (found.mark.node !== config.node) {
-      await rollBackCopiedTransactions(config, found.mark.node);
-      await sequences.restore();
-      forgetBypasses(config.dataDir);
-      forgetSlots(config.dataDir);
-    }
-    await forgetFirstCopy(config.dataDir);
+  if (from !== config.node) {
+    await rollBackCopiedTransactions(config, from);
+    await sequences.restore();
+    forgetBypasses(config.dataDir);
+    forgetSlots(config.dataDir);
+  }
+  await forgetFirstCopy(config.dataDir);
+  await inDatabase(config, config.databases[0], async (client) => {
     await client.ask('BEGIN');
     await client.ask('SET LOCAL session_replication_role = replica');
-    await markPostgres(client, marked.mark);
-    await file.save(identity);
+    await markPostgres(client, identity);
+    await new IdentityFile(config.dataDir).save(identity);
     await client.ask('COMMIT');
-    await sequences.forget();
-    return [`node ${config.node} continues with ${from}, which has committed entry ${found.committed}`];
-  } finally {
-    await client.end();
-  }
+  });
+  await sequences.forget();
+}
+
+/** Whether the server is known to be this node's own, and not an older state of it. */
+export async function hasCurrentData(config: Config): Promise<boolean> {
+  const own = new IdentityFile(config.dataDir).current;
+  if (own === undefined || own.data !== undefined) return false;
+  const found = await inDatabase(config, config.databases[0], readPostgresIdentity);
+  return validatePostgres(own, false, found, ANY_INDEX) === undefined;
 }
 
 /**

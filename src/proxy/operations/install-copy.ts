@@ -13,7 +13,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { returnToUnit } from '../../runtime/server-unit.ts';
-import { ownSequences, adoptLocked } from './adopt.ts';
+import { ownSequences, adoptLocked, hasCurrentData } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 
@@ -84,7 +84,7 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
  */
 async function saveSequencePositions(config: Config, log: Logger): Promise<void> {
   try {
-    await whenReady(async () => (await ownSequences(config)).save(), IS_STARTING);
+    await whenReady(async () => (await ownSequences(config)).save(await hasCurrentData(config)), IS_STARTING);
   } catch (error) {
     const { message } = error as Error;
     const isNewNode = (new IdentityFile(config.dataDir).current?.postgres ?? null) === null;
