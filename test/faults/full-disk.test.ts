@@ -1,9 +1,8 @@
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, mkdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { mkdirSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
-import { isDiskFull } from '../../src/runtime/errors.ts';
+import { fill } from '../support/fill.ts';
 import { has } from '../support/programs.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
@@ -12,18 +11,6 @@ import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
-
-/** Fills the file system of a directory. Returns a function that frees the space. */
-function fill(directory: string): () => void {
-  const filler = join(directory, 'filler');
-  const piece = Buffer.alloc(1 << 20);
-  try {
-    for (;;) appendFileSync(filler, piece);
-  } catch (error) {
-    if (!isDiskFull(error)) throw error;
-  }
-  return () => rmSync(filler);
-}
 
 describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
   let dir: string;

@@ -156,10 +156,19 @@ export class Machine {
   }
 
   async startProxy(): Promise<void> {
-    this.#proxy = spawn(process.execPath, [...program(false), 'run', '--config', this.config]);
+    this.spawnProxy();
+    await this.#answers('/healthz');
+  }
+
+  get isProxyRunning(): boolean {
+    return this.#proxy !== undefined && (this.#proxy.exitCode ?? this.#proxy.signalCode) === null;
+  }
+
+  /** Starts the proxy's process, with options for Node.js, and does not wait for it. */
+  spawnProxy(...options: string[]): void {
+    this.#proxy = spawn(process.execPath, [...options, ...program(false), 'run', '--config', this.config]);
     for (const stream of [this.#proxy.stdout, this.#proxy.stderr])
       stream?.on('data', (bytes: Buffer) => (this.log += bytes.toString()));
-    await this.#answers('/healthz');
   }
 
   /** Waits until the node accepts writes. */
