@@ -7,7 +7,7 @@ import { CommandChannel, CommandError, serveChannel, UNREACHABLE, type CommandSe
 import { greet, HANDSHAKE_TIMEOUT } from './handshake.ts';
 import type { Address, OutgoingLinkOptions } from './outgoing-link.ts';
 
-type Credentials = Pick<OutgoingLinkOptions, 'self' | 'cluster' | 'secret' | 'tls'>;
+type Credentials = Pick<OutgoingLinkOptions, 'self' | 'cluster' | 'secrets' | 'tls'>;
 
 /** The input of the first request on a command link, which selects a node and one of its services. */
 const DESTINATION = z.object({ node: z.number(), service: z.string() });
@@ -17,7 +17,7 @@ const MAX_LINKS = 64;
 
 /** Opens a command link to the proxy of node `via`, which serves or relays it. Rejects with a CommandError. */
 export async function dialService(
-  { self, cluster, secret, tls }: Credentials,
+  { self, cluster, secrets, tls }: Credentials,
   via: Address & { readonly node: NodeId },
   destination: z.infer<typeof DESTINATION>,
 ): Promise<CommandService> {
@@ -30,7 +30,9 @@ export async function dialService(
     await once(socket, 'connect');
     const hello = { cluster, node: self, to: via.node, kind: 'command' } as const;
     const offer = tls && { isRequired: tls.isRequired, begin: (plain: net.Socket) => tls.begin(plain, via.node) };
-    const channel = new CommandChannel((await greet(socket, secret, hello, () => undefined, offer)).socket, name);
+    const greeting = await greet(socket, secrets.keyring.accepted, hello, () => undefined, offer);
+    if (!secrets.add(greeting)) throw new Error('connection closed during the handshake');
+    const channel = new CommandChannel(greeting.socket, name);
     clearTimeout(timer);
     await channel.call('open', destination);
     return channel;

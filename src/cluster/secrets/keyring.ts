@@ -37,6 +37,19 @@ export const knownSecrets = (dataDir: string, secret: string): readonly string[]
   distinct([secret], readStored(dataDir)?.known ?? []);
 
 /**
+ * Returns the secrets for a command's connection to its own proxy, which may not have reloaded the configured `secret`
+ * yet. A user who cannot read `dataDir` has only that one.
+ */
+export function commandSecrets(dataDir: string, secret: string): readonly string[] {
+  try {
+    return distinct([secret], readStored(dataDir)?.accepted ?? []);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EACCES') return [secret];
+    throw error;
+  }
+}
+
+/**
  * The cluster's secrets on this node, which persist in `data_dir`; see docs/internals/secrets.md. A method that cannot
  * write the file throws, and changes nothing.
  */

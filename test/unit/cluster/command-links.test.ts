@@ -6,6 +6,7 @@ import { PeerLogs } from '../../../src/cluster/identity/peer-logs.ts';
 import { CommandError, UNREACHABLE } from '../../../src/cluster/links/command-channel.ts';
 import { dialService } from '../../../src/cluster/links/command-links.ts';
 import { greet } from '../../../src/cluster/links/handshake.ts';
+import { LinkSecrets } from '../../../src/cluster/links/link-secrets.ts';
 import { LINK_TLS, LinkTls, type LinkTlsOptions } from '../../../src/cluster/links/link-tls.ts';
 import { PeerLinks } from '../../../src/cluster/links/peer-links.ts';
 import { COMMANDS_SINCE } from '../../../src/commit/core/protocol-version.ts';
@@ -14,10 +15,11 @@ import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
 import { TlsFiles } from '../../../src/runtime/tls-files.ts';
 import { TestAuthority } from '../../support/certificates.ts';
 import { freePort } from '../../support/free-ports.ts';
+import { onlySecret } from '../../support/secrets.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 const [one, two] = [nodeId(1), nodeId(2)];
-const SHARED = { cluster: 'test', secret: 'secret' };
+const credentials = (secret = 'secret') => ({ cluster: 'test', secrets: new LinkSecrets(onlySecret(secret)) });
 const running: PeerLinks[] = [];
 const ignore = (): void => undefined;
 let folder: string;
@@ -40,9 +42,10 @@ afterAll(() => removeTempDir(folder));
 async function start(tls?: LinkTlsOptions, version = COMMANDS_SINCE) {
   const addresses = [await freePort(), await freePort()].map((port) => ({ host: '127.0.0.1', port }));
   const closed: number[] = [];
+  const nodes = [credentials(), credentials()];
   for (const self of [one, two]) {
     const links = new PeerLinks({
-      ...SHARED,
+      ...nodes[self - 1],
       ...{ onMessage: ignore, onBulk: ignore, onUp: ignore, onDown: ignore, onStopped: ignore, onWentBack: ignore },
       self,
       tls,
@@ -66,10 +69,10 @@ async function start(tls?: LinkTlsOptions, version = COMMANDS_SINCE) {
     running.push(links);
     await links.start();
   }
-  const own = { ...SHARED, self: one, tls: tls && new LinkTls(tls) };
+  const own = { ...credentials(), self: one, tls: tls && new LinkTls(tls) };
   const dial = (node: number, changes: Partial<typeof own> = {}) =>
     dialService({ ...own, ...changes }, { ...addresses[0], node: one }, { node, service: 'echo' });
-  return { dial, closed, address: addresses[0] };
+  return { dial, closed, nodes, address: addresses[0] };
 }
 
 it.each([false, true])('runs operations on the own node and on a peer (TLS: %s)', async (hasTls) => {
@@ -84,7 +87,7 @@ it.each([false, true])('runs operations on the own node and on a peer (TLS: %s)'
 
 it('requires the secret, and the certificate if peers need one', async () => {
   const { dial } = await start(required);
-  await expect(dial(1, { secret: 'another' })).rejects.toThrow('secret');
+  await expect(dial(1, credentials('another'))).rejects.toThrow('secret');
   await expect(dial(1, { tls: undefined })).rejects.toThrow('requires TLS');
   await expect(dial(2, { self: two })).rejects.toThrow('relays only for its own commands');
 });
@@ -104,11 +107,25 @@ it.each(['the command', 'the own proxy', 'the peer'])('closes a busy service whe
   await expect.poll(() => closed).toEqual([2]);
 });
 
+it.each([1, 2])('closes a relayed link when node %i retires its secret', async (node) => {
+  const { dial, closed, nodes } = await start();
+  const { keyring } = nodes[0].secrets;
+  // The first hop uses the new secret, so only the second hop depends on the old one.
+  Object.assign(keyring, { accepted: ['new', 'secret'] });
+  const service = await dial(2, credentials('new'));
+  const failed = expect(service.call('hang')).rejects.toMatchObject({ code: UNREACHABLE });
+  const { secrets } = nodes[node - 1];
+  Object.assign(secrets.keyring, { accepted: ['new'] });
+  secrets.closeUnproved();
+  await failed;
+  await expect.poll(() => closed).toEqual([2]);
+});
+
 it('disconnects a command that has fallen silent', async () => {
   const { address } = await start();
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
   const socket = net.connect(address);
-  await greet(socket, SHARED.secret, { cluster: 'test', node: 1, to: 1, kind: 'command' }, () => undefined);
+  await greet(socket, 'secret', { cluster: 'test', node: 1, to: 1, kind: 'command' }, () => undefined);
   const closed = once(socket.on('data', ignore), 'close');
   await vi.waitUntil(() => vi.getTimerCount() > 0);
   vi.advanceTimersByTime(60_000);
