@@ -22,7 +22,9 @@ it('the Debian package needs the licence texts of Node.js and of every npm packa
 
   write('LICENSE', 'Node.js is licensed like this');
   write(`${nested}/LICENSE.md`, 'The terms of c');
+  write('node_modules/ffi-rs/package.json', '{ "name": "ffi-rs" }');
+  write('node_modules/ffi-rs/LICENSE', 'The terms of ffi-rs');
   const accepted = collect();
   expect(accepted.status).toBe(0);
-  expect(accepted.stdout).toMatch(/licensed like this.*The terms of c/s);
+  expect(accepted.stdout).toMatch(/licensed like this.*The terms of c.*libffi, the C library/s);
 });
