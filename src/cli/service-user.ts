@@ -1,39 +1,56 @@
 import { execFile } from 'node:child_process';
-import { existsSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { closeSync, existsSync, fstatSync, lstatSync, openSync, readFileSync, statSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { DEFAULTS } from '../config/defaults.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
-/** The commands that leave no file which the proxy needs, and may need root for the operator's files or commands. */
-const STAY_ROOT = ['dev', 'backup', 'restore', 'import', 'verify', 'check', 'status', 'token'];
+/** The commands that leave no file in `data_dir`, and may need root for the operator's files. */
+const LEAVE_NO_FILE = ['backup', 'import', 'verify', 'check', 'status', 'token'];
 
 /**
- * Returns the user ID for a command that root has started with the arguments `args`: the owner of the node's files in
- * `data_dir`. The proxy could not read files that root created there. Returns undefined if the command stays root.
+ * Returns the user ID for a command that root has started with the arguments `args`, or undefined if it stays root.
+ *
+ * The owner of the configuration file comes first. That file names commands to run and files to read, so its owner
+ * would gain the privileges of any other user. If the file is root's, the owner of `data_dir` is chosen, because the
+ * proxy could not read files that root created there.
  */
 export async function ownerOfNode(args: string[]): Promise<string | undefined> {
-  if (STAY_ROOT.includes(args[0])) return undefined;
+  if (args[0] === 'dev') return undefined;
   const options = { config: { type: 'string' }, 'data-dir': { type: 'string' } } as const;
   const { values } = parseArgs({ args, options, strict: false });
   const file = String(values.config ?? DEFAULT_CONFIG_FILE);
-  const directory = existsSync(file) ? await dataDirIn(file) : String(values['data-dir'] ?? DEFAULTS.data_dir);
-  if (directory === undefined) return undefined;
-  const path = [join(directory, 'identity.json'), directory].find((one) => existsSync(one));
-  const uid = path === undefined ? 0 : statSync(path).uid;
+  const { owner, text } = readWithOwner(file);
+  let uid = owner;
+  if (uid === 0 && !LEAVE_NO_FILE.includes(args[0])) {
+    const directory =
+      text === undefined ? String(values['data-dir'] ?? DEFAULTS.data_dir) : await dataDirIn(text, file);
+    const found = lstatSync(join(directory, 'identity.json'), OPTIONAL) ?? statSync(directory, OPTIONAL);
+    uid = found?.uid ?? 0;
+  }
   // The owner of a container's volume may be unknown inside the container.
   return uid !== 0 && (await passwdEntry(String(uid))) !== undefined ? String(uid) : undefined;
 }
 
-/** Returns undefined if the file is invalid, which the command itself reports. */
-async function dataDirIn(file: string): Promise<string | undefined> {
-  const { ConfigError, loadConfig } = await import('../config/load.ts');
+const OPTIONAL = { throwIfNoEntry: false } as const;
+
+/** Returns the owner of a file or of the symbolic link to it, and the text if it is a regular file of root's. */
+function readWithOwner(file: string): { readonly owner: number; readonly text?: string } {
+  const owner = lstatSync(file, OPTIONAL)?.uid ?? 0;
+  if (owner !== 0 || !existsSync(file)) return { owner };
+  const descriptor = openSync(file, 'r');
   try {
-    return loadConfig(file).dataDir;
-  } catch (error) {
-    if (error instanceof ConfigError) return undefined;
-    throw error;
+    const found = fstatSync(descriptor);
+    return found.uid === 0 && found.isFile() ? { owner, text: readFileSync(descriptor, 'utf8') } : { owner: found.uid };
+  } finally {
+    closeSync(descriptor);
   }
+}
+
+/** Reads only `data_dir`, so that a fault in another setting cannot make the command stay root. */
+async function dataDirIn(text: string, file: string): Promise<string> {
+  const value: unknown = (await import('yaml')).parseDocument(text).get('data_dir');
+  return resolve(dirname(file), typeof value === 'string' ? value : DEFAULTS.data_dir);
 }
 
 /** Returns the fields of a user's entry in the user database, or undefined if the user or getent does not exist. */
