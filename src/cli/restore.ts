@@ -20,7 +20,7 @@ import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
 import { configOption } from './config-option.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { findDebianServer } from '../runtime/debian-server.ts';
-import { returnToUnit } from '../runtime/server-unit.ts';
+import { otherUnitOf, returnToUnit } from '../runtime/server-unit.ts';
 import { startPostgres } from './service.ts';
 import { refuseToLoseCommits } from './restore/newer-data.ts';
 
@@ -106,6 +106,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
     print(`would move ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
     return;
   }
+  const otherUnit = otherUnitOf(server.dataDirectory);
   const release = lockDirectory(dataDir);
   let isStaged = false;
   try {
@@ -117,7 +118,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
     await rewriteConfig(options.config, renamed);
     await state.finish();
   } finally {
-    const problem = isStaged ? await returnToUnit(server.dataDirectory, startPostgres) : undefined;
+    const problem = isStaged ? await returnToUnit(server.dataDirectory, otherUnit, startPostgres) : undefined;
     if (problem !== undefined) print(`warning: ${problem}`);
     release();
   }

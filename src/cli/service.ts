@@ -2,7 +2,7 @@ import { execFile, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { promisify } from 'node:util';
 import { findDebianServer, type DebianServer } from '../runtime/debian-server.ts';
-import { findServerWithUnit, hasSystemd, startUnit, stopOutsideUnit } from '../runtime/server-unit.ts';
+import { findServerWithUnit, hasSystemd, otherUnitOf, startUnit, stopOutsideUnit } from '../runtime/server-unit.ts';
 import { ownerOfNode, switchUser } from './service-user.ts';
 
 /**
@@ -73,6 +73,9 @@ async function executeRequest(request: Request): Promise<void> {
   }
   const server = await findDebianServer(request.port);
   if (server === undefined) throw new Error('could not restart PostgreSQL: restart it, and run this command again');
+  const unit = otherUnitOf(server.dataDirectory);
+  if (unit !== undefined)
+    throw new Error(`PostgreSQL runs under the systemd unit ${unit}: restart the server, and run this command again`);
   // For root, pg_ctlcluster calls systemctl, which cannot restart a server that runs outside its unit.
   await stopOutsideUnit(server);
   await run('pg_ctlcluster', [...server.names, 'restart']);

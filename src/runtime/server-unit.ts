@@ -7,6 +7,7 @@ import { execFile } from 'node:child_process';
 import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { shellWord } from './command-text.ts';
 import { listDebianServers, type DebianServer } from './debian-server.ts';
 import { readProc } from './proc.ts';
 
@@ -51,11 +52,21 @@ export async function startUnit(server: DebianServer): Promise<void> {
 /** Stops the server if it runs in no systemd service, or in the service of this process. Returns whether it did. */
 export async function stopOutsideUnit(server: DebianServer): Promise<boolean> {
   if (!hasSystemd() || !server.isRunning) return false;
-  const pid = Number.parseInt(readFileSync(join(server.dataDirectory, 'postmaster.pid'), 'utf8'), 10);
-  const service = serviceOf(pid);
+  const service = serviceOfServer(server.dataDirectory);
   if (service !== undefined && service !== serviceOf('self')) return false;
   await run('pg_ctlcluster', [...server.names, 'stop']);
   return true;
+}
+
+/** Returns the systemd service in which the server runs, unless that is Debian's unit or the proxy's. */
+export function otherUnitOf(dataDirectory: string): string | undefined {
+  const service = hasSystemd() ? serviceOfServer(dataDirectory) : undefined;
+  return service === undefined || /^(pgmm$|postgresql@[\d.]+-)/.test(service) ? undefined : service;
+}
+
+function serviceOfServer(dataDirectory: string): string | undefined {
+  const file = join(dataDirectory, 'postmaster.pid');
+  return existsSync(file) ? serviceOf(Number.parseInt(readFileSync(file, 'utf8'), 10)) : undefined;
 }
 
 /** Returns the name of the systemd service whose control group contains the process, if there is one. */
@@ -65,12 +76,21 @@ const serviceOf = (pid: number | 'self'): string | undefined =>
 /**
  * Restarts the server under its unit if it runs outside. Call it after any work that may have started the server, even
  * if that work failed. Returns a problem for the operator instead of throwing, so as not to hide that work's error.
+ *
+ * `otherUnit` is the result of `otherUnitOf` before the work. Such a unit is only reported, never started: its name
+ * depends on postmaster.pid, through which PostgreSQL's user could make root start any service.
  */
 export async function returnToUnit(
   dataDirectory: string,
+  otherUnit?: string,
   start: typeof startUnit = startUnit,
 ): Promise<string | undefined> {
   try {
+    if (otherUnit !== undefined)
+      return serviceOfServer(dataDirectory) === otherUnit
+        ? undefined
+        : `PostgreSQL no longer runs under the systemd unit ${otherUnit}: stop the server, run ` +
+            `"sudo systemctl start ${shellWord(otherUnit)}", and use systemctl in reclone.stop and reclone.start`;
     const server = await findServerWithUnit(dataDirectory);
     if (server !== undefined && (await stopOutsideUnit(server))) await start(server);
     return undefined;

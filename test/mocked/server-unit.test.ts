@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { returnToUnit } from '../../src/runtime/server-unit.ts';
+import { otherUnitOf, returnToUnit } from '../../src/runtime/server-unit.ts';
 
 const machine = vi.hoisted(() => ({ hasSystemd: true, serverGroup: '' }));
 vi.mock('node:fs', async (original) => {
@@ -53,6 +53,18 @@ describe('returning PostgreSQL to its unit', () => {
     program('systemctl', 'echo Access denied >&2; exit 4');
     expect(await returnToUnit(dir)).toContain('run "sudo systemctl start postgresql@15-main" (Access denied)');
     expect(calls()).toBe('pg_ctlcluster 15 main stop\n');
+  });
+
+  it('reports a server that has left another unit, and does not move it', async () => {
+    expect(otherUnitOf(dir)).toBeUndefined();
+    machine.serverGroup = '/system.slice/system-postgresql.slice/postgresql@15-main.service';
+    expect(otherUnitOf(dir)).toBeUndefined();
+    machine.serverGroup = '/system.slice/postgresql-15.service';
+    const unit = otherUnitOf(dir);
+    expect(await returnToUnit(dir, unit)).toBeUndefined();
+    machine.serverGroup = '/system.slice/pgmm.service';
+    expect(await returnToUnit(dir, unit)).toContain('"sudo systemctl start postgresql-15"');
+    expect(calls()).toBe('');
   });
 
   it('ignores a server without a unit', async () => {

@@ -12,7 +12,7 @@ import { dropFormer, swapDatabases } from '../../reclone/logical-copy/swap.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { returnToUnit } from '../../runtime/server-unit.ts';
+import { otherUnitOf, returnToUnit } from '../../runtime/server-unit.ts';
 import { ownSequences, adoptLocked, hasCurrentData } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
@@ -40,13 +40,14 @@ async function installDirectory(config: Config, log: Logger): Promise<void> {
   if (!(await data.isInstallPending())) return data.discardCopy();
   log.info({ directory: data.path }, 'installing the copy of the data');
   await saveSequencePositions(config, log);
+  const otherUnit = otherUnitOf(data.path);
   try {
     const old = await data.install({ stop, start }, keepOld, new Date());
     if (old !== undefined) log.warn(`the former data is in ${old}`);
     await whenReady(() => adopt(config, log));
     await data.finishInstall();
   } finally {
-    const problem = await returnToUnit(data.path);
+    const problem = await returnToUnit(data.path, otherUnit);
     if (problem !== undefined) log.error(problem);
   }
 }
