@@ -1,6 +1,7 @@
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
+import { hasAdoptedData } from '../cluster/early-writes.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { LOGICAL_COPY_FILE } from '../reclone/logical-target.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
@@ -100,7 +101,9 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     print,
   });
   const { dataDir, postgres } = config;
-  const isNewNode = (new IdentityFile(dataDir).current?.postgres ?? null) === null;
+  // An adoption clears the server in identity.json until the proxy's next start, but leaves the node's addresses valid.
+  const isKnown = replaces && !isFirstCall && hasAdoptedData(dataDir);
+  const isNewNode = !isKnown && (new IdentityFile(dataDir).current?.postgres ?? null) === null;
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
   if (replaces && !needsCopy)
     print(`this PostgreSQL contains data of a cluster, which only "${commandText('reclone', file)}" replaces`);

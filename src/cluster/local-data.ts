@@ -39,7 +39,7 @@ export interface LocalDataOptions {
   readonly checkJobs: (database: string) => void;
   /** Called when the sequence blocks of a database may have changed. */
   readonly checkSequences: (database: string, sequences?: readonly string[]) => void;
-  readonly earlyWrites: Pick<EarlyWrites, 'accept'>;
+  readonly earlyWrites: Pick<EarlyWrites, 'accept' | 'copyMark'>;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
   readonly cloneClient: CloneReceiver;
@@ -97,6 +97,10 @@ export class LocalData implements ReplicaEvents {
   /** Whether writes have bypassed this node's proxy, or may have. No other node has such writes. */
   get bypassed(): boolean {
     return !this.#options.bypasses.isEmpty;
+  }
+
+  get copyMark(): number | undefined {
+    return this.#options.earlyWrites.copyMark;
   }
 
   get needed(): LogIndex | undefined {

@@ -288,6 +288,8 @@ export interface Heartbeat {
   readonly postgres: boolean;
   /** Whether the sender's data has writes that bypassed its proxy, and that no other node has. */
   readonly bypassed: boolean;
+  /** The age of the copy from which the sender's data comes (early-writes.ts). Older versions omit and ignore it. */
+  readonly copyMark?: number | undefined;
   /** Whether the sender has its voting right. Not sent by older versions, which can always vote. */
   readonly votes?: boolean;
   /**

@@ -155,6 +155,7 @@ export class ClusterNode implements LocalNode {
       epoch: core.epoch,
       postgres: this.#postgresUp,
       bypassed: data?.bypassed ?? false,
+      copyMark: data?.copyMark,
       needed: data?.needed,
       // An unconfirmed log must not claim the right, or the peers would refuse the node's real log from then on.
       votes: this.#hasStartedVoting && core.votingRightProblem === undefined,

@@ -27,7 +27,7 @@ import { LogicalCopy } from '../reclone/logical-copy/logical-copy.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import type { LibpqEnvironment } from '../reclone/logical-copy/schema-dump.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
-import { parseLsn } from '../runtime/ids.ts';
+import { readPostgresIdentity } from '../replication/postgres-identity.ts';
 import type { Logger } from '../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
@@ -57,12 +57,20 @@ export function createEarlyWrites(
     directory: config.dataDir,
     startsAlone: otherNodes(config).length === 0,
     hasOtherMember: () => otherNodes(config).some((id) => node().core.logState.members.has(id)),
-    flushed: async () => {
-      const server = await ServerConnection.connect(ownServer(config));
-      const [[position]] = await server
-        .query('SELECT pg_catalog.pg_current_wal_flush_lsn()')
-        .finally(() => server.end());
-      return parseLsn(position ?? '0/0');
+    copyMarks: () =>
+      otherNodes(config).flatMap((id) => {
+        const beat = node().lastHeartbeatOf(id);
+        return beat === undefined || beat.epoch === 0 ? [] : [beat.copyMark ?? 0];
+      }),
+    position: async () => {
+      const client = await connect(config, config.databases[0], 'pgmm copy');
+      try {
+        // A single call would read the index before the LSN.
+        const { flushed } = await readPostgresIdentity(client);
+        return { flushed, committed: (await readPostgresIdentity(client)).committed };
+      } finally {
+        await client.end();
+      }
     },
     report: ({ database, xid, tables }) => data().reportBypass(database, xid, tables),
     log,

@@ -179,6 +179,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     epoch: count,
     postgres: flag,
     bypassed: flag.optional(),
+    copyMark: count.optional(),
     votes: flag.optional(),
     needed: count.optional(),
     decided: count.optional(),

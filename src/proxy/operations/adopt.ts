@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { forgetBypasses } from '../../cluster/bypass-record.ts';
-import { forgetFirstCopy } from '../../cluster/early-writes.ts';
+import { recordAdoption } from '../../cluster/early-writes.ts';
 import { IdentityFile, validatePostgres, newIdentity, type Identity } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
@@ -44,14 +44,29 @@ WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM p
 export async function adopt(config: Config, lostLog: boolean): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
-    return await adoptLocked(config, lostLog);
+    return await adoptLocked(config, lostLog, false, 'manual');
   } finally {
     release();
   }
 }
 
+/** Who has copied the data. */
+type Copy = 'proxy' | 'manual';
+
+/** Whose data a server has, and up to which log entry. */
+interface ServerData {
+  readonly node: number;
+  readonly committed: number;
+  readonly description: string;
+}
+
 /** Like `adopt`, for a caller that already holds the lock on `data_dir`. A dry run needs no lock. */
-export async function adoptLocked(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
+export async function adoptLocked(
+  config: Config,
+  lostLog: boolean,
+  dryRun = false,
+  copy: Copy = 'proxy',
+): Promise<string[]> {
   const { dataDir, node } = config;
   const damaged = lostLog ? await findDamaged(config) : [];
   const before = damaged.includes('identity.json') ? undefined : new IdentityFile(dataDir).current;
@@ -71,7 +86,7 @@ export async function adoptLocked(config: Config, lostLog: boolean, dryRun = fal
   if (server === undefined) await new IdentityFile(dataDir).save(own);
   else {
     const data = lostLog ? await dataAfterLostLog(config, server.node, before) : undefined;
-    await adoptServer(config, { ...own, data }, server.node);
+    await adoptServer(config, { ...own, data }, server, copy);
   }
   lines.push(...(await moveAside(config, withVotes)));
   if (lostLog) await nodeDisk.makeDirectory(join(dataDir, 'raft'));
@@ -93,7 +108,7 @@ function nextIdentity(config: Config, before: Identity | undefined, lostLog: boo
 }
 
 /** Returns the node whose data the server has. Throws if that data cannot be adopted. */
-async function examineServer(config: Config, own: Identity): Promise<{ node: number; description: string }> {
+async function examineServer(config: Config, own: Identity): Promise<ServerData> {
   const found = await inDatabase(config, config.databases[0], readPostgresIdentity);
   const { mark, committed } = found;
   const marked = { ...found, mark: { ...own, node: config.node } };
@@ -103,7 +118,7 @@ async function examineServer(config: Config, own: Identity): Promise<{ node: num
     throw new Error('this PostgreSQL has never been part of a cluster, so its data cannot be adopted');
   if (mark.cluster !== own.cluster) throw new Error(`this PostgreSQL belongs to cluster "${mark.cluster}"`);
   const from = mark.node === config.node ? 'its own earlier data' : `a copy of node ${mark.node}`;
-  return { node: mark.node, description: `${from}, which has committed entry ${committed}` };
+  return { node: mark.node, committed, description: `${from}, which has committed entry ${committed}` };
 }
 
 /**
@@ -116,8 +131,9 @@ async function dataAfterLostLog(config: Config, from: number, before: Identity |
   return present.some(({ name }) => name.endsWith(copyName(''))) ? 'outdated' : undefined;
 }
 
-/** Saves the identity, and marks the server, which has the data of node `from`, as belonging to it. */
-async function adoptServer(config: Config, identity: Identity, from: number): Promise<void> {
+/** Saves the identity, and marks the server as belonging to it. */
+async function adoptServer(config: Config, identity: Identity, server: ServerData, copy: Copy): Promise<void> {
+  const from = server.node;
   const sequences = await ownSequences(config);
   if (from !== config.node) {
     await rollBackCopiedTransactions(config, from);
@@ -125,7 +141,7 @@ async function adoptServer(config: Config, identity: Identity, from: number): Pr
     forgetBypasses(config.dataDir);
     forgetSlots(config.dataDir);
   }
-  await forgetFirstCopy(config.dataDir);
+  recordAdoption(config.dataDir, server.committed, copy === 'manual' && from === config.node ? 'own' : copy);
   await inDatabase(config, config.databases[0], async (client) => {
     await client.ask('BEGIN');
     await client.ask('SET LOCAL session_replication_role = replica');

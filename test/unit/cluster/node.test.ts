@@ -87,7 +87,7 @@ function setUp({ isBulkUp = true } = {}) {
       fetchTimeout: 1000,
       history: unused,
       cloneClient: unused,
-      earlyWrites: unused,
+      earlyWrites: { accept: () => false, copyMark: undefined },
       catchUp: unused,
       commits: unused,
       observer: unused,
