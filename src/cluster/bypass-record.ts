@@ -1,8 +1,19 @@
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { z } from 'zod';
+import { UNKNOWN_TABLES } from '../replication/decode/undecodable.ts';
+import { formatLsn, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { count, readStateFile } from '../runtime/state-file.ts';
+import {
+  BYPASSED_TABLE,
+  isProven,
+  isSameTable,
+  PROOF,
+  withTable,
+  type BypassedTable,
+  type Proof,
+} from './bypassed-tables.ts';
 
 /** A transaction that wrote to PostgreSQL without going through the proxy. */
 export interface Bypass {
@@ -27,6 +38,14 @@ export interface Bypasses {
   readonly unseen: readonly UnscannedWal[];
 }
 
+/** The content of the file. */
+interface State extends Bypasses {
+  /** The tables that may still differ, in the order of their last bypass. */
+  readonly tables: readonly BypassedTable[];
+  /** The last proof for each repaired table. A bypass can be decoded after its repair, and again after a restart. */
+  readonly proofs: readonly Proof[];
+}
+
 const NONE: Bypasses = { count: 0, last: null, unseen: [] };
 
 const FILE = 'bypasses.json';
@@ -34,26 +53,34 @@ const FILE = 'bypasses.json';
 const SAVE_AFTER = 1000;
 
 /**
- * Tracks the writes that have bypassed the proxy since this node's last reclone. Also tracks WAL that was lost before
- * it could be scanned for such writes. The state is stored in `data_dir`, because a restart does not undo the writes.
+ * Tracks the writes that have bypassed the proxy until a repair or reclone. Also tracks WAL that was lost before it
+ * could be scanned for such writes. The state is stored in `data_dir`, because a restart does not undo the writes.
  *
- * The first bypass is saved before the replication slot advances past it. A failed save is retried every second. The
- * count is approximate: the file may lag by a second, and a bypass that is decoded again after a crash counts twice.
+ * A table's first bypass is saved before the replication slot advances past it. A failed save is retried every second.
+ * The count is approximate: the file may lag by a second, and a bypass that is decoded again counts twice.
  */
 export class BypassRecord {
   readonly #path: string;
   readonly #log: Logger;
-  #current: Bypasses;
+  #current: State;
+  /** The XIDs of the repairs that have not been decoded yet. */
+  readonly #repairs = new Set<number>();
   #saving: NodeJS.Timeout | undefined;
 
   constructor(directory: string, log: Logger) {
     this.#path = join(directory, FILE);
     this.#log = log;
-    this.#current = readBypasses(directory);
+    this.#current = readState(directory);
   }
 
   get current(): Bypasses {
-    return this.#current;
+    const { count, last, unseen } = this.#current;
+    return { count, last, unseen };
+  }
+
+  /** The tables that may still differ because of a bypass. */
+  get tables(): readonly BypassedTable[] {
+    return this.#current.tables;
   }
 
   /** Whether it is certain that no write has bypassed the proxy. */
@@ -61,18 +88,56 @@ export class BypassRecord {
     return this.#current.count === 0 && this.#current.unseen.length === 0;
   }
 
-  add(last: Bypass): void {
-    const isFirst = this.#current.count === 0;
-    this.#current = { ...this.#current, count: this.#current.count + 1, last };
-    if (isFirst) this.#save();
+  /**
+   * Records a bypass that committed at `end`. Returns false if it should not be reported as a new accident, because it
+   * is already repaired, or is itself a repair.
+   */
+  add(bypass: Bypass, end?: Lsn): boolean {
+    const { database, xid, at } = bypass;
+    const before = this.#current;
+    const isRepair = this.#repairs.delete(xid);
+    // A bypass without an LSN may be later than any existing proof.
+    const proofs = end === undefined ? [] : before.proofs;
+    const added = bypass.tables
+      .map((table) => ({ database, table, xid, at, lsn: end === undefined ? null : formatLsn(end) }))
+      .filter((one) => !isProven(one, proofs));
+    if (added.length === 0) return false;
+    const tables = added.reduce(withTable, before.tables);
+    const last = { ...bypass, tables: added.map(({ table }) => table) };
+    this.#current = { ...before, count: before.count + 1, last, tables, proofs };
+    if (tables.length > before.tables.length) this.#save();
     else this.#saveLater();
+    return !isRepair;
+  }
+
+  /** Announces the transaction of a repair. It writes on one node only, so it counts as a bypass until `clear`. */
+  expectRepair(xid: number): void {
+    this.#repairs.add(xid);
+  }
+
+  /**
+   * Durably removes the bypasses that the proofs cover, and the given ranges of unscanned WAL. `databases` names all
+   * current databases. A bypass in an unknown, renamed or dropped database needs a proof for each of them.
+   */
+  clear(added: readonly Proof[], compared: readonly UnscannedWal[], databases: readonly string[]): void {
+    const before = this.#current;
+    const proofs = [...before.proofs.filter((old) => !added.some((one) => isSameTable(one, old))), ...added];
+    const tables = before.tables.filter((one) => {
+      const candidates = databases.some((name) => name === one.database) ? [one.database] : databases;
+      return !candidates.every((database) => isProven({ ...one, database }, proofs));
+    });
+    const unseen = before.unseen.filter((one) => !compared.includes(one));
+    const last = lastOf(tables, before.last);
+    const current = { count: last === null ? 0 : before.count, last, unseen, tables, proofs };
+    writeState(this.#path, current);
+    this.#current = current;
   }
 
   /** Durably records unscanned WAL. Throws if the file cannot be written. */
   addUnseen(unseen: UnscannedWal): void {
     if (this.#current.unseen.some(({ database }) => database === unseen.database)) return;
     const current = { ...this.#current, unseen: [...this.#current.unseen, unseen] };
-    replaceFile(this.#path, JSON.stringify(current));
+    writeState(this.#path, current);
     this.#current = current;
   }
 
@@ -83,7 +148,7 @@ export class BypassRecord {
   #save(): void {
     this.#saving = undefined;
     try {
-      replaceFile(this.#path, JSON.stringify(this.#current));
+      writeState(this.#path, this.#current);
     } catch (error) {
       this.#log.error({ err: error }, `could not record in ${this.#path} that writes bypassed the proxy`);
       this.#saveLater();
@@ -99,6 +164,39 @@ export class BypassRecord {
 }
 
 export const readBypasses = (directory: string): Bypasses => readStateFile(join(directory, FILE), FILE_SCHEMA) ?? NONE;
+
+/** Describes the latest of the remaining bypasses, so that the status names no repaired table. */
+function lastOf(tables: readonly BypassedTable[], before: Bypass | null): Bypass | null {
+  const latest = tables.at(-1);
+  if (latest === undefined || before === null) return null;
+  const { database, xid, at } = latest;
+  const names = tables.filter((one) => one.database === database && one.xid === xid).map(({ table }) => table);
+  return { database: database ?? before.database, xid, tables: names, at };
+}
+
+function readState(directory: string): State {
+  const file = readStateFile(join(directory, FILE), FILE_SCHEMA);
+  const { count, last, unseen } = file ?? NONE;
+  if (file?.listed?.count === count) return { ...file.listed, last, unseen };
+  if (last === null) return { count, last, unseen, tables: [], proofs: [] };
+  // An earlier version has recorded bypasses, and kept only the tables of the last one.
+  const common = { xid: last.xid, at: last.at, lsn: null };
+  const earlier = count > 1 ? [{ ...common, database: null, table: UNKNOWN_TABLES }] : [];
+  const tables = [...earlier, ...last.tables.map((table) => ({ ...common, database: last.database, table }))];
+  return { count, last, unseen, tables, proofs: [] };
+}
+
+function writeState(path: string, { tables, proofs, ...bypasses }: State): void {
+  replaceFile(path, JSON.stringify({ ...bypasses, listed: { count: bypasses.count, tables, proofs } }));
+}
+
+/** Discards all recorded LSNs, because an adopted server may be an older copy, which would use them again. */
+export function forgetRepairs(directory: string): void {
+  const state = readState(directory);
+  if (state.tables.length + state.proofs.length === 0) return;
+  const tables = state.tables.map((one) => ({ ...one, lsn: null }));
+  writeState(join(directory, FILE), { ...state, tables, proofs: [] });
+}
 
 /** Deletes the file of recorded bypasses, after this node's data has been replaced by a copy of another node's. */
 export function forgetBypasses(directory: string): void {
@@ -133,4 +231,6 @@ const FILE_SCHEMA = z.looseObject({
   last: z.looseObject({ database: z.string(), xid: count, tables: z.array(z.string()), at: z.string() }).nullable(),
   // Files written by the first version lack this field.
   unseen: z.array(z.looseObject({ database: z.string(), from: z.string().nullable(), at: z.string() })).default([]),
+  // An earlier version preserves this field without updating it. Its `count` then differs from the count above.
+  listed: z.object({ count, tables: z.array(BYPASSED_TABLE), proofs: z.array(PROOF) }).optional(),
 });

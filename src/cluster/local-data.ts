@@ -291,13 +291,13 @@ export class LocalData implements ReplicaEvents {
 
   bypass(database: string, xid: number, tables: readonly string[], end: Lsn): void {
     const write = { database, xid, tables, at: new Date().toISOString() };
-    if (!this.#options.earlyWrites.accept(write, end)) this.reportBypass(database, xid, tables);
+    if (!this.#options.earlyWrites.accept(write, end)) this.reportBypass(database, xid, tables, end);
   }
 
   /** Raises the alarm for a write that bypassed the proxy, and that another node may lack. */
-  reportBypass(database: string, xid: number, relations: readonly string[]): void {
+  reportBypass(database: string, xid: number, relations: readonly string[], end?: Lsn): void {
     const { bypasses, observer, log } = this.#options;
-    bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() });
+    if (!bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() }, end)) return;
     observer.bypassed(database);
     log.error({ database, xid, relations }, 'a write bypassed the proxy: this node now differs from the others');
   }

@@ -53,6 +53,8 @@ export class Comparison {
   readonly #stop = new AbortController();
   /** The known differences, by database and table. */
   readonly #found = new Map<string, readonly Difference[]>();
+  /** The differences that a repair has removed, which a comparison in progress must not report again. */
+  readonly #repaired = new WeakSet<Difference>();
   #last: Omit<ComparisonStatus, 'differences'> = { skipped: [], completedAt: null };
   /** When the comparison last woke from a pause, as `performance.now()`. */
   #resumedAt = 0;
@@ -67,6 +69,20 @@ export class Comparison {
 
   get status(): ComparisonStatus {
     return { differences: [...this.#found.values()].flat().slice(0, MAX_STATUS_ENTRIES), ...this.#last };
+  }
+
+  /** Removes a table's differences from the given nodes, if they were found before the table was proven equal. */
+  forget(database: string, table: string, nodes: readonly number[], provenAt: string): void {
+    const key = JSON.stringify([database, table]);
+    const known = this.#found.get(key) ?? [];
+    for (const one of known) if (nodes.includes(one.node) && one.at <= provenAt) this.#repaired.add(one);
+    this.#keep(key, known);
+  }
+
+  #keep(key: string, differences: readonly Difference[]): void {
+    const left = differences.filter((one) => !this.#repaired.has(one));
+    if (left.length === 0) this.#found.delete(key);
+    else this.#found.set(key, left);
   }
 
   start(): void {
@@ -148,9 +164,10 @@ export class Comparison {
       const peers: readonly NodeId[] = this.#options.peers();
       for (const node of compared) if (!peers.includes(node as NodeId)) compared.delete(node);
       for (const one of await this.#differences(peers, range, chunk)) {
-        if (found.some((other) => isSame(one, other))) continue;
-        const earlier = known.find((other) => isSame(one, other));
-        found.push({ ...one, at: earlier?.at ?? one.at });
+        const isCurrent = (other: Difference): boolean => isSame(one, other) && !this.#repaired.has(other);
+        if (found.some(isCurrent)) continue;
+        const earlier = known.find(isCurrent);
+        found.push(earlier === undefined ? one : Object.assign(earlier, { keys: one.keys }));
         if (earlier !== undefined) continue;
         this.#options.log.error(one, `${one.object} of database ${one.database} differs from that of node ${one.node}`);
         this.#found.set(key, [...(this.#found.get(key) ?? []), one]);
@@ -161,8 +178,7 @@ export class Comparison {
       ...found,
       ...known.filter(({ node }) => !compared.has(node) && !found.some((one) => one.node === node)),
     ];
-    if (left.length === 0) this.#found.delete(key);
-    else this.#found.set(key, left);
+    this.#keep(key, left);
   }
 
   async #differences(peers: readonly NodeId[], range: Range, chunk: Chunk): Promise<Difference[]> {

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
-import { forgetBypasses } from '../../cluster/bypass-record.ts';
+import { forgetBypasses, forgetRepairs } from '../../cluster/bypass-record.ts';
 import { recordAdoption } from '../../cluster/early-writes.ts';
 import { IdentityFile, validatePostgres, newIdentity, type Identity } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
@@ -142,6 +142,7 @@ async function adoptServer(config: Config, identity: Identity, server: ServerDat
     forgetSlots(config.dataDir);
   }
   recordAdoption(config.dataDir, server.committed, copy === 'manual' && from === config.node ? 'own' : copy);
+  forgetRepairs(config.dataDir);
   await inDatabase(config, config.databases[0], async (client) => {
     await client.ask('BEGIN');
     await client.ask('SET LOCAL session_replication_role = replica');

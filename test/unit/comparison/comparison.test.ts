@@ -52,6 +52,40 @@ describe('the comparison after a restart', () => {
     expect(await run(1, HOUR, ['s', 'u'])).toEqual(['a.u']);
   });
 
+  it('does not restore a difference that was repaired while its table was being compared', async () => {
+    const counts: number[] = [];
+    const forget = (node: number, at: Date): void => {
+      comparison.forget('a', 't', [node], at.toISOString());
+      counts.push(comparison.status.differences.length);
+    };
+    const bookmark = new Bookmark(directory, log);
+    await bookmark.write({ pausedAt: Date.now() - HOUR });
+    const comparison: Comparison = new Comparison({
+      log,
+      bookmark,
+      settings: () => ({ share: 100, interval: HOUR }),
+      databases: () => ['a'],
+      nameOf: String,
+      peers: () => [nodeId(2)],
+      digests: { ask: (_, { table, after }) => Promise.resolve(table === 't' && after === null ? { 1: 'x' } : {}) },
+      reader: {
+        tables: () => Promise.resolve(['t']),
+        read: ({ table, after }) => {
+          if (after !== null) {
+            forget(3, new Date());
+            forget(2, new Date(0));
+            forget(2, new Date());
+          }
+          return Promise.resolve({ through: table !== null && after === null ? ['2'] : null, buckets: {} });
+        },
+      },
+    });
+    comparison.start();
+    await expect.poll(() => comparison.status.completedAt, { timeout: 10_000 }).not.toBeNull();
+    comparison.stop();
+    expect([...counts, comparison.status.differences.length]).toEqual([1, 1, 0, 0]);
+  });
+
   it('does not begin its pause again', async () => {
     await new Bookmark(directory, log).write({ pausedAt: Date.now() - HOUR });
     expect(await run(1, HOUR)).toEqual(['a.schema']);

@@ -1,0 +1,60 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { pino } from 'pino';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { BypassRecord, forgetRepairs } from '../../../src/cluster/bypass-record.ts';
+import { parseLsn } from '../../../src/runtime/ids.ts';
+import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
+
+describe('clearing recorded bypasses', () => {
+  let root: string;
+  beforeEach(() => (root = makeTempDir('bypasses')));
+  afterEach(() => removeTempDir(root));
+  const open = () => new BypassRecord(root, pino({ level: 'silent' }));
+  const bypass = (...tables: string[]) => ({ database: 'app', xid: 7, tables, at: '2026-01-02T03:04:05.678Z' });
+  const proof = (table: string | null, database = 'app') => ({ database, table, lsn: '0/20', running: [] });
+  const [EARLIER, LATER] = [parseLsn('0/20'), parseLsn('0/21')];
+
+  it.each([
+    ['another table', proof('u'), EARLIER],
+    ['another database', proof('t', 'other'), EARLIER],
+    ['an earlier snapshot', proof('t'), LATER],
+    ['a snapshot that did not show the commit', { ...proof('t'), running: [7] }, EARLIER],
+  ])('ignores a proof for %s', (_, one, end) => {
+    open().add(bypass('t'), end);
+    open().clear([one], [], ['app', 'other']);
+    expect(open().current.last).toEqual(bypass('t'));
+  });
+
+  it('ignores a repaired bypass that is decoded again, unless the server was adopted since', () => {
+    open().add(bypass('t'), EARLIER);
+    open().clear([proof('t')], [], ['app']);
+    expect(open().add(bypass('t'), EARLIER)).toBe(false);
+    expect(open().isEmpty).toBe(true);
+    forgetRepairs(root);
+    expect(open().add(bypass('t'), EARLIER)).toBe(true);
+  });
+
+  it('needs all tables of the database if too many were bypassed to list', () => {
+    const tables = Array.from({ length: 101 }, (_, n) => `t${n}`);
+    open().add(bypass(...tables), EARLIER);
+    open().clear(
+      tables.map((table) => proof(table)),
+      [],
+      ['app'],
+    );
+    expect(open().isEmpty).toBe(false);
+    open().clear([proof(null)], [], ['app']);
+    expect(open().isEmpty).toBe(true);
+  });
+
+  it('needs all databases for the bypasses that an earlier version has counted', () => {
+    open().add(bypass('t'), EARLIER);
+    const file = join(root, 'bypasses.json');
+    writeFileSync(file, JSON.stringify({ ...(JSON.parse(readFileSync(file, 'utf8')) as object), count: 3 }));
+    open().clear([proof(null)], [], ['app', 'other']);
+    expect(open().isEmpty).toBe(false);
+    open().clear([proof(null, 'other')], [], ['app', 'other']);
+    expect(open().isEmpty).toBe(true);
+  });
+});
