@@ -29,6 +29,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
     leave: async () => (await import('./leave.ts')).leaveCommand(),
   },
   'Recovering:': {
+    repair: async () => (await import('./repair.ts')).repairCommand(),
     reclone: async () => (await import('./reclone.ts')).recloneCommand(),
     adopt: async () => (await import('./adopt.ts')).adoptCommand(),
     'force-quorum': async () => (await import('./force-quorum.ts')).forceQuorumCommand(),

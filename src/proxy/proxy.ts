@@ -68,6 +68,7 @@ import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
 import { createNode, createObserver, createReporter } from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner } from './reclone-parts.ts';
+import { serveRepairs } from './repair-parts.ts';
 import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
 import { Databases } from './databases.ts';
@@ -295,7 +296,9 @@ export class Proxy {
       editionChanged: () => this.#workers?.changed(),
     });
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
-    this.#comparing = createComparison(config, { ...jobParts, links: this.#links, replica: this.#replica });
+    const dataParts = { ...jobParts, links: this.#links, replica: this.#replica };
+    this.#comparing = createComparison(config, dataParts);
+    serveRepairs(config, { ...dataParts, bypasses: this.#bypasses, comparison: this.#comparing.comparison });
     this.#accessCheck = createAccessCheck(config, log);
     this.#maintenance = new Maintenance({
       config,

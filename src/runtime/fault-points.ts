@@ -46,6 +46,8 @@ type LargeFaultPoint = 'coordinator.changes.partly-decoded';
  * The fault points after PostgreSQL has committed a job's ALTER DATABASE, before the proxy reconnects to the database.
  */
 type JobFaultPoint = 'job.database-altered' | 'job.rename-undone';
+/** The fault points before and after the commit of `pgmm repair` on one node. */
+type RepairFaultPoint = 'repair.written' | 'repair.committed';
 
 type Role = keyof typeof FAULT_POINTS;
 type FaultPoint =
@@ -54,6 +56,7 @@ type FaultPoint =
   | GroupFaultPoint
   | UnpreparedFaultPoint
   | JobFaultPoint
+  | RepairFaultPoint
   | LargeFaultPoint;
 
 /**

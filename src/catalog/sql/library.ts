@@ -95,6 +95,7 @@ const FILES: readonly string[] = [
   'base/perform.sql',
   'streams/change-streams.sql',
   'monitoring/row-digests.sql',
+  'repair/tables.sql',
   'temporary/tables.sql',
   'temporary/on-commit.sql',
   'temporary/catalog-changes.sql',

@@ -44,12 +44,12 @@ const bits = z.int().min(0).max(64);
 const selection = z.object({ table: text, byKey: z.boolean(), bits, buckets: z.array(z.string().regex(/^-?\d+$/)) });
 
 /** Returns an operation that validates its input. */
-const operation =
+export const operation =
   <Input, Result>(schema: z.ZodType<Input>, run: (input: Input) => Promise<Result>) =>
   (input: Input): Promise<Result> =>
     run(schema.parse(input));
 
-function required<T>(value: T | undefined, earlier: string): T {
+export function required<T>(value: T | undefined, earlier: string): T {
   if (value === undefined) throw new Error(`the operation "${earlier}" must come first`);
   return value;
 }

@@ -17,6 +17,8 @@ export interface LocalSnapshot {
 export type Committed = Pick<CommitProgress, 'contiguous' | 'highest'>;
 
 export interface SnapshotPosition extends Committed {
+  /** The identifier with which another session on that server can import the snapshot. */
+  readonly id: string;
   /** Why the proxy could not pause commits for the snapshot. A concurrent commit may then be counted but invisible. */
   readonly problem?: string;
 }
@@ -65,11 +67,15 @@ export async function takeSnapshot(
   const position = await (pauses === undefined ? readCommitted(client) : readWhilePaused(client, point, pauses));
   const [{ id }] = (await client.query<{ id: string }>('SELECT pg_export_snapshot() AS id')).rows;
   const beginCopy = `BEGIN ISOLATION LEVEL REPEATABLE READ READ WRITE; SET TRANSACTION SNAPSHOT '${id}'; ${SETTINGS}`;
-  return { position, beginCopy };
+  return { position: { ...position, id }, beginCopy };
 }
 
 /** Commits wait for this one local query, and never for another node or for the command. */
-async function readWhilePaused(client: pg.Client, point: PausePoint, pauses: Pauses): Promise<SnapshotPosition> {
+async function readWhilePaused(
+  client: pg.Client,
+  point: PausePoint,
+  pauses: Pauses,
+): Promise<Omit<SnapshotPosition, 'id'>> {
   let reading: Promise<Committed> | undefined;
   const read = (): Promise<Committed> => (reading ??= readCommitted(client));
   try {

@@ -197,6 +197,12 @@ export class ReplayWatch {
     if (other === gid) return;
     // Any backend ahead of the replay can block it, so consider the whole lock queue and not only the holder.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
+    // A repair soon gives up a wait for a lock. A replay that queues behind it has no conflict with the lock's holder.
+    const repair = pids.find((pid) => kinds.get(pid) === 'repair');
+    if (repair !== undefined) {
+      database.pool.markWaiting(gid);
+      return events.blocked(gid, { type: 'backend', pid: repair, isAwaited: true }, table);
+    }
     if (pids.some((pid) => victim(pid)?.isRewrite === true)) {
       events.progress(gid);
       database.pool.markWaiting(gid);
