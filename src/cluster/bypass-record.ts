@@ -116,17 +116,25 @@ export class BypassRecord {
   }
 
   /**
-   * Durably removes the bypasses that the proofs cover, and the given ranges of unscanned WAL. `databases` names all
-   * current databases. A bypass in an unknown, renamed or dropped database needs a proof for each of them.
+   * Durably removes the bypasses and the unscanned WAL that the proofs cover. `known` is the unscanned WAL that was
+   * recorded before their snapshot. `databases` names all current databases: an alarm for an unknown, renamed or
+   * dropped database needs a proof for each of them.
    */
-  clear(added: readonly Proof[], compared: readonly UnscannedWal[], databases: readonly string[]): void {
+  clear(added: readonly Proof[], known: readonly UnscannedWal[], databases: readonly string[]): void {
     const before = this.#current;
+    if (before.unseen.some((one) => !known.includes(one)))
+      throw new Error('WAL was lost during the comparison: run the command again');
     const proofs = [...before.proofs.filter((old) => !added.some((one) => isSameTable(one, old))), ...added];
-    const tables = before.tables.filter((one) => {
-      const candidates = databases.some((name) => name === one.database) ? [one.database] : databases;
-      return !candidates.every((database) => isProven({ ...one, database }, proofs));
-    });
-    const unseen = before.unseen.filter((one) => !compared.includes(one));
+    const candidates = (name: string | null): readonly string[] =>
+      name !== null && databases.includes(name) ? [name] : databases;
+    const tables = before.tables.filter(
+      (one) => !candidates(one.database).every((database) => isProven({ ...one, database }, proofs)),
+    );
+    const isCompared = (name: string): boolean => proofs.some((one) => one.database === name && one.table === null);
+    // A range without a start can come from `assumeBypasses`, and then concerns every database.
+    const unseen = before.unseen.filter(
+      (one) => !candidates(one.from === null ? null : one.database).every(isCompared),
+    );
     const last = lastOf(tables, before.last);
     const current = { count: last === null ? 0 : before.count, last, unseen, tables, proofs };
     writeState(this.#path, current);
@@ -136,7 +144,8 @@ export class BypassRecord {
   /** Durably records unscanned WAL. Throws if the file cannot be written. */
   addUnseen(unseen: UnscannedWal): void {
     if (this.#current.unseen.some(({ database }) => database === unseen.database)) return;
-    const current = { ...this.#current, unseen: [...this.#current.unseen, unseen] };
+    // An earlier proof says nothing about the writes in this WAL.
+    const current = { ...this.#current, unseen: [...this.#current.unseen, unseen], proofs: [] };
     writeState(this.#path, current);
     this.#current = current;
   }

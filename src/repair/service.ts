@@ -45,7 +45,7 @@ interface Comparing {
   readonly database: string;
   readonly key: string;
   readonly round: Round;
-  /** The database's unscanned WAL that was known before the snapshot. */
+  /** The unscanned WAL that was known before the snapshot. */
   readonly unseen: readonly UnscannedWal[];
 }
 
@@ -144,7 +144,7 @@ export class RepairService implements CommandService {
     await this.#disconnect();
     const key = databases().get(database);
     if (key === undefined) throw new Error(`the cluster has no database "${database}"`);
-    const unseen = bypasses.current.unseen.filter((one) => one.database === database);
+    const { unseen } = bypasses.current;
     // Under this name, a schema change treats the reads like those of `pgmm verify`.
     const round = await Round.begin(await this.#connect(database, `${APPLICATION_NAME} verify`));
     this.#comparing = { database, key, round, unseen };
@@ -190,7 +190,6 @@ export class RepairService implements CommandService {
     const { comparison, bypasses, dataNodes, databases } = this.#node;
     for (const { name } of round.tables) comparison.forget(key, name, nodes, round.startedAt);
     if (!dataNodes().every((id) => nodes.includes(id))) return;
-    const proofs = round.proofs(database);
-    bypasses.clear(proofs, proofs.some((one) => one.table === null) ? unseen : [], [...databases().keys()]);
+    bypasses.clear(round.proofs(database), unseen, [...databases().keys()]);
   }
 }

@@ -48,6 +48,17 @@ describe('clearing recorded bypasses', () => {
     expect(open().isEmpty).toBe(true);
   });
 
+  it('needs later proofs for all databases if unscanned WAL has no start', () => {
+    const record = open();
+    const clear = (database: string) => record.clear([proof(null, database)], record.current.unseen, ['app', 'other']);
+    clear('other');
+    record.addUnseen({ database: 'app', from: null, at: bypass().at });
+    clear('app');
+    expect(record.isEmpty).toBe(false);
+    clear('other');
+    expect(record.isEmpty).toBe(true);
+  });
+
   it('needs all databases for the bypasses that an earlier version has counted', () => {
     open().add(bypass('t'), EARLIER);
     const file = join(root, 'bypasses.json');
