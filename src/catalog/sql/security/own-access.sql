@@ -39,7 +39,7 @@ BEGIN
   IF current_setting('multimaster.password_judged', true) = 'on' THEN RETURN; END IF;
   PERFORM set_config('multimaster.password_judged', 'on', true);
   IF role.is_new THEN
-    RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
+    RAISE WARNING 'the proxies connect as role "%", whose password has changed since this proxy connected', role.name
       USING DETAIL = 'A proxy cannot open new connections until it has the new password.',
         HINT = 'Unless you have done so, put it into postgres.password or postgres.password_file on every node now, '
           'and run "pgmm reload" there.';
