@@ -11,6 +11,8 @@ export interface SignatureSecrets {
   readonly known: readonly string[];
   /** Returns the accepted secrets, and those with which the transaction's origin has signed since it began. */
   forUndecided(gid: Gid): readonly string[];
+  /** Returns the Unix time in milliseconds at which this node stopped signing with a secret, if it ever did. */
+  retiredAt(secret: string): number | undefined;
 }
 
 /** Calls `decode` with each secret in turn, and returns its first result that is defined. */

@@ -1,6 +1,7 @@
 import type pg from 'pg';
 import { createCatalog } from '../../src/catalog/install.ts';
 import { checksumRecord } from '../../src/commit/checksum.ts';
+import type { SignatureSecrets } from '../../src/catalog/signature.ts';
 import { formatGid } from '../../src/commit/gid.ts';
 import { ApplySession } from '../../src/replication/apply/apply-session.ts';
 import { runsScript } from '../../src/replication/apply/extension-scripts.ts';
@@ -39,6 +40,8 @@ export class ReplicationPair {
   readonly target: TestPostgres;
   readonly bypasses: string[][] = [];
   readonly ddl: Gid[] = [];
+  readonly committing: Set<Gid> = new Set();
+  readonly secrets: SignatureSecrets = onlySecret('none is held here');
   a!: pg.Client;
   b!: pg.Client;
   /** A second connection to the target, for monitoring and for statements that must run concurrently. */
@@ -148,7 +151,7 @@ export class ReplicationPair {
       statusInterval: 200,
       needsReplacement: (relations) => relations > maxRelations,
       streams: spool,
-      secrets: onlySecret('none is held here'),
+      secrets: this.secrets,
       positionAfter: () => Promise.resolve(undefined),
       subtransactions: subtransactionsOf({
         ask: async <Row extends pg.QueryResultRow>(sql: string | pg.QueryConfig, values?: unknown[]) => {
@@ -159,6 +162,7 @@ export class ReplicationPair {
       }),
       handlers: {
         wants: (gid) => gid.startsWith('pgmm:'),
+        mayCommit: (gid) => this.committing.has(gid),
         large: () => undefined,
         changes: (gid, records) => {
           if (spool.append(gid, records)) return true;

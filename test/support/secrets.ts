@@ -6,4 +6,5 @@ export const onlySecret = (secret: string): SignatureSecrets => ({
   accepted: [secret],
   known: [secret],
   forUndecided: () => [secret],
+  retiredAt: () => undefined,
 });

@@ -13,6 +13,8 @@ const SCHEMA = z.object({
   accepted: z.array(z.string()).min(1).max(2),
   /** Every secret that may have signed a message in the WAL, the newest first. */
   known: z.array(z.string()),
+  /** The secrets that this node has stopped signing with, each with that Unix time in milliseconds. */
+  retired: z.array(z.tuple([z.string(), z.number()])).default([]),
 });
 type Stored = z.infer<typeof SCHEMA>;
 
@@ -61,7 +63,7 @@ export class Keyring implements SignatureSecrets {
   /** Resumes an unfinished change to the configured `secret`. Any other recorded secret is retired at once. */
   constructor(dataDir: string, secret: string) {
     this.#path = join(dataDir, FILE);
-    this.#stored = readStored(dataDir) ?? { accepted: [], known: [] };
+    this.#stored = readStored(dataDir) ?? { accepted: [], known: [], retired: [] };
     if (this.accepted.at(0) !== secret) this.accept([secret]);
   }
 
@@ -93,7 +95,14 @@ export class Keyring implements SignatureSecrets {
   }
 
   accept(accepted: readonly string[]): void {
-    this.#save({ accepted: [...accepted], known: distinct(accepted.slice(-1), this.#stored.known) });
+    const retired = new Map(this.#stored.retired);
+    if (this.accepted.length > 0 && this.signing !== accepted.at(-1)) retired.set(this.signing, Date.now());
+    const known = distinct(accepted.slice(-1), this.#stored.known);
+    this.#save({ accepted: [...accepted], known, retired: [...retired] });
+  }
+
+  retiredAt(secret: string): number | undefined {
+    return new Map(this.#stored.retired).get(secret);
   }
 
   /** Records former secrets that a peer has sent. */

@@ -17,6 +17,7 @@ import {
   readRollbackPrepared,
   readStreamPrepare,
   readStreamXid,
+  readTime,
 } from '../pgoutput/messages.ts';
 import { ExpressDeliveries, type ExpressTransaction } from './express-deliveries.ts';
 import {
@@ -34,6 +35,8 @@ import { Walsender, type WalsenderOptions } from './walsender.ts';
 interface DecoderHandlers {
   /** Whether the transaction was begun by the current proxy process, and its changes are still needed. */
   wants(gid: Gid): boolean;
+  /** Whether the transaction's commit has begun on this proxy, and has not ended. */
+  mayCommit(gid: Gid): boolean;
   /**
    * Receives the next records of a transaction, in the format of `TransactionRecords`. Returning false pauses the
    * decoder until `resume` is called.
@@ -104,6 +107,12 @@ const PROGRESS_BYTES = 1024 * 1024;
 
 /** Once a transaction reaches this size in bytes, it is worth starting its replay before it is fully decoded. */
 const WORTH_OFFERING = 4 * PROGRESS_BYTES;
+
+/** Milliseconds by which a commit's time may follow the retirement of its secret: for a slow commit or clock skew. */
+const RETIREMENT_MARGIN = 10 * 60_000;
+
+const isBeforeExpiry = (time: number, retiredAt: number | undefined): boolean =>
+  retiredAt !== undefined && time <= retiredAt + RETIREMENT_MARGIN;
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
 
@@ -336,7 +345,7 @@ export class Decoder {
         this.#onStreamPrepare(bytes, at);
         return this.#advance(readLsn(bytes, at + 10));
       case Message.streamCommit:
-        this.#onStreamCommit(readStreamXid(bytes, at), readLsn(bytes, at + 14));
+        this.#onStreamCommit(readStreamXid(bytes, at), readLsn(bytes, at + 14), readTime(bytes, at + 22));
         return this.#advance(readLsn(bytes, at + 14));
       case Message.beginPrepare:
         return this.#onBeginPrepare(bytes, at);
@@ -402,16 +411,22 @@ export class Decoder {
 
   /** Handles the signed message that follows the last change of an unprepared transaction. */
   #onUnprepared(streamed: Streamed, message: Buffer): void {
-    const { secrets } = this.#options;
+    const { secrets, handlers } = this.#options;
     const { content } = readLogicalMessage(message);
-    const decode = (secret: string): Gid | undefined => decodeUnprepared(secret, streamed.xid, content);
-    const gid = withAnySecret(secrets.known, decode);
-    if (gid === undefined) return;
-    const isSignedWith = (some: readonly string[]): boolean => withAnySecret(some, decode) !== undefined;
+    const signed = withAnySecret(secrets.known, (secret) => {
+      const gid = decodeUnprepared(secret, streamed.xid, content);
+      return gid === undefined ? undefined : { secret, gid };
+    });
+    if (signed === undefined) return;
+    const { secret, gid } = signed;
+    const retiredAt = secrets.retiredAt(secret);
     // Any role can emit this message, so a former secret counts only for a commit that was in progress at the change.
-    if (!isSignedWith(secrets.accepted) && !(isSignedWith(secrets.forUndecided(gid)) && this.#wants(gid))) {
-      // WAL from before the change can be decoded again after a crash, and must not be reported as a bypass.
-      streamed.hasOrigin = true;
+    const isInProgress = (): boolean =>
+      secrets.forUndecided(gid).includes(secret) &&
+      (isBeforeExpiry(Date.now(), retiredAt) || handlers.mayCommit(gid)) &&
+      this.#wants(gid);
+    if (!secrets.accepted.includes(secret) && !isInProgress()) {
+      streamed.secretRetiredAt = retiredAt;
       return;
     }
     if (this.#streamed.end(streamed.xid) === undefined) return;
@@ -473,12 +488,14 @@ export class Decoder {
     handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
   }
 
-  #onStreamCommit(xid: number, end: Lsn): void {
+  #onStreamCommit(xid: number, end: Lsn, time: number): void {
     const streamed = this.#streamed.end(xid);
     if (streamed === undefined) return;
     const changed = streamed.records.end();
     this.#records.copyRelationsFrom(streamed.records);
     this.#options.streams.release(streamed.name);
+    // After a crash, an unprepared transaction from before a change of the secret can be decoded again.
+    if (isBeforeExpiry(time, streamed.secretRetiredAt)) return;
     if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed], end);
   }
 

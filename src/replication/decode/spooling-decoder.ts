@@ -76,6 +76,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     onLargeStream: options.onLargeStream,
     handlers: {
       wants: (gid) => own.wants(gid, key),
+      mayCommit: (gid) => own.mayCommit(gid),
       changes: (gid, records) => {
         if (spool.append(gid, records)) return true;
         const resume = () => decoder.resume();

@@ -47,6 +47,8 @@ export interface Streamed {
   hasDdl: boolean;
   hasNestedDdl: boolean;
   hasOrigin: boolean;
+  /** If a former secret has signed the transaction as an unprepared one, the time at which that secret was retired. */
+  secretRetiredAt?: number | undefined;
   /** The number of blocks that PostgreSQL has streamed. */
   blocks: number;
 }

@@ -181,3 +181,7 @@ export function hasPrefix(bytes: Buffer, at: number, prefix: string): boolean {
   const start = at + 10;
   return bytes[start + prefix.length] === 0 && bytes.toString('latin1', start, start + prefix.length) === prefix;
 }
+
+/** Reads a timestamp, which counts microseconds from the year 2000, as Unix time in milliseconds. */
+export const readTime = (bytes: Buffer, at: number): number =>
+  Number(bytes.readBigInt64BE(at) / 1000n) + Date.UTC(2000, 0, 1);
