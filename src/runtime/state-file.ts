@@ -38,7 +38,8 @@ export function readStateFile<T>(path: string, schema: z.ZodType<T>): T | undefi
 function fromJson(path: string, text: string): unknown {
   try {
     return JSON.parse(text);
-  } catch (error) {
-    throw new StateFileDamaged(path, 'it is not JSON', { cause: error });
+  } catch {
+    // The parser's error is not attached, because it quotes the file, which may contain a secret.
+    throw new StateFileDamaged(path, 'it is not JSON');
   }
 }
