@@ -40,7 +40,12 @@ export class LinkSecrets {
 
   /** Returns the ID of the connection on which the peer's messages arrive, if it is open. */
   incomingId(peer: NodeId): string | undefined {
-    return this.#of(peer).findLast(({ hello }) => hello.node === peer && hello.kind === 'control')?.id;
+    return this.#incoming(peer)?.id;
+  }
+
+  /** Whether `secret` has authenticated the connection on which the peer's messages arrive. */
+  hasProved(peer: NodeId, secret: string): boolean {
+    return this.#incoming(peer)?.proved.has(secret) === true;
   }
 
   /** Records that a peer that knows `secret` has listed these connections as its own. */
@@ -51,6 +56,10 @@ export class LinkSecrets {
   closeUnproved(): void {
     for (const { socket, proved } of this.#connections)
       if (!this.keyring.accepted.some((secret) => proved.has(secret))) socket.destroy();
+  }
+
+  #incoming(peer: NodeId): Connection | undefined {
+    return this.#of(peer).findLast(({ hello }) => hello.node === peer && hello.kind === 'control');
   }
 
   #of(peer: NodeId): Connection[] {

@@ -169,7 +169,11 @@ export class SecretChange {
 
   #stateOf(peer: NodeId): SecretState {
     if (this.links.incomingId(peer) === undefined) return 'away';
-    const { accepted } = this.keyring;
+    const { accepted, isChanging } = this.keyring;
+    // No reports are sent during an upgrade. A node whose wrong secret is corrected then must rely on the handshakes,
+    // or it would continue to sign with the wrong secret.
+    const isUpgrading = this.#options.version() < SECRET_CHANGES_SINCE && this.#received.size === 0;
+    if (isChanging && isUpgrading && this.links.hasProved(peer, accepted[0])) return 'same';
     if (accepted.every((secret) => this.#reportOf(peer, secret) === undefined)) return 'unknown';
     const reports = this.#received.get(peer)?.reports ?? [];
     const hasConfigured = this.#reportOf(peer, accepted[0], reports.slice(0, 1)) !== undefined;

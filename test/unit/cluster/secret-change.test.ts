@@ -1,5 +1,6 @@
-import { mkdirSync, rmSync, statSync } from 'node:fs';
+import { mkdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { inspect } from 'node:util';
 import pino from 'pino';
 import { expect, it, onTestFinished } from 'vitest';
 import { SequenceMessages } from '../../../src/catalog/sequence-message.ts';
@@ -116,6 +117,7 @@ it('resumes a change after a restart, unless the configuration has another secre
   expect(statSync(join(dir, 'secrets.json')).mode & 0o777).toBe(0o600);
   expect(new Keyring(dir, 'new').accepted).toEqual(['new', 'old']);
   expect(new Keyring(dir, 'third')).toMatchObject({ accepted: ['third'], former: ['old'] });
+  expect(new Keyring(dir, 'third').retiredAt('old')).toBeDefined();
 });
 
 it('is cancelled by a reload of the old secret', async () => {
@@ -162,4 +164,24 @@ it('ignores a report that is damaged, from another sender, or for other connecti
   for (const damaged of ['', text.slice(0, -8)]) expect(decryptReport('new', nodeId(3), damaged)).toBeUndefined();
   one.change.receive(nodeId(3), { t: 'secrets', reports: [text] });
   expect(one.change.keyring.isChanging).toBe(true);
+});
+
+it('stops signing with a wrong secret that is corrected beside older proxies', async () => {
+  const [peers, version] = [await addresses(3), SECRET_CHANGES_SINCE - 1];
+  await start(nodeId(1), peers, { version });
+  const { change } = await start(nodeId(2), peers, { version, secret: 'wrong' });
+  change.begin('old', false);
+  await waitFor('node 1 has connected', () => change.links.incomingId(nodeId(1)) !== undefined);
+  change.poll();
+  expect(change.keyring.accepted).toEqual(['old']);
+});
+
+it('quotes nothing from a damaged file', async () => {
+  const { dir } = await start(nodeId(1), await addresses(1));
+  writeFileSync(join(dir, 'secrets.json'), '{"accepted":[classified"]}');
+  const error = await Promise.resolve()
+    .then(() => new Keyring(dir, 'old'))
+    .catch(inspect);
+  expect(error).toContain('secrets.json is damaged');
+  expect(error).not.toContain('classif');
 });
