@@ -6,6 +6,7 @@ import type pg from 'pg';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { targetsOfPlayground, targetsOfUris, verify, verifyCommand } from '../../src/cli/verify.ts';
 import type { VerifyReport } from '../../src/cli/verify.ts';
+import { VerifyService } from '../../src/comparison/verify/service.ts';
 import { installedBin, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 
@@ -235,6 +236,47 @@ describe('pgmm verify', () => {
     await watcher.query(`SELECT pg_terminate_backend(pid, 60000) ${victim}`);
     await a.query('COMMIT');
     expect((await report).same).toBe(true);
+  });
+
+  /** Runs verify, and calls `change` just before the second server computes the digest of a table. */
+  function runWith(change: (table: unknown) => Promise<void>): Promise<VerifyReport> {
+    const all = targetsOfUris(uris);
+    const proxy = () => {
+      const service = new VerifyService(all.targets[1].connection);
+      const call = async (operation: string, input?: unknown): Promise<unknown> => {
+        if (operation === 'digest') await change(input);
+        return await service.call(operation, input);
+      };
+      return Promise.resolve({ call, close: () => service.close() });
+    };
+    return verify({ ...all, targets: [all.targets[0], { ...all.targets[1], proxy }] }, { waitMs: 0 });
+  }
+
+  it('finds a table that one node drops meanwhile', async () => {
+    const { differences } = await runWith(async () => void (await b.query('DROP TABLE IF EXISTS empty')));
+    expect(differences).toMatchObject([{ kind: 'schema', object: 'table public.empty' }]);
+  });
+
+  it('finds a differing table that takes the name of a compared table meanwhile', async () => {
+    await a.query('CREATE TABLE z AS SELECT 1 AS n');
+    await b.query('CREATE TABLE z AS SELECT 2 AS n');
+    const waiting = [a, b];
+    const { differences } = await runWith(async (table) => {
+      if (table !== 'public.t') return;
+      for (const client of waiting.splice(0)) await client.query('DROP TABLE empty; ALTER TABLE z RENAME TO empty');
+    });
+    expect(differences).toMatchObject([{ kind: 'data', object: 'table public.empty' }]);
+  });
+
+  it('compares the other tables if one is always truncated meanwhile', async () => {
+    await b.query('DELETE FROM part2');
+    const { differences } = await runWith(async (table) => {
+      if (table === 'public.empty') await b.query('TRUNCATE empty');
+    });
+    expect(differences).toMatchObject([
+      { kind: 'interrupted', object: 'table public.empty' },
+      { kind: 'data', object: 'table public.part2' },
+    ]);
   });
 
   it('is a command, for URIs and for playgrounds, with an exit code', async () => {

@@ -10,7 +10,7 @@ import type { Difference, PasswordWarning, VerifyReport, Warning } from './repor
 import { compareSchemas } from './schema.ts';
 import { closeSnapshots, openSnapshots } from './snapshot.ts';
 import { checkPending, compareCommitted } from './state.ts';
-import { compareTables, type TableReport, type TableResults } from './tables.ts';
+import { compareTables, MAX_TABLE_ATTEMPTS, type TableReport, type TableResults } from './tables.ts';
 import type { Target, Targets } from './targets.ts';
 import {
   compareTypeOids,
@@ -41,7 +41,7 @@ export interface Pass extends Omit<VerifyOptions, 'waitMs'> {
 }
 
 /** How many times in a row a database's comparison is interrupted without progress before the pass fails. */
-const MAX_INTERRUPTIONS = 5;
+const MAX_INTERRUPTIONS = MAX_TABLE_ATTEMPTS + 2;
 
 /** Compares the nodes that can be read. Each other node of a cluster is reported as a difference. */
 export async function compareOnce(all: Targets, pass: Pass): Promise<VerifyReport> {
@@ -123,7 +123,7 @@ async function compareDatabase(
 ): Promise<Catalogs & { readonly data: TableReport; readonly behind: Difference | undefined }> {
   const key = JSON.stringify([database, ...targets.map(({ name }) => name)]);
   const results: TableResults = new Map(equal.get(key));
-  let catalogs: Catalogs | undefined;
+  const interrupted = new Map<string, readonly string[]>();
   let behind: Difference | undefined;
   for (let interruptions = 0; ;) {
     progress?.('waiting for the nodes to reach the same log entry');
@@ -131,15 +131,19 @@ async function compareDatabase(
     const before = results.size;
     try {
       behind ??= compareCommitted(snapshots);
+      const data = await compareTables(snapshots, rowLimit, results, progress, interrupted);
+      // The schema must come from the last snapshots, because only it shows a table that some node lacks in them.
       progress?.('schema');
-      catalogs ??= {
+      const catalogs: Catalogs = {
         schema: await compareSchemas(snapshots),
         types: await Promise.all(snapshots.map(readNodeTypes)),
         passwords: await comparePasswords(snapshots),
       };
-      const data = await compareTables(snapshots, rowLimit, results, progress);
       if (behind === undefined)
-        equal.set(key, new Map([...results].filter(([, { differences }]) => differences.length === 0)));
+        equal.set(
+          key,
+          new Map([...results].filter(([, { tables, differences }]) => tables > 0 && differences.length === 0)),
+        );
       const unpaused = snapshots.flatMap(({ name, committed: { problem } }) =>
         problem === undefined ? [] : [`${name} could not take its snapshot between two commits: ${problem}`],
       );

@@ -19,6 +19,11 @@ export function fixesFor(differences: readonly Difference[], playground?: string
       'the nodes were compared at different log entries, so the other differences may be spurious: pause the ' +
         'writes, wait until "pgmm status" shows all as members without lag, and verify again',
     ];
+  if (of('interrupted').length > 0)
+    return [
+      'pause the jobs that truncate or alter the tables that were not compared, and verify again before you repair ' +
+        'anything',
+    ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
   const fixes = contents.length === 0 ? [] : contentFixes(contents, playground);
   if (prepared.length > 0)

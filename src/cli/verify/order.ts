@@ -63,7 +63,7 @@ export function completeFirstGroups(histories: readonly History[]): History[] {
 /**
  * Trims the nodes' lists of commits to the range of log indexes that all lists cover. Each node releases its WAL
  * independently, so the lists begin at different indexes, and can be empty. Trimming also hides that a node is behind,
- * but `checkState` reports that.
+ * but `compareCommitted` reports that.
  */
 export function commonPart(histories: readonly History[]): History[] {
   const margin = ({ isSorted }: History) => (isSorted === true ? COMMIT_WINDOW : 0);

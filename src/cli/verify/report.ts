@@ -2,7 +2,7 @@ import { plural } from '../../runtime/plural.ts';
 
 /** An object that differs between the nodes, or a problem on a single node. */
 export interface Difference {
-  readonly kind: 'data' | 'schema' | 'prepared' | 'slot' | 'commit index' | 'order' | 'connection';
+  readonly kind: 'data' | 'schema' | 'prepared' | 'slot' | 'commit index' | 'order' | 'connection' | 'interrupted';
   readonly database?: string;
   /** The object that differs, such as `table public.t`, `function public.f(integer)` or `slot pgmm_1`. */
   readonly object: string;
@@ -62,6 +62,8 @@ export interface VerifyReport {
   readonly cures: readonly string[];
 }
 
+const isUnread = (kind: Difference['kind']): boolean => kind === 'connection' || kind === 'interrupted';
+
 /** Formats the report as text: one line per warning or difference, followed by its nodes and rows. */
 export function formatReport(report: VerifyReport): string[] {
   const lines: string[] = [];
@@ -77,7 +79,7 @@ export function formatReport(report: VerifyReport): string[] {
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
   }
   for (const { kind, database, object, nodes, rows, key = [], columns = [] } of report.differences) {
-    const label = kind === 'connection' ? 'NOT COMPARED' : 'DIFFERENT';
+    const label = isUnread(kind) ? 'NOT COMPARED' : 'DIFFERENT';
     lines.push(`${label}  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
     if (columns.length > 0) lines.push(`  columns that differ: ${columns.join(', ')}`);
@@ -92,7 +94,7 @@ export function formatReport(report: VerifyReport): string[] {
 
 function summarize({ differences, nodes }: VerifyReport): string {
   if (differences.length === 0) return `the same on ${nodes.join(', ')}`;
-  const away = differences.filter(({ kind }) => kind === 'connection').map(({ object }) => object);
+  const away = differences.filter(({ kind }) => isUnread(kind)).map(({ object }) => object);
   const count = plural(differences.length - away.length, 'difference');
   if (away.length === 0) return count;
   return `incomplete: could not read ${away.join(', ')}${nodes.length > 1 ? `; ${count} between the others` : ''}`;

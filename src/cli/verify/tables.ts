@@ -1,4 +1,5 @@
 import { UNSAFE_TABLE } from '../../comparison/verify/read-table.ts';
+import { INTERRUPTED } from '../../comparison/verify/snapshot.ts';
 import type { Table } from '../../comparison/verify/table-reader.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { megabytes, type Print } from '../progress.ts';
@@ -14,25 +15,31 @@ export interface TableReport {
   readonly notes: readonly string[];
 }
 
-/** The result for each table of a database that has been compared, by name. */
-export type TableResults = Map<string, TableReport>;
+/** The result for each compared table of a database, by name. `identity` shows whether it is still the same table. */
+export type TableResults = Map<string, TableReport & { readonly identity: string }>;
+
+/** The number of interruptions after which a table is reported as not compared. */
+export const MAX_TABLE_ATTEMPTS = 8;
 
 /**
  * Compares the rows of all tables. The order of rows does not matter, but the number of duplicates does. Tables in
  * `results` are not read again and the others are added to it, so an interrupted comparison can be continued.
+ * `interruptions` collects the errors by table. Such tables are read first, before a TRUNCATE outdates the snapshot.
  */
 export async function compareTables(
   snapshots: readonly Snapshot[],
   rowLimit: number,
   results: TableResults = new Map(),
   progress?: Print,
+  interruptions = new Map<string, readonly string[]>(),
 ): Promise<TableReport> {
+  const attempts = (name: string): number => interruptions.get(name)?.length ?? 0;
   const lists = await Promise.all(
     snapshots.map(async (one) => new Map((await readList(one, 'tables')).map((table) => [table.name, table]))),
   );
-  // The schema comparison already reports a table that is missing on some node.
+  // The comparison of these snapshots' schemas reports a table that is missing on some node.
   const tables = [...lists[0].keys()]
-    .sort()
+    .sort((a, b) => attempts(b) - attempts(a) || (a < b ? -1 : 1))
     .map((name) => lists.flatMap((list) => list.get(name) ?? []))
     .filter(({ length }) => length === lists.length);
   const total = megabytes(tables.reduce((sum, [{ bytes }]) => sum + bytes, 0));
@@ -41,7 +48,21 @@ export async function compareTables(
   for (const [at, versions] of tables.entries()) {
     const [{ name, bytes }] = versions;
     progress?.(`table ${at + 1} of ${tables.length} (${name}), ${megabytes(done)} of about ${total} MB done`);
-    const report = results.get(name) ?? (await compareTable(snapshots, versions, rowLimit));
+    const identity = JSON.stringify(versions.map(({ oid, unlogged }) => [oid, unlogged]));
+    let report = results.get(name);
+    if (report?.identity !== identity) {
+      const errors = interruptions.get(name) ?? [];
+      try {
+        const canTry = errors.length < MAX_TABLE_ATTEMPTS;
+        report = {
+          ...(canTry ? await compareTable(snapshots, versions, rowLimit) : abandoned(name, errors)),
+          identity,
+        };
+      } catch (error) {
+        if (errorCode(error) === INTERRUPTED) interruptions.set(name, [...errors, (error as Error).message]);
+        throw error;
+      }
+    }
     results.set(name, report);
     reports.push(report);
     done += bytes;
@@ -55,6 +76,12 @@ export async function compareTables(
 }
 
 const skipped = (note: string): TableReport => ({ tables: 0, rows: 0, differences: [], notes: [note] });
+
+function abandoned(name: string, errors: readonly string[]): TableReport {
+  const difference: Difference = { kind: 'interrupted', object: `table ${name}`, nodes: {} };
+  const notes = [`${name} is not compared: ${errors[errors.length - 1]}`];
+  return { tables: 0, rows: 0, differences: [difference], notes };
+}
 
 async function compareTable(
   snapshots: readonly Snapshot[],

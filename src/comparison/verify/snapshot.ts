@@ -36,14 +36,16 @@ const PAUSE_LIMIT = 1000;
 
 /**
  * These settings make the text form of values independent of the configuration of the server and the role. Constraint
- * exclusion is off because it would call users' functions in CHECK constraints and partition keys.
+ * exclusion is off because it would call users' functions in CHECK constraints and partition keys. Without parallel
+ * workers, a scan takes only one processor from the applications.
  */
 const SETTINGS = `
 SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO, YMD';
 SET LOCAL IntervalStyle = 'postgres'; SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = 'hex';
 SET LOCAL lc_monetary = 'C'; SET LOCAL xmlbinary = 'base64'; SET LOCAL row_security = off;
 SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '30s'; SET LOCAL quote_all_identifiers = off;
-SET LOCAL constraint_exclusion = off; SET LOCAL cursor_tuple_fraction = 1`;
+SET LOCAL constraint_exclusion = off; SET LOCAL cursor_tuple_fraction = 1;
+SET LOCAL max_parallel_workers_per_gather = 0`;
 
 const COMMITTED = `
 SELECT external_id AS name, remote_lsn::text AS lsn FROM pg_catalog.pg_replication_origin_status

@@ -5,13 +5,13 @@ import { queryRows, type TableSource } from './read-table.ts';
 import { INTERRUPTED, pagesOf, type LocalSnapshot } from './snapshot.ts';
 
 export interface Table extends TableSource {
+  readonly oid: number;
   readonly unlogged: boolean;
   /** The estimated size. */
   readonly bytes: number;
 }
 
 interface KnownTable extends Table {
-  readonly oid: number;
   readonly filenode: number;
   /** An expression such as `ROW(a, b)`. The columns are sorted by name, so their order in the table does not matter. */
   readonly row: string;
@@ -107,7 +107,7 @@ export class TableReader {
         const columns = CATALOGS.get(table.name);
         this.#tables.set(table.name, columns === undefined ? table : { ...table, row: rowOf(columns) });
       }
-      yield page.map(({ name, kind, unlogged, bytes }) => ({ name, kind, unlogged, bytes }));
+      yield page.map(({ name, oid, kind, unlogged, bytes }) => ({ name, oid, kind, unlogged, bytes }));
     }
   }
 
@@ -118,14 +118,14 @@ export class TableReader {
   /**
    * Computes a table's digest. Each row is hashed with two seeds, and the 64-bit hashes are summed for each seed, so
    * the probability of a collision is 2^-128. A sum does not depend on row order and, unlike XOR, does not let
-   * identical rows cancel out.
+   * identical rows cancel out. OFFSET 0 keeps the planner from computing each row's text once for each seed.
    */
   async digest(table: string): Promise<{ readonly rows: number; readonly text: string }> {
     const [{ rows, a, b }] = await this.#query<Record<'rows' | 'a' | 'b', string>>(
       table,
       [],
-      `SELECT count(*)::text AS rows, coalesce(sum(hashtextextended(t, 0)::numeric), 0)::text AS a,
-         coalesce(sum(hashtextextended(t, 1)::numeric), 0)::text AS b FROM source`,
+      `SELECT count(*)::text AS rows, coalesce(sum(hashtextextended(t, 0)), 0)::text AS a,
+         coalesce(sum(hashtextextended(t, 1)), 0)::text AS b FROM (SELECT t FROM source OFFSET 0) s`,
     );
     return { rows: Number(rows), text: `${rows} rows, digest ${a}/${b}` };
   }
@@ -135,7 +135,7 @@ export class TableReader {
     return await this.#query(
       selection.table,
       [await this.#hash(selection)],
-      `SELECT ${bucketOf(bits)}::text AS bucket, count(*) || '/' || sum(hashtextextended(t, 1)::numeric) AS sum
+      `SELECT ${bucketOf(bits)}::text AS bucket, count(*) || '/' || sum(hashtextextended(t, 1)) AS sum
        FROM source WHERE ${isSelected(selection)} GROUP BY 1`,
     );
   }
