@@ -52,7 +52,7 @@ export function createComparison(
   });
   links.commands.register(
     VERIFY_SERVICE,
-    () => new VerifyService((name) => clientConfig(config.postgres, name), replica),
+    () => new VerifyService((name) => clientConfig(config.postgres, name), replica, config.databases),
   );
   return { comparison, digests };
 }

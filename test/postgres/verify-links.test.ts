@@ -75,6 +75,11 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
     await c.run('DROP TABLE t');
   });
 
+  it('takes the databases from the proxies if it has only a default', async () => {
+    const report = await verify({ ...links, databases: ['absent'], hasDefaultDatabases: true });
+    expect(report).toMatchObject({ same: true, databases: [{ name: c.cluster.database }] });
+  });
+
   it('accepts only its own operations and tables', async () => {
     const service = await links.targets[1].proxy!();
     await service.call('connect', c.cluster.database);

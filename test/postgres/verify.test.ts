@@ -268,6 +268,18 @@ describe('pgmm verify', () => {
     expect(differences).toMatchObject([{ kind: 'data', object: 'table public.empty' }]);
   });
 
+  it('calls no cast of a type that a column gets meanwhile', async () => {
+    for (const client of [a, b])
+      await client.query(`CREATE EXTENSION ltree; CREATE TABLE z (c lquery); INSERT INTO z VALUES ('1');
+        CREATE FUNCTION fail(mood) RETURNS lquery LANGUAGE plpgsql AS $$BEGIN RAISE 'the cast ran'; END$$;
+        CREATE CAST (mood AS lquery) WITH FUNCTION fail AS IMPLICIT`);
+    const waiting = [a, b];
+    const { differences } = await runWith(async () => {
+      for (const client of waiting.splice(0)) await client.query(`ALTER TABLE z DROP c, ADD c mood DEFAULT 'ok'`);
+    });
+    expect(differences.filter(({ kind }) => kind !== 'schema')).toEqual([]);
+  });
+
   it('compares the other tables if one is always truncated meanwhile', async () => {
     await b.query('DELETE FROM part2');
     const { differences } = await runWith(async (table) => {

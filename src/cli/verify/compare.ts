@@ -1,7 +1,7 @@
 import { INTERRUPTED } from '../../comparison/verify/snapshot.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import type { Print } from '../progress.ts';
-import { compareDatabases } from './databases.ts';
+import { compareDatabases, withConfiguredDatabases } from './databases.ts';
 import { fixesFor } from './fixes.ts';
 import { findRoute, NodeError, withReader } from './node-reader.ts';
 import { compareOrder } from './order.ts';
@@ -44,8 +44,9 @@ export interface Pass extends Omit<VerifyOptions, 'waitMs'> {
 const MAX_INTERRUPTIONS = MAX_TABLE_ATTEMPTS + 2;
 
 /** Compares the nodes that can be read. Each other node of a cluster is reported as a difference. */
-export async function compareOnce(all: Targets, pass: Pass): Promise<VerifyReport> {
+export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyReport> {
   pass.progress?.('connecting to the nodes');
+  const all = await withConfiguredDatabases(given);
   const { targets, differences, notes } = await findRoutes(all);
   const { common: databases, differences: missing } =
     targets.length < Math.min(2, all.targets.length)

@@ -2,6 +2,19 @@ import { withReader } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Target, Targets } from './targets.ts';
 
+/** Replaces a default list of databases with the setting of a proxy. `findRoute` reports the proxies that fail. */
+export async function withConfiguredDatabases(all: Targets): Promise<Targets> {
+  if (all.hasDefaultDatabases !== true) return all;
+  const answers = await Promise.allSettled(
+    all.targets.map(async ({ proxy }) => {
+      const service = await proxy?.();
+      return (await service?.call('setting', null).finally(() => service.close())) as string[] | null | undefined;
+    }),
+  );
+  const databases = new Set(answers.flatMap((one) => (one.status === 'fulfilled' ? (one.value ?? []) : [])));
+  return databases.size === 0 ? all : { ...all, databases: [...databases] };
+}
+
 /** Returns the replicated databases that exist on all nodes. Reports a difference if any node lacks a database. */
 export async function compareDatabases({
   targets,

@@ -6,7 +6,7 @@ import { VERIFY_SERVICE } from '../../comparison/verify/service.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';
-import type { Config } from '../../config/schema.ts';
+import { isWitness, type Config } from '../../config/schema.ts';
 import { openNodeService } from '../node-service.ts';
 
 /** A PostgreSQL server to compare, and the two ways to reach it. */
@@ -22,6 +22,8 @@ export interface Targets {
   readonly targets: readonly Target[];
   /** The databases, as in the `databases` setting. The first element is always a database name, never a pattern. */
   readonly databases: readonly string[];
+  /** Whether `databases` is only a default, as on a witness. A data node's proxy then supplies the setting. */
+  readonly hasDefaultDatabases?: boolean;
   /** Whether the targets are the nodes of a cluster, which may replicate more databases than `databases` lists. */
   readonly isCluster: boolean;
   /** The playground's directory, if the targets belong to a playground. */
@@ -32,7 +34,13 @@ export interface Targets {
 export function targetsOfConfig(file: string): Targets {
   const config = loadConfig(file);
   const targets = targetsOfNodes(config, file);
-  return { targets, databases: config.databases, isCluster: true, playground: playgroundOf(file) };
+  return {
+    targets,
+    databases: config.databases,
+    hasDefaultDatabases: isWitness(config),
+    isCluster: true,
+    playground: playgroundOf(file),
+  };
 }
 
 /** Milliseconds to wait for another node's server. A firewall that drops the connection must not cause a long delay. */
@@ -77,7 +85,7 @@ export function targetsOfPlayground(dir: string): Targets {
     };
   });
   const databases = [...new Set(nodes.map(({ uri }) => databaseOf(new URL(uri))))];
-  return { targets, databases, isCluster: true, playground: dir };
+  return { targets, databases, hasDefaultDatabases: true, isCluster: true, playground: dir };
 }
 
 /** Returns the servers that the URIs name. The database name is taken from the first URI. */

@@ -3,7 +3,7 @@ import { HAS_OWN_SCHEMA } from '../../catalog/own-schema.ts';
 import { SCHEMA_NAMES } from '../../catalog/sql/constants.ts';
 import { CommandError } from '../../cluster/links/command-channel.ts';
 import { quote } from '../../runtime/sql-text.ts';
-import type { LocalSnapshot } from './snapshot.ts';
+import { INTERRUPTED, type LocalSnapshot } from './snapshot.ts';
 
 export interface TableSource {
   readonly name: string;
@@ -14,7 +14,14 @@ export interface TableSource {
 /** The error code for a table that could run a user's function, if the server cannot read the table as its owner. */
 export const UNSAFE_TABLE = 'unsafe table';
 
+/** A hash of the names and types of the columns of the pg_class row `c`. */
+export const COLUMN_TYPES = `(
+  SELECT encode(sha256(convert_to(
+    concat(array_agg(ROW(a.attname, a.atttypid) ORDER BY a.attnum)), getdatabaseencoding())), 'hex')
+  FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0)`;
+
 interface Access {
+  readonly types: string;
   readonly owner: string;
   /** Whether the table's owner has all privileges of the current role, so that privilege escalation is impossible. */
   readonly is_trusted: boolean;
@@ -41,7 +48,7 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
     SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_roles r ON r.oid = p.proowner
     WHERE n.nspname = 'multimaster' AND p.proname = 'ask_owner' AND r.rolsuper
       AND has_function_privilege(p.oid, 'EXECUTE')
-  ) AS can_ask
+  ) AS can_ask, ${COLUMN_TYPES} AS types
 FROM pg_class c WHERE c.oid = $1::regclass`;
 
 /**
@@ -64,7 +71,7 @@ WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_
  */
 export async function queryRows<Row extends pg.QueryResultRow>(
   snapshot: LocalSnapshot,
-  table: TableSource,
+  table: TableSource & Pick<Access, 'types'>,
   columns: string,
   query: string,
 ): Promise<Row[]> {
@@ -75,6 +82,9 @@ export async function queryRows<Row extends pg.QueryResultRow>(
   await client.query(['SAVEPOINT one', ...locked.map((name) => `LOCK TABLE ONLY ${name} IN ROW SHARE MODE`)].join(';'));
   const isAnnounced = await isIndexAnnounced(second, table.name);
   const [access] = (await second.query<Access>(ACCESS, [table.name])).rows;
+  // The select list was built for the snapshot's columns. With another type, it could call a user's cast.
+  if (access.types !== table.types)
+    throw new CommandError(INTERRUPTED, `table ${table.name} was altered while it was being compared`);
   const needsOwner = !access.is_trusted && (access.has_code || (access.can_ask && (!isTable || isAnnounced)));
   const direct = `WITH source AS (SELECT ${columns} FROM ONLY ${table.name}) ${query}`;
   const result = needsOwner ? undefined : await client.query<Row>(direct);

@@ -61,6 +61,7 @@ export function required<T>(value: T | undefined, earlier: string): T {
 export class VerifyService implements CommandService {
   readonly #connection: (database: string) => pg.ClientConfig;
   readonly #pauses: Pauses | undefined;
+  readonly #setting: readonly string[] | null;
   readonly #opened: { end(): unknown }[] = [];
   readonly #lists = new Map<keyof Lists, AsyncGenerator<unknown[]>>();
   #first: { readonly database: string; readonly client: pg.Client } | undefined;
@@ -78,6 +79,8 @@ export class VerifyService implements CommandService {
       this.#first = { database, client: await this.#connect(database) };
       return await majorOf(this.#client);
     }),
+    /** Returns the proxy's setting `databases`, or null outside a proxy. Needs no connection. */
+    setting: operation(nothing, () => Promise.resolve(this.#setting)),
     /** Returns the names of the replicated databases, given the setting `databases`. */
     databases: operation(z.array(text), async (setting) => {
       const found = await findDatabases({ ask: (query, values) => this.#client.query(query, values) });
@@ -112,9 +115,10 @@ export class VerifyService implements CommandService {
     rows: operation(selection, (input) => this.#tables.rows(input)),
   };
 
-  constructor(connection: (database: string) => pg.ClientConfig, pauses?: Pauses) {
+  constructor(connection: (database: string) => pg.ClientConfig, pauses?: Pauses, databases?: readonly string[]) {
     this.#connection = connection;
     this.#pauses = pauses;
+    this.#setting = databases ?? null;
   }
 
   async call(name: string, input?: unknown): Promise<unknown> {

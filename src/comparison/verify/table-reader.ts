@@ -1,7 +1,7 @@
 import type pg from 'pg';
 import { COMPARED_COLUMN, comparedRow } from '../../catalog/sql/fragments.ts';
 import { CommandError } from '../../cluster/links/command-channel.ts';
-import { queryRows, type TableSource } from './read-table.ts';
+import { COLUMN_TYPES, queryRows, type TableSource } from './read-table.ts';
 import { INTERRUPTED, pagesOf, type LocalSnapshot } from './snapshot.ts';
 
 export interface Table extends TableSource {
@@ -13,6 +13,7 @@ export interface Table extends TableSource {
 
 interface KnownTable extends Table {
   readonly filenode: number;
+  readonly types: string;
   /** An expression such as `ROW(a, b)`. The columns are sorted by name, so their order in the table does not matter. */
   readonly row: string;
 }
@@ -68,6 +69,7 @@ const CATALOGS = new Map([
 /** Lists the relations to compare: ordinary tables (including leaf partitions), materialized views, and CATALOGS. */
 const TABLES = `
 SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged, c.relkind AS kind, c.oid,
+  ${COLUMN_TYPES} AS types,
   c.relfilenode AS filenode, c.relpages * current_setting('block_size')::float8 AS bytes, ${comparedRow('c.oid')} AS row
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND (c.relkind = 'r' OR c.relispopulated)
