@@ -52,7 +52,7 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
     rmSync(candidate, { force: true });
   }
   return () => {
-    if (readFileSync(path, 'utf8') === own) rmSync(path);
+    if (JSON.stringify(readHolder(path)) === own) rmSync(path, { force: true });
   };
 }
 

@@ -1,5 +1,5 @@
 import { spawn, spawnSync } from 'node:child_process';
-import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { chownSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/directory-lock.ts';
@@ -17,6 +17,12 @@ describe('the lock of a directory', () => {
     expect(lockHolder(created)).toMatchObject({ pid: process.pid });
     release();
     expect(lockHolder(created)).toBeUndefined();
+  });
+
+  it('is released after the directory was deleted', () => {
+    const release = lockDirectory(join(dir, 'new'));
+    rmSync(join(dir, 'new'), { recursive: true });
+    expect(release).not.toThrow();
   });
 
   it('is refused while another process lives that holds it', async () => {
