@@ -29,7 +29,7 @@ const REPLACE_DATA = ['restore', 'reclone', 'join', 'replace'];
 
 /**
  * Loads and runs a command. Under root, the command runs as the user that PGMM_USER names; the Debian package sets that
- * variable. If it is not set, a command with --start runs as postgres, and `ownerOfNode` decides for any other.
+ * variable. If it is not set, `ownerOfNode` decides. Without an owner, a command with --start runs as postgres.
  */
 export async function asServiceUser<T>(load: () => Promise<T>, work: (loaded: T) => Promise<unknown>): Promise<void> {
   const args = process.argv.slice(2);
@@ -40,7 +40,7 @@ export async function asServiceUser<T>(load: () => Promise<T>, work: (loaded: T)
   // Load the modules before dropping privileges, because the service user may be unable to read them.
   const loaded = await load();
   if (isRoot) {
-    const user = process.env['PGMM_USER'] ?? (startsProxy ? 'postgres' : await ownerOfNode(args));
+    const user = process.env['PGMM_USER'] ?? (await ownerOfNode(args)) ?? (startsProxy ? 'postgres' : undefined);
     if (user !== undefined) await switchUser(user);
   }
   await work(loaded);
