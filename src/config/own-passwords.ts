@@ -94,6 +94,11 @@ export class OwnPasswords {
     );
   }
 
+  /** Whether the server has refused every password, and accepted none since. */
+  get isRefused(): boolean {
+    return this.#problems.has('login');
+  }
+
   /** Records that the server has accepted a password, so that the next login tries it first. */
   accept(password: string): void {
     this.#problems.delete('login');

@@ -4,12 +4,17 @@ import type { Dated, DiskSpace, Failure, Observations } from '../admin/diagnosis
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { ClusterNode } from '../cluster/node.ts';
+import { PASSWORDS } from '../config/own-passwords.ts';
 import type { Config } from '../config/schema.ts';
+import { LogCorruption } from '../consensus/log-recovery.ts';
 import { errorCode } from '../postgres/errors.ts';
 import type { ServerUsage } from '../postgres/server-usage.ts';
+import { AwaitsCopy } from '../replication/databases/connector.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import { StateFileDamaged } from '../runtime/state-file.ts';
+import { inDatabase } from './operations/own-connection.ts';
 
 /** The milliseconds between two calls of `Observer.measure`. */
 export const MEASURE_EVERY = 5000;
@@ -56,6 +61,7 @@ export class Observer {
   readonly #dataDir = new Measurement<DiskSpace | Failure>();
   readonly #postgresDisk = new Measurement<DiskSpace | undefined>();
   readonly #usage = new Measurement<ServerUsage>();
+  readonly #login = new Measurement<Failure | undefined>();
   /** Remembered while PostgreSQL is down, because a full disk may be the reason. */
   #postgresDirectory: string | undefined;
 
@@ -87,6 +93,7 @@ export class Observer {
       dataDir: dated(this.#dataDir.last),
       postgresDisk: dated(this.#postgresDisk.last),
       postgresConnections: dated(this.#usage.last),
+      login: dated(this.#login.last),
     };
   }
 
@@ -95,6 +102,7 @@ export class Observer {
     Promise.all([
       this.#dataDir.repeat(() => examineDataDir(config.dataDir).catch(asFailure)),
       this.#measureServer(),
+      this.#login.repeat(() => this.#retryLogin()),
       this.#postgresDisk.repeat(() => this.#readPostgresDisk()),
     ]).catch((error: unknown) => log.info({ err: error }, 'could not measure the resources of PostgreSQL'));
   }
@@ -108,6 +116,13 @@ export class Observer {
     await this.#usage.repeat(server.usage);
     const isLocal = /^(\/|127\.|::1$|localhost$)/.test(config.postgres.host);
     if (isLocal) this.#postgresDirectory = this.#usage.last?.value.directory ?? this.#postgresDirectory;
+  }
+
+  /** Open connections outlive a refused password, so only another login shows whether it is still refused. */
+  async #retryLogin(): Promise<Failure | undefined> {
+    const { config, server } = this.#parts;
+    if (server?.isUp() !== true || config.postgres[PASSWORDS]?.isRefused !== true) return undefined;
+    return await inDatabase(config, config.postgres.database, () => Promise.resolve(undefined)).catch(asFailure);
   }
 
   async #readPostgresDisk(): Promise<DiskSpace | undefined> {
@@ -145,6 +160,9 @@ async function examineDataDir(dataDir: string): Promise<DiskSpace | Failure> {
 }
 
 export function asFailure(error: unknown): Failure {
-  const { constructor, message } = error as Error;
-  return { code: errorCode(error) || (error instanceof PgError ? error.sqlstate : constructor.name), message };
+  const { name, message } = error as Error;
+  if (error instanceof LogCorruption) return { code: 'log-damaged', message };
+  if (error instanceof StateFileDamaged) return { code: 'state-damaged', message };
+  if (error instanceof AwaitsCopy) return { code: 'awaits-copy', message };
+  return { code: errorCode(error) || (error instanceof PgError ? error.sqlstate : name), message };
 }

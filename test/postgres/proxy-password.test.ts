@@ -2,7 +2,9 @@ import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { findingsOf } from '../../src/admin/diagnosis/diagnose.ts';
 import { checkPostgres } from '../../src/cli/check.ts';
+import { askStatus } from '../../src/cli/status/ask.ts';
 import { loadConfig } from '../../src/config/load.ts';
 import { PASSWORDS_FILE } from '../../src/config/own-passwords.ts';
 import { PATIENT } from '../support/cluster.ts';
@@ -12,6 +14,8 @@ import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const DIRECT = { direct: true };
+const END_ACCESS_SESSION = `SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity
+WHERE application_name = 'pgmm access'`;
 const HOST = '127.0.0.1';
 
 describe("changing the proxy's password under writes", { timeout: 120_000 }, () => {
@@ -35,9 +39,8 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
 
   /** Makes each proxy log in again, to check the next client's access. */
   async function openConnections(): Promise<void> {
-    const end = `SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE application_name = 'pgmm access'`;
     for (const one of all) {
-      await one.values(end, DIRECT);
+      await one.values(END_ACCESS_SESSION, DIRECT);
       await one.values('SELECT');
     }
     await inserters.advance(5);
@@ -69,6 +72,21 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
     inserters = new Inserters(all.slice(0, 2));
   });
   afterAll(() => Promise.all(all.map((one) => one.remove())));
+
+  it('shows a refused password in the status until it is accepted again', async () => {
+    const [, , three] = all;
+    const codes = async (): Promise<string[]> => findingsOf(await askStatus(three.admin)).map(({ code }) => code);
+    const set = (password: string): Promise<unknown> => three.values(`ALTER ROLE pgmm PASSWORD '${password}'`, DIRECT);
+    await inserters.advance(5);
+    await set('unknown');
+    await three.values(END_ACCESS_SESSION, DIRECT);
+    // The client makes the proxy log in, whether or not it is then admitted.
+    await Promise.allSettled([three.values('SELECT')]);
+    await expect.poll(codes, { timeout: 30_000, interval: 200 }).toContain('postgres-login');
+    await set('one');
+    await expect.poll(codes, { timeout: 30_000, interval: 200 }).not.toContain('postgres-login');
+    three.log = '';
+  });
 
   it('works if the files come first, with a crash in between', async () => {
     await configure('two');

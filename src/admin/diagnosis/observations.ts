@@ -15,7 +15,7 @@ export function fresh<Value>(dated: Dated<Value> | undefined, limit = STALE_AFTE
 }
 
 export interface Failure {
-  /** An identity code (docs/reference/identity.md), a SQLSTATE, a system error code, or the name of an error class. */
+  /** An identity code (docs/reference/identity.md), a SQLSTATE, a system error code, or a code from `asFailure`. */
   readonly code: string;
   readonly message: string;
 }
@@ -57,6 +57,8 @@ export interface Observations {
   /** The fuller of the file systems of PostgreSQL's data and WAL; absent if the proxy cannot see them. */
   readonly postgresDisk?: Dated<DiskSpace | undefined> | undefined;
   readonly postgresConnections?: Dated<Usage> | undefined;
+  /** The error of a test login, which the proxy repeats while PostgreSQL refuses its password. */
+  readonly login?: Dated<Failure | undefined> | undefined;
   readonly proxyConnections?: Usage | undefined;
   /** Why the proxy does not use its decision log or its PostgreSQL server. */
   readonly failure?: Failure | undefined;

@@ -156,7 +156,7 @@ function majorityLost(status: ClusterStatus, peers: readonly Peer[], silent: rea
     `There is no majority: ${named(ids)} ${ids.length === 1 ? 'does' : 'do'} not answer`,
     `Start pgmm on ${named(ids)}, or repair the network. Writes then resume automatically. From here, a stopped ` +
       'node looks like one that is cut off and still accepts writes. For a permanent loss, see ' +
-      'docs/how-to/lost-majority.md.',
+      'docs/how-to/lost-majority.md. If a survivor has already continued alone, start no other node.',
     [
       ...silent.map(start),
       ...(isAlone && !isBeingSetUp && !isWitness(status) ? [runHere(status, 'force-quorum --dry-run', condition)] : []),

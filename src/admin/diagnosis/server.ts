@@ -10,10 +10,10 @@ const SERVER_DOWN = /^(ECONN\w+|ENOENT|EPIPE|ETIMEDOUT|E\w+UNREACH|08...|57P0[12
 /** The SQLSTATEs of failures that a copy of the data does not fix: connections, locks, resources and cancellations. */
 const NOT_ABOUT_DATA = /^(08|40|53|55P03|57|58)/;
 
-function reclone(status: ClusterStatus): SuggestedCommand {
+function reclone(status: ClusterStatus, ...steps: string[]): SuggestedCommand {
   const { last, unseen } = status.bypasses;
-  const mayLoseWrites = last !== null || unseen.length > 0;
-  return runHere(status, 'reclone --wait', mayLoseWrites ? 'after saving writes that bypassed the proxy' : undefined);
+  if (last !== null || unseen.length > 0) steps.push('saving writes that bypassed the proxy');
+  return runHere(status, 'reclone --wait', steps.length > 0 ? `after ${steps.join(' and ')}` : undefined);
 }
 
 /** Describes the server. `postgres.state` is also `down` for a running server that the proxy does not use. */
@@ -27,7 +27,11 @@ export function serverState({ postgres, observed }: ClusterStatus): string {
 export function diagnoseServer(status: ClusterStatus): Finding[] {
   const { node, postgres, observed, reclone: copy } = status;
   const failure = observed?.failure;
-  if (postgres.state === 'up' || failure?.code === '53300') return [];
+  if (postgres.state === 'up') {
+    const refusal = fresh(observed?.login);
+    return refusal?.code.startsWith('28') === true ? [refusedLogin(status, refusal)] : [];
+  }
+  if (failure?.code === '53300') return [];
   if (failure === undefined ? observed === undefined && copy === null : SERVER_DOWN.test(failure.code))
     return [
       finding(
@@ -38,34 +42,36 @@ export function diagnoseServer(status: ClusterStatus): Finding[] {
         [command(node, 'systemctl start postgresql')],
       ),
     ];
-  if (failure?.code.startsWith('28') === true)
-    return [
-      finding(
-        'postgres-login',
-        [node],
-        `The proxy of node ${node} cannot log in to PostgreSQL`,
-        `Found: ${failure.message}. Correct the user or password under "postgres", or pg_hba.conf.`,
-        [runHere(status, 'check')],
-      ),
-    ];
+  if (failure?.code.startsWith('28') === true) return [refusedLogin(status, failure)];
   // A copy replaces the server's data, so problems with the present data no longer matter.
   if (copy !== null || failure === undefined || isWaiting(failure)) return [];
   return [unusableServer(status, failure)];
 }
 
+function refusedLogin(status: ClusterStatus, { message }: Failure): Finding {
+  return finding(
+    'postgres-login',
+    [status.node],
+    `The proxy of node ${status.node} cannot log in to PostgreSQL`,
+    `Found: ${message}. Correct the user or password under "postgres" and reload the proxy, or correct pg_hba.conf.`,
+    [runHere(status, 'check')],
+  );
+}
+
 /** Whether the server only waits for other nodes, to send a copy or the decision log. */
-const isWaiting = ({ code }: Failure): boolean => code === 'AwaitsCopy' || code === 'log-behind';
+const isWaiting = ({ code }: Failure): boolean => code === 'awaits-copy' || code === 'log-behind';
 
 function unusableServer(status: ClusterStatus, { code, message }: Failure): Finding {
   const { node } = status;
+  const hasDonor = status.nodes.length > 1;
   if (['went-back', 'other-timeline', 'other-server'].includes(code))
     return finding(
       'wrong-server',
       [node],
       `PostgreSQL on node ${node} was rolled back or replaced`,
       `Found: ${message}. If ${status.postgres.address} is the intended server and its newer data cannot be put ` +
-        "back, replace its data with a copy of another node's.",
-      [reclone(status)],
+        `back, ${hasDonor ? "replace its data with a copy of another node's" : 'see docs/how-to/backup.md'}.`,
+      hasDonor ? [reclone(status, 'making sure that this is the intended server')] : [],
     );
   const headline = `The proxy of node ${node} cannot use its PostgreSQL server`;
   return finding('postgres-unusable', [node], headline, `Found: ${message}.`, [runHere(status, 'check')]);

@@ -22,16 +22,18 @@ export const fenced = ({ node }: Viewpoint): Finding =>
 /** Explains a failure that leaves the node without a usable decision log. Returns nothing for other failures. */
 export function diagnoseLog(here: Viewpoint, failure: Failure | undefined): Finding[] {
   const { node } = here;
-  const needsNewLog = (code: Finding['code'], headline: string, advice: string): Finding[] => [
-    finding(code, [node], headline, `Found: ${failure?.message}. ${advice} ${READMISSION}`, [runHere(here, NEW_LOG)]),
+  const needsNewLog = (code: Finding['code'], headline: string, advice: string, condition?: string): Finding[] => [
+    finding(code, [node], headline, `Found: ${failure?.message}. ${advice} ${READMISSION}`, [
+      runHere(here, NEW_LOG, condition),
+    ]),
   ];
   const checkDisk = "Check the disk. The command moves the damaged files aside, and keeps PostgreSQL's data.";
   switch (failure?.code ?? '') {
     case 'superseded':
       return [fenced(here)];
-    case 'LogCorruption':
+    case 'log-damaged':
       return needsNewLog('log-damaged', `The decision log of node ${node} is damaged`, checkDisk);
-    case 'StateFileDamaged':
+    case 'state-damaged':
       return needsNewLog('state-damaged', `A file in the data_dir of node ${node} is damaged`, checkDisk);
     case 'log-lost':
     case 'other-log':
@@ -39,6 +41,7 @@ export function diagnoseLog(here: Viewpoint, failure: Failure | undefined): Find
         'log-lost',
         `The decision log of node ${node} was lost or rolled back`,
         'If data_dir is only misplaced or not mounted, put it back and restart the proxy instead.',
+        'after making sure that data_dir cannot be put back',
       );
     default:
       return [];
@@ -72,12 +75,13 @@ function unusableDataDir(status: ClusterStatus, { code, message }: Failure): Fin
       `Node ${node} cannot write to its data_dir`,
       `${message}. Check the disk, its mount options and the owner of the directory.`,
     );
+  const condition = 'after making sure that the other voters are a majority without it';
   return finding(
     'data-dir-missing',
     [node],
     `The data_dir of node ${node} or its decision log was deleted`,
     `${message}. What the proxy writes to its log will be lost when it stops, so stop no other node. ${READMISSION}`,
-    [isWitness(status) ? command(node, 'systemctl restart pgmm') : runHere(status, NEW_LOG)],
+    [isWitness(status) ? command(node, 'systemctl restart pgmm', condition) : runHere(status, NEW_LOG, condition)],
   );
 }
 

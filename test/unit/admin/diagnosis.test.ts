@@ -38,6 +38,7 @@ describe('the diagnosis', () => {
     ['a rolled-back peer', facts(ONE_AWAY, peers([3], { regression: dated('old') })), 'peer-rolled-back', [3]],
     ['a rolled-back server', facts(NO_SERVER, failure('went-back')), 'wrong-server', [1]],
     ['a wrong password', facts(NO_SERVER, failure('28P01')), 'postgres-login', [1]],
+    ['a refused new login', facts({}, { login: dated({ code: '28P01', message: '' }) }), 'postgres-login', [1]],
     ['no connection for the proxy', facts(NO_SERVER, failure('53300')), 'postgres-connections', [1]],
     ['a full disk', facts(NO_SERVER, { ...failure('ENOENT'), postgresDisk: dated(FULL) }), 'postgres-disk-full', [1]],
     ['a replay without space', facts(REFUSES, replay('53100')), 'postgres-disk-full', [1]],
@@ -73,9 +74,18 @@ describe('the diagnosis', () => {
     ['the cluster is new', facts({ ...ALONE, log: { last: 0, committed: 0 } })],
     ['the first node joins', facts({ ...ALONE, nodes: [node(1), node(2, { ...away, epoch: 0 })] })],
     ['two of five run', facts({ ...ALONE, nodes: [...ALONE.nodes, node(4, away), node(5)] })],
+    ['the only node was rolled back', facts({ ...NO_SERVER, nodes: [node(1)] }, failure('went-back'))],
     ['a replay waits for a lock', facts(REFUSES, replay('55P03'))],
   ])('suggests nothing destructive if %s', (_name, status) => {
     expect(commandsFor(status)).not.toMatch(/force-quorum|reclone|adopt/);
+  });
+
+  it.each<[string, ClusterStatus]>([
+    ['intended server', facts(NO_SERVER, failure('other-server'))],
+    ['cannot be put back', facts(NO_SERVER, failure('log-lost'))],
+    ['majority without it', facts({}, { dataDir: dated({ code: 'ENOENT', message: '' }) })],
+  ])('states the condition "%s" with an irreversible command', (condition, status) => {
+    expect(diagnose(status)[0].commands[0].condition).toContain(condition);
   });
 
   it('names the node that differs from all others', () => {
