@@ -1,6 +1,11 @@
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
-import { IdentityFile, OUTDATED } from '../cluster/identity/identity.ts';
+import { findingsOf } from '../admin/diagnosis/diagnose.ts';
+import type { FindingCode } from '../admin/diagnosis/finding.ts';
+import { asParagraph } from '../admin/diagnosis/text.ts';
+import type { ClusterStatus } from '../admin/status.ts';
+import { IdentityFile } from '../cluster/identity/identity.ts';
+import { commandSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { adopt, adoptLocked } from '../proxy/operations/adopt.ts';
@@ -12,16 +17,18 @@ import { refuseUnfinishedDecision } from './force-quorum/decision.ts';
 import { hasLostOnlyLog } from './force-quorum/survivor.ts';
 import { startProxy } from './join/watch.ts';
 import type { Print } from './progress.ts';
-import { majorityOf, runningOthers } from './quorum.ts';
+import { forceOption, majorityOf, refuseToBreakQuorum, runningOthers, type ForceOptions } from './quorum.ts';
 import { refuseUnfinishedRestore } from './restore/state.ts';
 import { controlService, requireRoot } from './service.ts';
 
-interface Options {
+interface Options extends ForceOptions {
   readonly config: string;
   readonly lostLog?: true;
   readonly start?: true;
   readonly dryRun?: true;
 }
+
+const NEEDS_OPERATOR: readonly FindingCode[] = ['fenced', 'log-lost', 'wrong-server', 'replay-failing'];
 
 export function adoptCommand(print: Print = console.log): Command {
   return new Command('adopt')
@@ -30,6 +37,7 @@ export function adoptCommand(print: Print = console.log): Command {
     .option('--lost-log', 'replace a lost, old or damaged data_dir (see docs/how-to/lost-state.md)')
     .option('--start', 'as root: stop the service first, and start it afterwards')
     .option('--dry-run', 'show what would be done, but change nothing')
+    .addOption(forceOption())
     .action((options: Options) => run(loadConfig(options.config), options, print));
 }
 
@@ -38,15 +46,21 @@ async function run(config: Config, options: Options, print: Print): Promise<void
   if (start) requireRoot();
   refuseUnfinishedRestore(config.dataDir);
   refuseUnfinishedDecision(config.dataDir);
+  // The proxy would not start with a damaged file of secrets, whose error says what to do.
+  commandSecrets(config.dataDir, config.cluster.secret);
   // Always begin with a dry run, so that a refusal leaves the service running.
   const plan = await adoptLocked(config, lostLog, true);
+  await refuseToBreakQuorum(config, options, await isProxyRunning(config));
   if (dryRun) return print(plan.join('\n'));
   if (start) await stopService(config);
-  await refuseRunningProxy(config);
+  if (await isProxyRunning(config))
+    throw new Error(
+      `the proxy is running, as port ${config.peerListen.port} is in use: stop it first, or use sudo and --start`,
+    );
   for (const line of await adopt(config, lostLog)) print(line);
   if (lostLog && (await hasLostOnlyLog(config)))
     return print(`no other node has the decision log: begin a new one with "${commandText('force-quorum')}"`);
-  const awaitsVoters = lostLog && (await lacksVoters(config));
+  const awaitsVoters = lostLog && !hasVotingRight(config) && (await lacksVoters(config));
   if (awaitsVoters)
     print(
       `node ${config.node} votes again when ${majorityOf(config)} other voters have admitted it, and fewer are ` +
@@ -55,11 +69,21 @@ async function run(config: Config, options: Options, print: Print): Promise<void
   if (!start) return print('start the proxy now');
   if (awaitsVoters || isWitness(config)) return controlService({ action: 'start' });
   await startProxy(config, print, (status) => {
+    // A second accident, such as a refused log, would otherwise keep this command waiting forever.
+    const stuck = status && findingsOf(status).find(({ code }) => NEEDS_OPERATOR.includes(code));
+    if (stuck !== undefined) return asParagraph(stuck);
     if (status?.reclone?.state === 'held') return status.reclone.problem ?? undefined;
-    const needsCopy = status?.reclone === null && new IdentityFile(config.dataDir).current?.data === 'outdated';
-    return needsCopy ? `${OUTDATED}: run "${commandText('reclone --wait')}"` : undefined;
+    // Peers whose ports are open may have lost their logs too.
+    const canBeAdmitted = status === undefined || hasVotingRight(config) || !hasTooFewVoters(config, status);
+    return canBeAdmitted ? undefined : `too few other nodes can vote at present: see "${commandText('status')}"`;
   });
 }
+
+const hasVotingRight = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.voice?.counts !== false;
+
+const hasTooFewVoters = (config: Config, { voicelessPeers }: ClusterStatus): boolean =>
+  voicelessPeers.length > 0 &&
+  config.nodes.length - 1 + Number(config.referee !== undefined) - voicelessPeers.length < majorityOf(config);
 
 async function stopService({ dataDir }: Config): Promise<void> {
   await controlService({ action: 'stop' });
@@ -71,9 +95,8 @@ async function stopService({ dataDir }: Config): Promise<void> {
 }
 
 /** Checks the peer port, because the lock file of a running proxy may have been deleted with `data_dir`. */
-async function refuseRunningProxy({ peerListen: { host, port } }: Config): Promise<void> {
-  if ((await whyUnreachable({ host: ['0.0.0.0', '::'].includes(host) ? '127.0.0.1' : host, port })) === undefined)
-    throw new Error(`the proxy is running, as port ${port} is in use: stop it first, or use sudo and --start`);
+async function isProxyRunning({ peerListen: { host, port } }: Config): Promise<boolean> {
+  return (await whyUnreachable({ host: ['0.0.0.0', '::'].includes(host) ? '127.0.0.1' : host, port })) === undefined;
 }
 
 /** Whether too few voters are running to admit this node's new decision log. */

@@ -103,6 +103,8 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   const hasQuorum = (running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config);
   if (hasQuorum && !(await hasLostOnlyLog(config))) {
     const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
+    const cannotVote = running?.leader === null && running.voicelessPeers.length > 0;
+    if (cannotVote) throw new Error(`nodes ${ids} are running, but not all can vote: see docs/how-to/lost-state.md`);
     throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
   }
   const salvage = await examineSurvivor(config, commit, pointInTime === true);
@@ -124,6 +126,11 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
  * from the node with the newest data, because all other nodes will copy from it.
  */
 async function checkOtherSurvivors(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
+  if (own.isUnconfirmed && config.nodes.some(({ id, witness }) => id !== config.node && !witness))
+    return (
+      `node ${config.node} has lost its decision log, and may lack commits that it cannot list: run this command on ` +
+      'a node whose log is intact, if there is one'
+    );
   for (const other of others.filter(({ witness }) => !witness)) {
     const status = await askStatus(adminOf(other), adminToken(config.cluster.secret)).catch(
       (error: unknown) => error as Error,

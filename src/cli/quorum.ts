@@ -30,9 +30,12 @@ export async function runningOthers({ node, nodes }: Config): Promise<NodeConfig
 const PEER_RETURN_GRACE_MS = 5000;
 const POLL_INTERVAL_MS = 200;
 
-/** Throws if stopping this node's running proxy would leave the cluster without a quorum. */
-export async function refuseToBreakQuorum(config: Config, { force }: ForceOptions): Promise<void> {
-  if (force === true || config.nodes.length === 1 || lockHolder(config.dataDir) === undefined) return;
+/**
+ * Throws if stopping this node's running proxy would leave the cluster without a quorum. By default, the lock file
+ * determines `isRunning`.
+ */
+export async function refuseToBreakQuorum(config: Config, { force }: ForceOptions, isRunning?: boolean): Promise<void> {
+  if (force === true || config.nodes.length === 1 || !(isRunning ?? lockHolder(config.dataDir) !== undefined)) return;
   const deadline = performance.now() + PEER_RETURN_GRACE_MS;
   for (;;) {
     const status = await tryAskOwnStatus(config);

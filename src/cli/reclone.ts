@@ -53,6 +53,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       if (reclone.method === 'physical' && reclone.dataDirectory === undefined)
         throw new Error(`${file} is not set up for a copy: set reclone.data_directory, stop and start`);
       const others = otherNodes(config).map(String);
+      if (others.length === 0) throw new Error('no other node has data to copy: see docs/how-to/backup.md');
       if (from !== undefined && !others.includes(from))
         throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
       await refuseLostLog(config);
@@ -80,7 +81,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
 /** Throws if the proxy refuses its decision log. It then knows no members, and could never choose a donor. */
 async function refuseLostLog(config: Config): Promise<void> {
   const status = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
-  if (status?.observed?.failure?.code === 'log-lost')
+  if (['log-lost', 'other-log'].includes(status?.observed?.failure?.code ?? ''))
     throw new Error(
       `node ${config.node} has lost its decision log, which a copy does not replace: first run ` +
         `"sudo ${commandText('adopt --lost-log --start')}"`,

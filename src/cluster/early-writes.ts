@@ -18,7 +18,7 @@ const FILE_SCHEMA = z.looseObject({
 });
 type State = z.infer<typeof FILE_SCHEMA>;
 
-const read = (directory: string): State =>
+export const readEarlyWrites = (directory: string): State =>
   readStateFile(join(directory, FILE), FILE_SCHEMA) ?? { copiedUpTo: '0', writes: [] };
 
 export interface EarlyWritesOptions {
@@ -51,7 +51,7 @@ export class EarlyWrites {
   constructor(options: EarlyWritesOptions) {
     this.#options = options;
     this.#path = join(options.directory, FILE);
-    this.#state = read(options.directory);
+    this.#state = readEarlyWrites(options.directory);
     if (options.startsAlone && !this.#awaitsCopy) this.#trySave({ copiedUpTo: null });
   }
 
@@ -124,7 +124,7 @@ export class EarlyWrites {
  * enough for a copy that a proxy has sent, and for the data of a former member that has lost `data_dir`.
  */
 export function recordAdoption(directory: string, committed: number, source: 'proxy' | 'manual' | 'own'): void {
-  const state = read(directory);
+  const state = readEarlyWrites(directory);
   const mark = source === 'manual' ? committed : committed + 1;
   const copyMark = source === 'own' ? Math.min(state.copyMark ?? mark, mark) : mark;
   // A server whose data was replaced or rolled back can write below the LSN of its first copy again.
@@ -132,4 +132,4 @@ export function recordAdoption(directory: string, committed: number, source: 'pr
   replaceFile(join(directory, FILE), JSON.stringify({ ...state, copiedUpTo, copyMark }));
 }
 
-export const hasAdoptedData = (directory: string): boolean => read(directory).copyMark !== undefined;
+export const hasAdoptedData = (directory: string): boolean => readEarlyWrites(directory).copyMark !== undefined;

@@ -68,11 +68,17 @@ describe.runIf(has('postgresql-15'))('the survivor of a lost majority', { timeou
     await two.values('INSERT INTO payment VALUES (3)');
     await expect(two.pgmm('force-quorum', '--dry-run')).rejects.toThrow('the quorum is not lost');
     await two.stopProxy('SIGKILL');
+    const replay = `pgmm:${loadConfig(two.config).cluster.name}:1:5:z:1`;
+    const direct = await two.connect({ direct: true });
+    await direct.query(`BEGIN; PREPARE TRANSACTION '${replay}'`);
+    await direct.end();
     writeFileSync(join(two.dataDir, 'raft', 'log-0000000001'), 'damaged');
     expect(await two.pgmm('adopt', '--lost-log')).toContain('pgmm force-quorum');
     await two.pgmm('force-quorum', '--confirm', loadConfig(two.config).cluster.name);
     await startAll([two]);
     await two.values('INSERT INTO payment VALUES (4)');
     expect(await two.values('SELECT id FROM payment ORDER BY 1')).toEqual([1, 2, 3, 4]);
+    // The replay may have been a duplicate of a commit in the lost log.
+    expect(await outcome(two, replay)).toBe('unknown');
   });
 });

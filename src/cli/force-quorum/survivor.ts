@@ -30,6 +30,8 @@ export interface Salvage {
   readonly committedThrough: LogIndex;
   readonly lastIndex: LogIndex;
   readonly isFenced: boolean;
+  /** Whether the node has lost its log and not caught up since, so that it cannot list the commits that it lacks. */
+  readonly isUnconfirmed: boolean;
   /** The prepared transactions to commit. All others are rolled back. */
   readonly toCommit: readonly string[];
   /** The report for the operator, with the outcome of each transaction. */
@@ -76,14 +78,19 @@ export async function examineSurvivor(
   const rows = await readRows(config, prepared);
   const skipped = state !== undefined && state.lastCommit > progress.highest;
   const lacking = entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index));
+  // If the log lacks entries that PostgreSQL has committed, a prepared replay may be a duplicate of one of them.
+  const certain = plan.filter(
+    ({ gid, action }) => progress.highest <= lastIndex || action === 'commit' || parseGid(gid)?.node === config.node,
+  );
   return {
     committed: progress.highest,
     committedThrough: skipped ? progress.highest : logIndex((lacking?.index ?? lastIndex + 1) - 1),
     lastIndex,
     isFenced,
+    isUnconfirmed: identity.data !== undefined,
     toCommit: plan.filter(({ action }) => action === 'commit').map(({ gid }) => gid),
     outcomes: outcomesAfter(
-      plan,
+      certain,
       entries.filter(({ index }) => progress.has(index)),
       rows,
     ),

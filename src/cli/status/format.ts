@@ -164,7 +164,8 @@ function describeBypasses(count: number, last: NonNullable<ClusterStatus['bypass
 
 function describeUnseen({ database, from, at }: ClusterStatus['bypasses']['unseen'][number]): string {
   const where = from === null ? '' : ` from ${from} on`;
-  return `possibly: the WAL of database ${database} was removed${where} at ${at}, before it was checked`;
+  const otherwise = from === null ? ', or the result was lost' : '';
+  return `possibly: the WAL of database ${database} was removed${where} at ${at}, before it was checked${otherwise}`;
 }
 
 function describeCatchUp({

@@ -4,7 +4,9 @@ import { isDeepStrictEqual } from 'node:util';
 import type { ProxyDown } from '../../admin/diagnosis/facts.ts';
 import type { Failure } from '../../admin/diagnosis/observations.ts';
 import { readBypasses } from '../../cluster/bypass-record.ts';
+import { readEarlyWrites } from '../../cluster/early-writes.ts';
 import { IdentityError, NodeIdentity } from '../../cluster/identity/node-identity.ts';
+import { commandSecrets } from '../../cluster/secrets/keyring.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { RefereeRecordFile } from '../../consensus/referee/record-file.ts';
 import { errorCode } from '../../postgres/errors.ts';
@@ -47,6 +49,7 @@ async function readFiles(config: Config): Promise<void> {
   const { dataDir, cluster, node } = config;
   refuseUnfinishedRestore(dataDir);
   refuseUnfinishedDecision(dataDir);
+  commandSecrets(dataDir, cluster.secret);
   // Read the identity first. A running proxy could otherwise record an index beyond the log that was read.
   const identity = new NodeIdentity(dataDir, cluster.name, node);
   const log = existsSync(join(dataDir, 'raft')) ? await readStoredLog(dataDir) : undefined;
@@ -54,6 +57,7 @@ async function readFiles(config: Config): Promise<void> {
   // A witness replaces a lost log by itself.
   if (refusal !== undefined && !(isWitness(config) && refusal.code === 'log-lost')) throw new IdentityError(refusal);
   readBypasses(dataDir);
+  readEarlyWrites(dataDir);
   if (config.referee !== undefined) new RefereeRecordFile(dataDir);
 }
 

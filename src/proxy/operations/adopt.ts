@@ -12,12 +12,12 @@ import { connect } from '../../postgres/connect.ts';
 import { forgetSlots } from '../../replication/slots/database-slots.ts';
 import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replication/databases/known-databases.ts';
 import { markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
-import { FENCED } from '../../runtime/command-text.ts';
+import { commandText, FENCED } from '../../runtime/command-text.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { SavedSequencePositions } from '../../sequences/saved-positions.ts';
-import { findDamaged, moveAside } from './damaged-files.ts';
+import { doubtBypasses, findDamaged, moveAside, recordsBypasses } from './damaged-files.ts';
 import { inDatabase } from './own-connection.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
@@ -38,8 +38,8 @@ WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM p
 
 /**
  * Implements `pgmm adopt`: records, on the operator's authority, that the local PostgreSQL data belongs to this node.
- * With `lostLog`, the node also gives up its voting right, and damaged files are moved aside. The proxy must be
- * stopped. Returns lines that describe what was done.
+ * With `lostLog`, damaged files are moved aside, and the node gives up its voting right unless those files only record
+ * bypasses. The proxy must be stopped. Returns lines that describe what was done.
  */
 export async function adopt(config: Config, lostLog: boolean): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
@@ -72,7 +72,9 @@ export async function adoptLocked(
   const before = damaged.includes('identity.json') ? undefined : new IdentityFile(dataDir).current;
   const own = nextIdentity(config, before, lostLog);
   const server = isWitness(config) ? undefined : await examineServer(config, own);
-  const source = server?.description ?? 'a new decision log';
+  // Giving up the voting right can cost the cluster its majority, which an intact log does not justify.
+  const keepsLog = server !== undefined && damaged.length > 0 && damaged.every(recordsBypasses);
+  const source = keepsLog ? 'its present decision log and voting right' : (server?.description ?? 'a new decision log');
   if (dryRun)
     return [
       ...damaged.map((name) => `${join(dataDir, name)} is damaged, and would be moved aside`),
@@ -82,13 +84,20 @@ export async function adoptLocked(
   // otherwise vote without them.
   const withVotes = damaged.filter((name) => name === 'raft' || name === 'referee.json');
   const others = damaged.filter((name) => !withVotes.some((one) => one === name));
-  const lines = await moveAside(config, others);
+  const databases = lostLog && server?.node === node ? (await readDatabases(config)).map(({ name }) => name) : [];
+  const lines = await moveAside(config, others, databases);
+  // If no file is damaged, `data_dir` was deleted or rolled back, together with its record of bypasses.
+  if (databases.length > 0 && (damaged.length === 0 || damaged.some(recordsBypasses))) {
+    doubtBypasses(dataDir, databases);
+    lines.push(`it is no longer known whether writes have bypassed the proxy: later, run "${commandText('verify')}"`);
+  }
+  if (keepsLog) return [...lines, `node ${node} continues with ${source}`];
   if (server === undefined) await new IdentityFile(dataDir).save(own);
   else {
     const data = lostLog ? await dataAfterLostLog(config, server.node, before) : undefined;
     await adoptServer(config, { ...own, data }, server, copy);
   }
-  lines.push(...(await moveAside(config, withVotes)));
+  lines.push(...(await moveAside(config, withVotes, databases)));
   if (lostLog) await nodeDisk.makeDirectory(join(dataDir, 'raft'));
   return [...lines, `node ${node} continues with ${source}`];
 }
@@ -126,7 +135,11 @@ async function examineServer(config: Config, own: Identity): Promise<ServerData>
  * staging databases, a logical copy may have replaced only some of the databases.
  */
 async function dataAfterLostLog(config: Config, from: number, before: Identity | undefined): Promise<Identity['data']> {
-  if (from === config.node) return before?.data ?? 'unconfirmed';
+  if (from === config.node) {
+    const found = await inDatabase(config, config.databases[0], readPostgresIdentity);
+    const code = before && validatePostgres(before, false, found, ANY_INDEX)?.code;
+    return code === 'went-back' || code === 'other-timeline' ? 'outdated' : 'unconfirmed';
+  }
   const { present } = await inDatabase(config, config.databases[0], findDatabases);
   return present.some(({ name }) => name.endsWith(copyName(''))) ? 'outdated' : undefined;
 }

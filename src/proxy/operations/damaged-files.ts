@@ -1,7 +1,8 @@
 import { existsSync } from 'node:fs';
 import { link, mkdtemp, rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import { assumeBypasses, readBypasses } from '../../cluster/bypass-record.ts';
+import { assumeBypasses, BypassRecord, readBypasses } from '../../cluster/bypass-record.ts';
+import { readEarlyWrites } from '../../cluster/early-writes.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
@@ -10,6 +11,7 @@ import { LogCorruption, recover } from '../../consensus/log-recovery.ts';
 import { RefereeRecordFile } from '../../consensus/referee/record-file.ts';
 import { readSnapshot } from '../../consensus/snapshot-file.ts';
 import { sync } from '../../reclone/files.ts';
+import { createLogger } from '../../runtime/log.ts';
 import { StateFileDamaged } from '../../runtime/state-file.ts';
 import { readSavedPositions } from '../../sequences/saved-positions.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
@@ -23,11 +25,20 @@ const READERS = {
   },
   'referee.json': ({ dataDir }) => new RefereeRecordFile(dataDir),
   'bypasses.json': ({ dataDir }) => readBypasses(dataDir),
+  'early-writes.json': ({ dataDir }) => readEarlyWrites(dataDir),
   'sequences.json': ({ dataDir }) => readSavedPositions(dataDir),
   'logical-copy.json': (config) => createLogicalTarget(config).note(),
 } satisfies Record<string, (config: Config) => unknown>;
 
 export type StateName = keyof typeof READERS;
+
+export const recordsBypasses = (name: StateName): boolean => name === 'bypasses.json' || name === 'early-writes.json';
+
+/** Records that unknown writes to `databases` may have bypassed the proxy. Recorded bypasses are kept. */
+export function doubtBypasses(dataDir: string, databases: readonly string[]): void {
+  const record = new BypassRecord(dataDir, createLogger('silent'));
+  for (const database of databases) record.addUnseen({ database, from: null, at: new Date().toISOString() });
+}
 
 /** Lists the damaged entries of `data_dir`. Throws any other error, such as a missing permission. */
 export async function findDamaged(config: Config): Promise<StateName[]> {
@@ -46,7 +57,11 @@ export async function findDamaged(config: Config): Promise<StateName[]> {
 }
 
 /** Moves damaged entries into a new subdirectory of `data_dir`. Returns a line for the operator about each. */
-export async function moveAside(config: Config, names: readonly StateName[]): Promise<string[]> {
+export async function moveAside(
+  config: Config,
+  names: readonly StateName[],
+  databases: readonly string[],
+): Promise<string[]> {
   if (names.length === 0) return [];
   const { dataDir } = config;
   const aside = await mkdtemp(join(dataDir, 'damaged-'));
@@ -56,7 +71,9 @@ export async function moveAside(config: Config, names: readonly StateName[]): Pr
       // Replace this file atomically, because its absence would mean that no write has bypassed the proxy.
       await link(from, to);
       assumeBypasses(dataDir, firstDatabase(config));
-    } else await rename(from, to);
+    }
+    if (recordsBypasses(name)) doubtBypasses(dataDir, databases);
+    if (name !== 'bypasses.json') await rename(from, to);
   }
   for (const directory of [aside, dataDir]) await sync(directory);
   return names.map((name) => `${join(dataDir, name)} is damaged, and was moved to ${aside}`);
