@@ -273,7 +273,11 @@ export class NodeStatusSource implements StatusSource {
   }
 
   lags(): readonly Pick<NodeStatus, 'id' | 'lag'>[] {
-    return dataNodes(this.#parts.config).map((other) => ({ id: other.id, lag: this.#node(other).lag }));
+    const { config, raft } = this.#parts;
+    return dataNodes(config).map((other) => {
+      const { id, reachable, lag } = this.#node(other);
+      return { id, lag: reachable && raft.status.leader !== null ? lag : null };
+    });
   }
 
   #report(id: NodeId): NodeStatus['report'] {

@@ -93,6 +93,7 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
     expect((await own.locator('figure path').first().getAttribute('d'))!.split(/[LM]/).length).toBeGreaterThan(2);
     await cluster.dev('kill', '3');
     await shows(own, '#state', /This node does not answer/);
+    await shows(desk, 'figure:last-of-type', /node 3: unknown/);
     expect(await own.innerText('#nodes')).not.toMatch(/member|leader/);
     expect(await own.locator('.good').count()).toBe(0);
     for (const page of [desk, phone]) {

@@ -54,7 +54,8 @@ function createPlot(kind, title, unit, labels = {}) {
       const { path, item } = lines.get(name) ?? addLine(name, i % COLORS);
       const value = newest[name];
       path.setAttribute('d', lineOf(samples, kind, name, end, now));
-      item.textContent = `${labels[name] ?? name}: ${typeof value === 'number' ? `${amount(value)} ${unit}` : 'none'}`;
+      const absent = kind === 'lag' ? 'unknown' : 'none';
+      item.textContent = `${labels[name] ?? name}: ${typeof value === 'number' ? `${amount(value)} ${unit}` : absent}`;
     }
   };
 }

@@ -28,7 +28,11 @@ async function poll() {
     answeredAt = Date.now();
     const now = performance.now();
     for (const past of status.history ?? []) remember({ ...past, startedAt: status.startedAt }, now - past.ageMs);
-    remember(status, now);
+    const nodes = status.nodes.map(({ id, reachable, lag }) => ({
+      id,
+      lag: reachable && status.leader !== null ? lag : null,
+    }));
+    remember({ ...status, nodes }, now);
     showStatus(status);
   } catch (error) {
     showFailure(error, Date.now() - answeredAt);
