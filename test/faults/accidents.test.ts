@@ -46,7 +46,7 @@ describe.runIf(has('postgresql-15', 'curl', 'mount namespaces (root)'))('the adv
   });
   afterAll(() => Promise.all(nodes.map((node) => node.remove())));
 
-  const follow: Scene['follow'] = async (asked, headline, byHand) => {
+  const follow: Scene['follow'] = async (asked, headline, byHand, isOk = true) => {
     let output = '';
     const isShown = async (): Promise<boolean> => {
       ({ output } = await asked.shell('sudo pgmm status'));
@@ -55,10 +55,13 @@ describe.runIf(has('postgresql-15', 'curl', 'mount namespaces (root)'))('the adv
     const describe = (): string => output + asked.machine.log.slice(-2000);
     await waitFor(`the status shows "${headline}"`, isShown, { everyMs: 500, timeoutMs: 30_000, describe });
     await byHand?.();
+    let printed = '';
     for (const { node, line } of firstFinding(output).commands) {
       const result = await nodes[node - 1].shell(line);
-      expect(result.isOk, `${line}\n${result.output}${nodes[node - 1].machine.log.slice(-2000)}`).toBe(true);
+      expect(result.isOk, `${line}\n${result.output}${nodes[node - 1].machine.log.slice(-2000)}`).toBe(isOk);
+      printed += result.output;
     }
+    return printed;
   };
 
   async function expectEqualMembers(): Promise<void> {

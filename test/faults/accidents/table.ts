@@ -15,9 +15,9 @@ export interface Scene {
   readonly three: OperatedNode;
   /**
    * Waits until the first finding of `pgmm status` on `node` has the headline. Then calls `byHand`, for advice that is
-   * not a command, and runs the finding's commands.
+   * not a command, and runs the finding's commands, which must succeed unless `isOk` is false. Returns their output.
    */
-  readonly follow: (node: OperatedNode, headline: string, byHand?: () => unknown) => Promise<void>;
+  readonly follow: (node: OperatedNode, headline: string, byHand?: () => unknown, isOk?: boolean) => Promise<string>;
 }
 
 const logLost = (node: number): string => `The decision log of node ${node} was lost or rolled back`;
@@ -134,6 +134,17 @@ export const ACCIDENTS: Readonly<Record<string, (scene: Scene) => Promise<void>>
   'a node was absent beyond retention': async ({ one, two, three, follow }) => {
     await three.whileOff(() => Promise.all([one, two].map(exceedRetention)));
     await follow(three, 'Node 3 has exceeded the retention');
+  },
+
+  'a row is deleted directly on one server': async ({ two, follow }) => {
+    const remove = 'DELETE FROM t WHERE key = (SELECT min(key) FROM t)';
+    await two.machine.values(`DO $$ BEGIN SET session_replication_role = replica; ${remove}; END $$`, { direct: true });
+    const report = await follow(two, 'A write bypassed the proxy of node 2', undefined, false);
+    const advice = /to keep public\.t as on node 1, node 3, run: (.*)/.exec(report);
+    expect(advice, report).not.toBeNull();
+    const { isOk, output } = await two.shell(advice![1]);
+    expect(output).toContain('node 2: public.t: deleted 0 rows and inserted 1 row');
+    expect(isOk, output).toBe(true);
   },
 
   'a clock is wrong': async ({ two, follow }) => {
