@@ -58,6 +58,6 @@ async function printRemaining({ id, ask }: Member, print: (line: string) => void
   for (const { database, table } of await ask('bypassed', null))
     print(
       `node ${id} still records a bypass of ${table} in ` +
-        (database === null ? 'an unknown database: use --all-tables in each database' : `database ${database}`),
+        (database === null ? 'an unknown database' : `database ${database}`),
     );
 }

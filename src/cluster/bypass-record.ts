@@ -1,19 +1,11 @@
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { z } from 'zod';
-import { UNKNOWN_TABLES } from '../replication/decode/undecodable.ts';
+import { UNKNOWN_OID, UNKNOWN_TABLES } from '../replication/decode/undecodable.ts';
 import { formatLsn, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { count, readStateFile } from '../runtime/state-file.ts';
-import {
-  BYPASSED_TABLE,
-  isProven,
-  isSameTable,
-  PROOF,
-  withTable,
-  type BypassedTable,
-  type Proof,
-} from './bypassed-tables.ts';
+import { BYPASSED_TABLE, isProven, PROOF, withTable, type BypassedTable, type Proof } from './bypassed-tables.ts';
 
 /** A transaction that wrote to PostgreSQL without going through the proxy. */
 export interface Bypass {
@@ -21,6 +13,13 @@ export interface Bypass {
   readonly xid: number;
   readonly tables: readonly string[];
   readonly at: string;
+}
+
+/** The key of a bypass's database, the OID of each of its tables, and the end of its commit record. */
+export interface BypassLocation {
+  readonly key: string;
+  readonly oids: readonly number[];
+  readonly end: Lsn;
 }
 
 /** A range of WAL that was removed before the proxy could scan it for bypassing writes to `database`. */
@@ -89,17 +88,18 @@ export class BypassRecord {
   }
 
   /**
-   * Records a bypass that committed at `end`. Returns false if it should not be reported as a new accident, because it
-   * is already repaired, or is itself a repair.
+   * Records a bypass. Returns false if it should not be reported as a new accident, because it is already repaired, or
+   * is itself a repair.
    */
-  add(bypass: Bypass, end?: Lsn): boolean {
+  add(bypass: Bypass, location?: BypassLocation): boolean {
     const { database, xid, at } = bypass;
     const before = this.#current;
     const isRepair = this.#repairs.delete(xid);
     // A bypass without an LSN may be later than any existing proof.
-    const proofs = end === undefined ? [] : before.proofs;
+    const proofs = location === undefined ? [] : before.proofs;
+    const [key, lsn] = location === undefined ? [null, null] : [location.key, formatLsn(location.end)];
     const added = bypass.tables
-      .map((table) => ({ database, table, xid, at, lsn: end === undefined ? null : formatLsn(end) }))
+      .map((table, n) => ({ key, oid: location?.oids[n] ?? UNKNOWN_OID, database, table, xid, at, lsn }))
       .filter((one) => !isProven(one, proofs));
     if (added.length === 0) return false;
     const tables = added.reduce(withTable, before.tables);
@@ -117,28 +117,27 @@ export class BypassRecord {
 
   /**
    * Durably removes the bypasses and the unscanned WAL that the proofs cover. `known` is the unscanned WAL that was
-   * recorded before their snapshot. `databases` names all current databases: an alarm for an unknown, renamed or
-   * dropped database needs a proof for each of them.
+   * recorded before their snapshot. `keys` lists all current databases. Unscanned WAL, and a bypass in an unknown or
+   * dropped database, need a proof for all tables of each. Returns the databases for which such a proof is missing.
    */
-  clear(added: readonly Proof[], known: readonly UnscannedWal[], databases: readonly string[]): void {
+  clear(added: readonly Proof[], known: readonly UnscannedWal[], keys: readonly string[]): string[] {
     const before = this.#current;
     if (before.unseen.some((one) => !known.includes(one)))
       throw new Error('WAL was lost during the comparison: run the command again');
-    const proofs = [...before.proofs.filter((old) => !added.some((one) => isSameTable(one, old))), ...added];
-    const candidates = (name: string | null): readonly string[] =>
-      name !== null && databases.includes(name) ? [name] : databases;
-    const tables = before.tables.filter(
-      (one) => !candidates(one.database).every((database) => isProven({ ...one, database }, proofs)),
-    );
-    const isCompared = (name: string): boolean => proofs.some((one) => one.database === name && one.table === null);
-    // A range without a start can come from `assumeBypasses`, and then concerns every database.
-    const unseen = before.unseen.filter(
-      (one) => !candidates(one.from === null ? null : one.database).every(isCompared),
-    );
+    const isReplaced = (old: Proof): boolean => added.some(({ key, oid }) => key === old.key && oid === old.oid);
+    const proofs = [...before.proofs.filter((old) => !isReplaced(old)), ...added];
+    const isLocated = ({ key }: BypassedTable): boolean => key !== null && keys.includes(key);
+    const unproven = (one: BypassedTable): string[] =>
+      keys.filter((key) => !isProven({ ...one, key, oid: UNKNOWN_OID }, proofs));
+    const tables = before.tables.filter((one) => (isLocated(one) ? !isProven(one, proofs) : unproven(one).length > 0));
+    const uncompared = keys.filter((key) => !proofs.some((one) => one.key === key && one.oid === null));
+    const unseen = uncompared.length > 0 ? before.unseen : [];
     const last = lastOf(tables, before.last);
     const current = { count: last === null ? 0 : before.count, last, unseen, tables, proofs };
     writeState(this.#path, current);
     this.#current = current;
+    const missing = tables.filter((one) => !isLocated(one)).flatMap(unproven);
+    return [...new Set([...missing, ...(unseen.length > 0 ? uncompared : [])])];
   }
 
   /** Durably records unscanned WAL. Throws if the file cannot be written. */
@@ -189,7 +188,7 @@ function readState(directory: string): State {
   if (file?.listed?.count === count) return { ...file.listed, last, unseen };
   if (last === null) return { count, last, unseen, tables: [], proofs: [] };
   // An earlier version has recorded bypasses, and kept only the tables of the last one.
-  const common = { xid: last.xid, at: last.at, lsn: null };
+  const common = { key: null, oid: UNKNOWN_OID, xid: last.xid, at: last.at, lsn: null };
   const earlier = count > 1 ? [{ ...common, database: null, table: UNKNOWN_TABLES }] : [];
   const tables = [...earlier, ...last.tables.map((table) => ({ ...common, database: last.database, table }))];
   return { count, last, unseen, tables, proofs: [] };
@@ -198,6 +197,10 @@ function readState(directory: string): State {
 function writeState(path: string, { tables, proofs, ...bypasses }: State): void {
   replaceFile(path, JSON.stringify({ ...bypasses, listed: { count: bypasses.count, tables, proofs } }));
 }
+
+/** Whether data that has committed the log up to `committed` may predate a repair. Catch-up does not repeat repairs. */
+export const mayLackRepair = (directory: string, committed: number): boolean =>
+  readState(directory).proofs.some(({ index }) => committed <= index);
 
 /** Discards all recorded LSNs, because an adopted server may be an older copy, which would use them again. */
 export function forgetRepairs(directory: string): void {
@@ -212,7 +215,7 @@ export function forgetBypasses(directory: string): void {
   rmSync(join(directory, FILE), { force: true });
 }
 
-/** Replaces a damaged file of recorded bypasses with the record that any write may have bypassed the proxy. */
+/** Replaces the file of recorded bypasses with the record that any write may have bypassed the proxy. */
 export function assumeBypasses(directory: string, database: string): void {
   const unseen: UnscannedWal[] = [{ database, from: null, at: new Date().toISOString() }];
   replaceFile(join(directory, FILE), JSON.stringify({ ...NONE, unseen }));

@@ -4,6 +4,8 @@ import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import { parseGid } from '../commit/gid.ts';
 import { tableOf } from '../commit/core/reports.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
+import type { KnownDatabase } from '../replication/databases/known-databases.ts';
+import type { ChangedTables } from '../replication/decode/transaction-records.ts';
 import type { Blocker, ReplicaEvents } from '../replication/events.ts';
 import type { UnseenWal } from '../replication/slots/slots.ts';
 import type { PgError } from '../runtime/errors.ts';
@@ -11,7 +13,7 @@ import { faultPoint } from '../runtime/fault-points.ts';
 import type { RecordSource } from '../replication/apply/pieces.ts';
 import { formatLsn, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { BypassRecord } from './bypass-record.ts';
+import type { BypassLocation, BypassRecord } from './bypass-record.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
 import type { ClientCommits, CommitObserver } from './clients/client-commits.ts';
 import type { NodeEffect } from './core/types.ts';
@@ -289,15 +291,17 @@ export class LocalData implements ReplicaEvents {
     this.#options.node().step({ type: 'abort', gid, error: toReport(error) });
   }
 
-  bypass(database: string, xid: number, tables: readonly string[], end: Lsn): void {
+  bypass({ key, name: database }: KnownDatabase, xid: number, changed: ChangedTables, end: Lsn): void {
+    const tables = [...changed.values()];
     const write = { database, xid, tables, at: new Date().toISOString() };
-    if (!this.#options.earlyWrites.accept(write, end)) this.reportBypass(database, xid, tables, end);
+    if (!this.#options.earlyWrites.accept(write, end))
+      this.reportBypass(database, xid, tables, { key, oids: [...changed.keys()], end });
   }
 
   /** Raises the alarm for a write that bypassed the proxy, and that another node may lack. */
-  reportBypass(database: string, xid: number, relations: readonly string[], end?: Lsn): void {
+  reportBypass(database: string, xid: number, relations: readonly string[], location?: BypassLocation): void {
     const { bypasses, observer, log } = this.#options;
-    if (!bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() }, end)) return;
+    if (!bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() }, location)) return;
     observer.bypassed(database);
     log.error({ database, xid, relations }, 'a write bypassed the proxy: this node now differs from the others');
   }

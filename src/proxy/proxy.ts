@@ -298,7 +298,8 @@ export class Proxy {
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
     const dataParts = { ...jobParts, links: this.#links, replica: this.#replica };
     this.#comparing = createComparison(config, dataParts);
-    serveRepairs(config, { ...dataParts, bypasses: this.#bypasses, comparison: this.#comparing.comparison });
+    const { comparison } = this.#comparing;
+    serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
     this.#accessCheck = createAccessCheck(config, log);
     this.#maintenance = new Maintenance({
       config,

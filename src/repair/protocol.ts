@@ -13,8 +13,8 @@ export const TOO_LARGE =
 export interface Table {
   /** The name with its schema, quoted for SQL. */
   readonly name: string;
-  /** The unquoted name, under which the decoder reports a bypass. */
-  readonly decodedName: string;
+  /** The OID on the node that has described the table. */
+  readonly oid: number;
   /** A description that is equal on nodes with the same definition. */
   readonly definition: string;
   /** Changes when the table is replaced, truncated or rewritten on this node. */

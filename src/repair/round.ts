@@ -1,4 +1,5 @@
 import type { Proof } from '../cluster/bypassed-tables.ts';
+import { readCommitted } from '../comparison/verify/snapshot.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { literal } from '../runtime/sql-text.ts';
 import { MAX_BYTES, MAX_ROWS, sizeOf, TOO_LARGE, type Row, type Table, type TableChange } from './protocol.ts';
@@ -22,6 +23,8 @@ export class Round {
   readonly #lsn: string;
   readonly #changes = new Map<string, TableChange>();
   #running: number[] = [];
+  /** A log index at or after that of the snapshot. */
+  #index = 0;
   #hasAllTables = false;
   #rows = 0;
   #bytes = 0;
@@ -39,6 +42,7 @@ export class Round {
 
   /** Imports a snapshot, and describes the named tables in it. Null stands for all tables. */
   async open(snapshot: string, names: readonly string[] | null): Promise<Table[]> {
+    this.#index = (await readCommitted(this.#client)).highest;
     await this.#client.ask(`BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT ${literal(snapshot)}`);
     this.#running = (await this.#ask<{ xid: string }>(RUNNING, [])).map(({ xid }) => Number(xid));
     for (const { table } of await this.#ask<{ table: Table }>(TABLES, [names ?? [null]]))
@@ -78,9 +82,9 @@ export class Round {
   }
 
   /** Returns what this round proves if its tables are equal on all nodes. */
-  proofs(database: string): Proof[] {
-    const tables = this.#hasAllTables ? [null] : this.tables.map(({ decodedName }) => decodedName);
-    return tables.map((table) => ({ database, table, lsn: this.#lsn, running: this.#running }));
+  proofs(key: string): Proof[] {
+    const oids = this.#hasAllTables ? [null] : this.tables.map(({ oid }) => oid);
+    return oids.map((oid) => ({ key, oid, lsn: this.#lsn, running: this.#running, index: this.#index }));
   }
 
   /** Runs a query, and then releases its locks and discards its helper objects. */

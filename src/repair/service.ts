@@ -7,6 +7,7 @@ import type { ControlClient } from '../postgres/control-client.ts';
 import { errorCode } from '../postgres/errors.ts';
 import { REPAIR_WRITER } from '../replication/apply/process-kinds.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
+import { UNKNOWN_OID } from '../replication/decode/undecodable.ts';
 import { removeDurably } from '../runtime/durable-file.ts';
 import { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
@@ -28,6 +29,8 @@ export interface RepairNode {
   readonly databases: () => ReadonlyMap<string, string>;
   readonly dataNodes: () => readonly number[];
   readonly isMember: () => boolean;
+  /** Whether this node is receiving a copy of another node's data, or has a copy to install. */
+  readonly isRecloning: () => boolean;
   readonly bypasses: BypassRecord;
   readonly comparison: Pick<Comparison, 'forget'>;
   readonly log: Logger;
@@ -92,11 +95,17 @@ export class RepairService implements CommandService {
     apply: operation(z.object({ dryRun: z.boolean() }), ({ dryRun }) => this.#apply(dryRun)),
     /** Returns the tables of all databases for which a bypass is recorded. */
     bypassed: operation(z.null(), () => Promise.resolve(this.#node.bypasses.tables)),
-    /** Clears the alarms of the round's tables, which the command has found equal on the given nodes. */
-    equal: operation(z.array(z.int()), (nodes) => {
-      this.#clearAlarms(nodes);
-      return Promise.resolve(null);
+    /** Whether a recorded bypass may concern the table with this OID in the round's database. */
+    mayBeBypassed: operation(z.int(), (oid) => {
+      const { key } = required(this.#comparing, 'begin');
+      const { tables } = this.#node.bypasses;
+      return Promise.resolve(tables.some((one) => (one.key ?? key) === key && [oid, UNKNOWN_OID].includes(one.oid)));
     }),
+    /**
+     * Clears the alarms of the round's tables, which the command has found equal on the given nodes. Returns the
+     * databases in which all tables must still be compared.
+     */
+    equal: operation(z.array(z.int()), (nodes) => Promise.resolve(this.#clearAlarms(nodes))),
   };
 
   constructor(node: RepairNode) {
@@ -140,7 +149,9 @@ export class RepairService implements CommandService {
   }
 
   async #begin(database: string): Promise<readonly number[]> {
-    const { databases, bypasses, dataNodes } = this.#node;
+    const { databases, bypasses, dataNodes, isRecloning } = this.#node;
+    // The copy can predate the repair, and would bring the difference back after the alarms are cleared.
+    if (isRecloning()) throw new Error('a reclone is in progress: run the command again when it has finished');
     await this.#disconnect();
     const key = databases().get(database);
     if (key === undefined) throw new Error(`the cluster has no database "${database}"`);
@@ -185,11 +196,12 @@ export class RepairService implements CommandService {
     }
   }
 
-  #clearAlarms(nodes: readonly number[]): void {
-    const { database, key, round, unseen } = required(this.#comparing, 'begin');
+  #clearAlarms(nodes: readonly number[]): string[] {
+    const { key, round, unseen } = required(this.#comparing, 'begin');
     const { comparison, bypasses, dataNodes, databases } = this.#node;
     for (const { name } of round.tables) comparison.forget(key, name, nodes, round.startedAt);
-    if (!dataNodes().every((id) => nodes.includes(id))) return;
-    bypasses.clear(round.proofs(database), unseen, [...databases().keys()]);
+    if (!dataNodes().every((id) => nodes.includes(id))) return [];
+    const missing = bypasses.clear(round.proofs(key), unseen, [...databases().values()]);
+    return [...databases()].filter(([, one]) => missing.includes(one)).map(([name]) => name);
   }
 }

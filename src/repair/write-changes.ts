@@ -31,7 +31,19 @@ export async function writeChanges(client: ControlClient, changes: readonly Tabl
     written.push(current);
   }
   for (const change of written) await checkForeignKeys(client, change);
+  await checkSideEffects(client, changes);
   return written;
+}
+
+/** Throws if a user's function has written another table. That write would skip triggers, and stay on this node. */
+async function checkSideEffects(client: ControlClient, changes: readonly TableChange[]): Promise<void> {
+  const sql = 'SELECT name FROM multimaster.repair_written() name WHERE name <> ALL ($1)';
+  const { rows } = await client.ask<{ name: string }>(sql, [changes.map(({ table }) => table.name)]);
+  if (rows.length > 0)
+    throw new Error(
+      `a function of a constraint, domain, index or generated column would write to ${rows[0].name} on this node ` +
+        'alone: drop that object through a proxy for the repair, or reclone the node (docs/how-to/reclone.md)',
+    );
 }
 
 async function checkTable(client: ControlClient, table: Table): Promise<void> {

@@ -2,6 +2,8 @@ import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import type { KnownDatabase } from './databases/known-databases.ts';
+import type { ChangedTables } from './decode/transaction-records.ts';
 import type { UnseenWal } from './slots/slots.ts';
 
 /** The blocker of a replay: a backend whose transaction may be aborted, or another transaction of the cluster. */
@@ -36,7 +38,7 @@ export interface ReplicaEvents {
   /** A local transaction cannot be sent to the other nodes, and must be aborted. */
   undecodable(gid: Gid, error: PgError): void;
   /** The decoder found a write that bypassed the proxy, and whose commit record ends at `end`. */
-  bypass(name: string, xid: number, relations: readonly string[], end: Lsn): void;
+  bypass(database: KnownDatabase, xid: number, relations: ChangedTables, end: Lsn): void;
   /** WAL was lost before it was checked for writes that bypassed the proxy. Throws if the loss cannot be recorded. */
   unseen(name: string, wal: UnseenWal): void;
 

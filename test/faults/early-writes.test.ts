@@ -33,7 +33,7 @@ describe.skipIf(installedBin === undefined)('a manual copy from before a direct 
     await three.pgmm('join', ...member, ...three.options);
     await three.stopPostgres();
     execFileSync('rm', ['-r', three.postgresData, join(three.dataDir, 'reclone-request')]);
-    execFileSync('mv', [copy, three.postgresData]);
+    execFileSync('cp', ['-a', copy, three.postgresData]);
     await three.startPostgres();
     await three.pgmm('adopt', '--lost-log');
   });
@@ -48,5 +48,29 @@ describe.skipIf(installedBin === undefined)('a manual copy from before a direct 
     await startAll([three]);
     expect(await three.values('TABLE t')).toEqual([1]);
     await waitFor('the write is reported', () => readBypasses(one.dataDir).count > 0);
+  });
+
+  it('has no alarm after a repair, even after a crash', async () => {
+    const repair = (database: string, ...words: string[]): Promise<string> =>
+      one.pgmm('repair', '--from', '1', '--database', database, ...words);
+    const output = await repair('postgres', '--table', 'public.t');
+    expect(await three.values('TABLE t ORDER BY 1')).toEqual([1, 2]);
+    for (const [, database] of output.matchAll(/until database (\S+)/g)) await repair(database, '--all-tables');
+    await one.stopProxy('SIGKILL');
+    await startAll([one]);
+    for (const [at, machine] of [one, two, three].entries()) {
+      await machine.values(`INSERT INTO t VALUES (${at + 3})`);
+      expect(readBypasses(machine.dataDir)).toMatchObject({ count: 0, unseen: [] });
+    }
+  });
+
+  it('raises an alarm when it is adopted again, because it lacks the repair', async () => {
+    await three.stopProxy();
+    await three.stopPostgres();
+    execFileSync('rm', ['-r', three.postgresData]);
+    execFileSync('mv', [join(three.dir, 'copy'), three.postgresData]);
+    await three.startPostgres();
+    await three.pgmm('adopt');
+    expect(readBypasses(three.dataDir).unseen).toHaveLength(1);
   });
 });

@@ -17,6 +17,7 @@ import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const NODES = [1, 2, 3];
+const ADVANCE_SEQUENCE = /```sql([^`]*)/.exec(readFileSync('docs/how-to/repair.md', 'utf8'))![1];
 let cluster: TestCluster;
 let probe: WriteProbe;
 let faults: string;
@@ -125,9 +126,54 @@ describe('pgmm repair', () => {
     await run('CREATE TABLE orders (id serial PRIMARY KEY); INSERT INTO orders DEFAULT VALUES');
     await direct(2, 'INSERT INTO orders VALUES (2)');
     expect(await expectRepaired(2, 'orders')).toContain('warning: sequence public.orders_id_seq');
-    await run(`BEGIN; LOCK orders IN EXCLUSIVE MODE; SELECT setval('orders_id_seq', max(id)) FROM orders; COMMIT`, 3);
+    await run(ADVANCE_SEQUENCE, 3);
     for (const node of NODES) await run('INSERT INTO orders DEFAULT VALUES', node);
     await expectNoAlarm();
+  });
+
+  it("repeats no value of a deleted row after the manual's setval()", async () => {
+    const insert = async (node: number) =>
+      (await run('INSERT INTO orders DEFAULT VALUES RETURNING id', node))[0]['id'] as number;
+    for (const node of NODES) {
+      const last = await insert(3);
+      await run('DELETE FROM orders WHERE id > 2');
+      await run(ADVANCE_SEQUENCE, node);
+      for (const other of NODES) expect(await insert(other)).toBeGreaterThan(last);
+    }
+  });
+
+  it('keeps the alarm of a renamed table until that table is repaired', async () => {
+    await create('rotated');
+    await direct(2, 'DELETE FROM rotated');
+    await run('ALTER TABLE rotated RENAME TO archived; CREATE TABLE rotated ()', 2);
+    expect(await repair(1, ['rotated'])).toContain('node 2 still records a bypass');
+    await expectRepaired(1, 'archived');
+    await expectNoAlarm();
+  });
+
+  it("refuses to commit what a constraint's function writes to another table", async () => {
+    await create('audited');
+    await direct(2, 'DELETE FROM audited');
+    await run(`CREATE TABLE audit (v int);
+      CREATE FUNCTION audit(v int) RETURNS boolean LANGUAGE sql AS 'INSERT INTO public.audit VALUES (v) RETURNING true';
+      ALTER TABLE audited ADD CONSTRAINT writes CHECK (audit(v)) NOT VALID`);
+    await expect(repair(1, ['audited'])).rejects.toThrow('would write to public.audit on');
+    await expectRows('audit', []);
+    await run('ALTER TABLE audited DROP CONSTRAINT writes');
+    await expectRepaired(1, 'audited');
+  });
+
+  it('appears in a change stream as DELETE and INSERT', async () => {
+    const asSuperuser = (sql: string) => queryOnce(cluster.node(2).uri.replace(cluster.role, 'postgres'), sql);
+    await create('streamed');
+    await asSuperuser('CREATE PUBLICATION feed FOR TABLE streamed');
+    await direct(2, 'UPDATE streamed SET v = 9 WHERE id = 1');
+    await asSuperuser(`SELECT pg_create_logical_replication_slot('feed', 'pgoutput')`);
+    await expectRepaired(1, 'streamed');
+    const messages = await asSuperuser(`SELECT chr(get_byte(data, 0)) AS type
+      FROM pg_logical_slot_get_binary_changes('feed', NULL, NULL, 'proto_version', '1', 'publication_names', 'feed')`);
+    await asSuperuser(`SELECT pg_drop_replication_slot('feed')`);
+    expect(messages.map(({ type }) => type as string).filter((type) => type !== 'R')).toEqual(['B', 'D', 'I', 'C']);
   });
 
   it('counts duplicates, and handles partitions, inheritance and tables without columns', async () => {
@@ -244,6 +290,21 @@ describe('pgmm repair', () => {
       () => run(sql),
       () => expectRows(table, rows),
     );
+  });
+
+  it.each([
+    ['thinned', 'DELETE FROM thinned WHERE v = 1', ['(2)']],
+    ['packed', 'VACUUM FULL packed', ['(1)', '(2)']],
+    ['scaled', 'ALTER TABLE scaled ALTER v TYPE int USING v * 10', ['(10)', '(20)']],
+  ])('follows a commit after the comparison of a table without a key: %s', async (table, sql, rows) => {
+    await run(`CREATE TABLE ${table} (v int); INSERT INTO ${table} VALUES (1), (2)`);
+    await direct(3, `UPDATE ${table} SET v = 1`);
+    await repairAround(
+      table,
+      () => run(sql),
+      async () => expect(await rowsOn(1, table)).toEqual(rows),
+    );
+    await expectRows(table, rows);
   });
 
   it('causes no error and loses no write while all nodes write the tables', async () => {

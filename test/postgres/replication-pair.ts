@@ -183,7 +183,7 @@ export class ReplicationPair {
           spool.append(gid, checksumRecord(gid, checksum));
           this.#onPrepared(gid, spool.complete(gid));
         },
-        bypass: (_xid, relations) => this.bypasses.push([...relations].sort()),
+        bypass: (_xid, relations) => this.bypasses.push([...relations.values()].sort()),
         closed: () => undefined,
       },
     });

@@ -65,8 +65,10 @@ async function runRound(repair: Repair): Promise<boolean> {
   }
   if (differing.size === 0) {
     const ids = members.map(({ id }) => id);
-    if (!dryRun) await Promise.all(members.map(({ ask }) => ask('equal', ids)));
+    const uncompared = dryRun ? [] : await Promise.all(members.map(({ ask }) => ask('equal', ids)));
     print(`the rows are equal on ${ids.length === 1 ? 'node' : 'nodes'} ${ids.join(', ')}`);
+    for (const name of new Set(uncompared.flat()))
+      print(`an alarm remains until database ${name} is repaired with --all-tables: try that with --dry-run first`);
     return true;
   }
   // Try the later nodes first, so that their refusal does not come after the first node's commit.
@@ -109,9 +111,9 @@ function findUnmatched(tables: readonly Table[], others: readonly Table[]): Tabl
 }
 
 /** Refuses to copy a bypass that an absent node lacks. That node could not replay later changes of the rows. */
-async function checkAbsent({ source, absent, database }: Repair, { name, decodedName }: Table): Promise<void> {
+async function checkAbsent({ source, absent }: Repair, { name, oid }: Table): Promise<void> {
   if (absent.size === 0) return;
-  if ((await source.ask('bypassed', null)).some((one) => one.database === database && one.table === decodedName))
+  if (await source.ask('mayBeBypassed', oid))
     throw new Error(
       `a write to ${name} bypassed the proxy of node ${source.id}, and can be copied only to all nodes: ` +
         `bring back or remove node ${[...absent.keys()].join(' and node ')} first`,

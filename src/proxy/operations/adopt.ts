@@ -1,10 +1,11 @@
 import { join } from 'node:path';
 import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
-import { forgetBypasses, forgetRepairs } from '../../cluster/bypass-record.ts';
+import { assumeBypasses, forgetBypasses, forgetRepairs, mayLackRepair } from '../../cluster/bypass-record.ts';
 import { recordAdoption } from '../../cluster/early-writes.ts';
 import { IdentityFile, validatePostgres, newIdentity, type Identity } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
+import { firstDatabase } from '../../config/databases.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { nodeDisk } from '../../consensus/disk.ts';
 import { copyName } from '../../reclone/logical-copy/names.ts';
@@ -148,6 +149,7 @@ async function dataAfterLostLog(config: Config, from: number, before: Identity |
 async function adoptServer(config: Config, identity: Identity, server: ServerData, copy: Copy): Promise<void> {
   const from = server.node;
   const sequences = await ownSequences(config);
+  const mayDiffer = copy === 'manual' && mayLackRepair(config.dataDir, server.committed);
   if (from !== config.node) {
     await rollBackCopiedTransactions(config, from);
     await sequences.restore();
@@ -155,7 +157,8 @@ async function adoptServer(config: Config, identity: Identity, server: ServerDat
     forgetSlots(config.dataDir);
   }
   recordAdoption(config.dataDir, server.committed, copy === 'manual' && from === config.node ? 'own' : copy);
-  forgetRepairs(config.dataDir);
+  if (mayDiffer) assumeBypasses(config.dataDir, firstDatabase(config));
+  else forgetRepairs(config.dataDir);
   await inDatabase(config, config.databases[0], async (client) => {
     await client.ask('BEGIN');
     await client.ask('SET LOCAL session_replication_role = replica');

@@ -28,8 +28,8 @@ import {
   type StreamStore,
 } from './streamed-transactions.ts';
 import type { Subtransactions } from './subtransactions.ts';
-import { isDdl, TransactionRecords } from './transaction-records.ts';
-import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
+import { isDdl, TransactionRecords, type ChangedTables } from './transaction-records.ts';
+import { isCausedByChanges, UNKNOWN_OID, UNKNOWN_TABLES } from './undecodable.ts';
 import { Walsender, type WalsenderOptions } from './walsender.ts';
 
 interface DecoderHandlers {
@@ -70,7 +70,7 @@ interface DecoderHandlers {
    */
   prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
   /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy, and committed at `end`. */
-  bypass(xid: number, relations: readonly string[], end: Lsn): void;
+  bypass(xid: number, relations: ChangedTables, end: Lsn): void;
   /** The transaction has text without an exact UTF-8 equivalent, which postgres/encoding/codec.ts has escaped. */
   escapes(gid: Gid): void;
   /**
@@ -149,7 +149,7 @@ export class Decoder {
    * The transactions that were prepared outside the proxy and have not ended yet, each with the tables that it changed.
    * max_prepared_transactions bounds the size of this map.
    */
-  readonly #externalPrepared = new Map<string, ReadonlySet<string>>();
+  readonly #externalPrepared = new Map<string, ChangedTables>();
   readonly #streamed: StreamedTransactions;
   /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
@@ -270,9 +270,9 @@ export class Decoder {
 
   #skip(xid: number, end: Lsn, error: PgError): void {
     const { handlers } = this.#options;
-    const changed = new Set([...this.#records.end(), UNKNOWN_TABLES]);
+    const changed = new Map(this.#records.end()).set(UNKNOWN_OID, UNKNOWN_TABLES);
     handlers.undecodable(error, xid, this.#gid);
-    if (this.#plain?.hasOrigin === false) handlers.bypass(xid, [...changed], end);
+    if (this.#plain?.hasOrigin === false) handlers.bypass(xid, changed, end);
     if (this.#externalGid !== undefined) this.#externalPrepared.set(this.#externalGid, changed);
     this.#current = this.#gid = this.#plain = this.#externalGid = undefined;
     this.#advance(end);
@@ -496,7 +496,7 @@ export class Decoder {
     this.#options.streams.release(streamed.name);
     // After a crash, an unprepared transaction from before a change of the secret can be decoded again.
     if (isBeforeExpiry(time, streamed.secretRetiredAt)) return;
-    if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed], end);
+    if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, changed, end);
   }
 
   /** Counts decoded bytes, and calls `handlers.decoding` at intervals. Returns whether it made that call. */
@@ -557,7 +557,7 @@ export class Decoder {
     const changed = this.#externalPrepared.get(gid);
     if (changed === undefined) return;
     this.#externalPrepared.delete(gid);
-    if (committed) this.#options.handlers.bypass(xid, [...changed], end);
+    if (committed) this.#options.handlers.bypass(xid, changed, end);
   }
 
   #onCommit(end: Lsn): void {
@@ -565,7 +565,7 @@ export class Decoder {
     this.#plain = this.#current = undefined;
     if (plain === undefined) return;
     const changed = this.#records.end();
-    if (!plain.hasOrigin && changed.size > 0) this.#options.handlers.bypass(plain.xid, [...changed], end);
+    if (!plain.hasOrigin && changed.size > 0) this.#options.handlers.bypass(plain.xid, changed, end);
   }
 
   #onLogicalMessage(bytes: Buffer, at: number, end: number): void {

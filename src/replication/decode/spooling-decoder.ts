@@ -107,7 +107,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         spool.append(gid, checksumRecord(gid, checksum));
         own.onDecoded(gid, key, spool.complete(gid));
       },
-      bypass: (xid, relations, end) => events.bypass(connection.database, xid, relations, end),
+      bypass: (xid, relations, end) => events.bypass({ key, name: connection.database }, xid, relations, end),
       ...refusals(options),
       closed,
     },

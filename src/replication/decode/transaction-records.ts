@@ -53,6 +53,9 @@ const CHUNK = 64 * 1024;
 /** The initial size in bytes of a transaction's buffer. */
 const INITIAL_SIZE = 1024;
 
+/** The names of the tables that a transaction has changed, by OID. */
+export type ChangedTables = ReadonlyMap<number, string>;
+
 /** A position in a transaction's records, to which `rewindTo` can return. */
 export interface RecordsMark {
   readonly checksum: Checksum;
@@ -72,8 +75,8 @@ export class TransactionRecords {
    * are being collected.
    */
   #described: Set<number> | undefined;
-  /** Names of the tables that the transaction has changed. */
-  #changed = new Set<string>();
+  /** Names of the tables that the transaction has changed, by OID. */
+  #changed = new Map<number, string>();
   /** The relation of the last change. Caching it saves lookups, because consecutive changes often affect one table. */
   #lastRelation: number | undefined;
   #notifications: Buffer[] = [];
@@ -108,7 +111,7 @@ export class TransactionRecords {
   /** Begins a transaction. Its records are collected only if it is `wanted`; its changed tables are always tracked. */
   begin(wanted: boolean): void {
     this.#described = wanted ? new Set() : undefined;
-    this.#changed = new Set();
+    this.#changed = new Map();
     this.#lastRelation = undefined;
     this.#notifications = [];
     this.#changesLargeObjects = false;
@@ -165,7 +168,7 @@ export class TransactionRecords {
     this.#emitted = Math.min(checksum.bytes, this.#emitted);
     this.#checksum = checksum;
     this.#count = checksum.records;
-    this.#changed = new Set([...this.#changed].slice(0, changed));
+    this.#changed = new Map([...this.#changed].slice(0, changed));
     this.#notifications.length = notifications;
     // The discarded records may include RELATION messages, so all relations must be described again.
     this.#described?.clear();
@@ -196,11 +199,11 @@ export class TransactionRecords {
    * Valid until the next `begin`.
    */
   get mayChangeRoles(): boolean {
-    return this.#namesRoles || this.#changed.has(`${OWN_SCHEMA}.replayed_statement`);
+    return this.#namesRoles || [...this.#changed.values()].includes(`${OWN_SCHEMA}.replayed_statement`);
   }
 
-  /** Emits the remaining records, and returns the names of the changed tables. */
-  end(): ReadonlySet<string> {
+  /** Emits the remaining records, and returns the changed tables. */
+  end(): ChangedTables {
     this.#flush();
     this.#copier = undefined;
     this.#described = undefined;
@@ -284,7 +287,7 @@ export class TransactionRecords {
     const relation = this.#relations.get(id);
     if (relation === undefined) throw new Error(`pgoutput did not describe relation ${id}`);
     if (relation.own) return false;
-    this.#changed.add(relation.name);
+    this.#changed.set(id, relation.name);
     if (this.#described !== undefined && !this.#described.has(id)) {
       this.#described.add(id);
       this.#record(relation.bytes, 0, relation.bytes.length);

@@ -14,6 +14,8 @@ export const isCausedByChanges = ({ sqlstate, severity }: PgError): boolean =>
 
 /** The placeholder for the table names in a bypass report, if the bypassing transaction could not be decoded. */
 export const UNKNOWN_TABLES = '(tables that could not be decoded)';
+/** The OID that stands for UNKNOWN_TABLES. No table has it. */
+export const UNKNOWN_OID = 0;
 
 /**
  * The size in bytes of the longest change that is replicated. PostgreSQL can decode a slightly longer one, but the

@@ -12,14 +12,15 @@ describe('clearing recorded bypasses', () => {
   afterEach(() => removeTempDir(root));
   const open = () => new BypassRecord(root, pino({ level: 'silent' }));
   const bypass = (...tables: string[]) => ({ database: 'app', xid: 7, tables, at: '2026-01-02T03:04:05.678Z' });
-  const proof = (table: string | null, database = 'app') => ({ database, table, lsn: '0/20', running: [] });
-  const [EARLIER, LATER] = [parseLsn('0/20'), parseLsn('0/21')];
+  const [T, U] = [1, 2];
+  const proof = (oid: number | null, key = 'app') => ({ key, oid, lsn: '0/20', running: [], index: 5 });
+  const [EARLIER, LATER] = ['0/20', '0/21'].map((end) => ({ key: 'app', oids: [T], end: parseLsn(end) }));
 
   it.each([
-    ['another table', proof('u'), EARLIER],
-    ['another database', proof('t', 'other'), EARLIER],
-    ['an earlier snapshot', proof('t'), LATER],
-    ['a snapshot that did not show the commit', { ...proof('t'), running: [7] }, EARLIER],
+    ['another table', proof(U), EARLIER],
+    ['another database', proof(T, 'other'), EARLIER],
+    ['an earlier snapshot', proof(T), LATER],
+    ['a snapshot that did not show the commit', { ...proof(T), running: [7] }, EARLIER],
   ])('ignores a proof for %s', (_, one, end) => {
     open().add(bypass('t'), end);
     open().clear([one], [], ['app', 'other']);
@@ -28,18 +29,29 @@ describe('clearing recorded bypasses', () => {
 
   it('ignores a repaired bypass that is decoded again, unless the server was adopted since', () => {
     open().add(bypass('t'), EARLIER);
-    open().clear([proof('t')], [], ['app']);
+    open().clear([proof(T)], [], ['app']);
     expect(open().add(bypass('t'), EARLIER)).toBe(false);
     expect(open().isEmpty).toBe(true);
     forgetRepairs(root);
     expect(open().add(bypass('t'), EARLIER)).toBe(true);
   });
 
+  it.each([
+    ['table', 'app', U],
+    ['database', 'new', T],
+  ])('keeps a bypass if another %s has taken over the name', (_, key, oid) => {
+    open().add(bypass('t'), EARLIER);
+    open().add(bypass('t'), { ...EARLIER, key, oids: [oid] });
+    open().clear([proof(oid, key)], [], ['app', 'new']);
+    expect(open().tables).toMatchObject([{ key: 'app', oid: T }]);
+  });
+
   it('needs all tables of the database if too many were bypassed to list', () => {
     const tables = Array.from({ length: 101 }, (_, n) => `t${n}`);
-    open().add(bypass(...tables), EARLIER);
+    const oids = tables.map((_, n) => n + 1);
+    open().add(bypass(...tables), { ...EARLIER, oids });
     open().clear(
-      tables.map((table) => proof(table)),
+      oids.map((oid) => proof(oid)),
       [],
       ['app'],
     );

@@ -111,7 +111,7 @@ describe('records', () => {
       handed.length = 0;
       records.begin(wanted);
       add(...messages);
-      const changed = [...records.end()];
+      const changed = [...records.end().values()];
       return { messages: [...new RecordReader().push(Buffer.concat(handed))], changed };
     };
     const row = m.insert(1, ['1']);

@@ -38,7 +38,7 @@ BEGIN
   END IF;
   RETURN json_build_object(
     'name', relation::text,
-    'decodedName', concat(n.nspname, '.', c.relname),
+    'oid', c.oid::bigint,
     'definition', multimaster.describe_relation(relation),
     'storage', concat_ws(' ', c.oid, c.relfilenode, c.relnatts),
     'firesOnReplay', EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
@@ -101,6 +101,15 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('DROP VIEW %s', view)), pg_advisory_unlock_all();
   RETURN answer;
 END
+$function$;
+
+-- Returns the replicated tables that this transaction has locked in order to write their rows.
+CREATE OR REPLACE FUNCTION multimaster.repair_written() RETURNS SETOF text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT c.oid::regclass::text
+  FROM pg_locks l JOIN pg_class c ON c.oid = l.relation JOIN pg_namespace n ON n.oid = c.relnamespace
+  WHERE l.pid = pg_backend_pid() AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
+    AND c.relkind = 'r' AND c.relpersistence = 'p' AND {{is_user_schema}}
 $function$;
 
 -- Returns the foreign keys from and to a table, as ForeignKey of repair/foreign-keys.ts. A partition's keys are
