@@ -63,10 +63,11 @@ function contentFixes(differences: readonly Difference[], playground?: string): 
 /** Returns one `pgmm repair` command for each version of a table. */
 function repairFixes({ database, table, nodes }: Difference, playground?: string): string[] {
   if (database === undefined || table === undefined) return [];
+  const sudo = playground === undefined ? 'sudo ' : '';
   return groupAlike([{ nodes }]).map((group) => {
     const id = idOf(group[0]);
     const words = `repair --database ${shellWord(database)} --table ${shellWord(table)} --from ${id}`;
-    return `to keep ${table} as on ${listed(group)}, run: ${commandText(words, configOf(id, playground))}`;
+    return `to keep ${table} as on ${listed(group)}, run: ${sudo}${commandText(words, configOf(id, playground))}`;
   });
 }
 

@@ -34,7 +34,7 @@ describe('the fix that verify suggests', () => {
   const table = { ...differing('data', 'a', 'b', 'b'), database: 'my app', table: 'public."T"' };
 
   it('is one repair for each version of a table', () => {
-    const repair = `pgmm repair --database 'my app' --table 'public."T"' --from`;
+    const repair = `sudo pgmm repair --database 'my app' --table 'public."T"' --from`;
     expect(fixesFor([table]).slice(1, 3)).toEqual([
       `to keep public."T" as on node 1, run: ${repair} 1`,
       `to keep public."T" as on node 2, node 3, run: ${repair} 2`,
