@@ -1,4 +1,4 @@
-import { FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
+import { caselessName, FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
 import type { Column, GeneralSchema, Key, Relation, Routine, Trigger, Uses, ValueKind } from '../sql/scopes/schema.ts';
 import type { Expression } from './model/expression.ts';
 import type { Definitions, FunctionDefinition } from './model/objects.ts';
@@ -8,13 +8,22 @@ import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
 const BUILTIN_TYPES: GeneralSchema['types'] = [
   [16, 'bool', 'boolean'],
+  [17, 'bytea', 'bytea'],
   [20, 'int8', 'integer'],
   [21, 'int2', 'integer'],
   [23, 'int4', 'integer'],
   [25, 'text', 'text'],
+  [869, 'inet', 'inet'],
+  [1042, 'bpchar', 'char'],
   [1043, 'varchar', 'text'],
+  [1082, 'date', 'date'],
+  [1114, 'timestamp', 'timestamp'],
+  [1184, 'timestamptz', 'timestamptz'],
+  [1700, 'numeric', 'numeric'],
   [2950, 'uuid', 'uuid'],
 ];
+
+const SET_CONFIG = 2078;
 
 const RELATION_KINDS: Partial<Record<string, Relation['kind']>> = { r: 'table', p: 'partitioned', v: 'view' };
 
@@ -64,14 +73,25 @@ const namesOf = (relation: RelationDefinition | undefined, numbers: readonly num
 const columnsIn = (relation: RelationDefinition, { columns = [] }: Partial<Expression> = {}): string[] =>
   columns.includes(0) ? relation.columns.map(({ name }) => name) : namesOf(relation, columns);
 
+/** Returns the column or pseudo-column at a position of an index. Returns none for an expression of another form. */
+function keyColumnAt(relation: RelationDefinition, { numbers, caseless }: KeyDefinition, at: number): string[] {
+  if (numbers[at] !== 0) return namesOf(relation, [numbers[at]]);
+  const number = caseless[numbers.slice(0, at).filter((one) => one === 0).length];
+  return relation.columns
+    .filter((column) => column.number === number && column.isDeterministic)
+    .map(({ name }) => caselessName(name))
+    .filter((name) => !relation.columns.some((column) => column.name === name));
+}
+
 function keyOf(relation: RelationDefinition, key: KeyDefinition): Key {
   const { name, numbers, equal, expression, isUnique, isValid, nullsAreEqual, isDeferrable } = key;
   const isReferable = isUnique && expression === undefined;
+  const columns = equal.flatMap((at) => keyColumnAt(relation, key, at));
   return {
     name,
-    columns: namesOf(relation, equal),
+    columns,
     inputs: [...new Set([...namesOf(relation, numbers), ...columnsIn(relation, expression)])],
-    isExact: isReferable && isValid && equal.length === numbers.length,
+    isExact: isUnique && !key.isPartial && isValid && columns.length === numbers.length,
     isReferable,
     nullsAreEqual,
     isDeferrable,
@@ -111,7 +131,7 @@ export class LockSchemaBuilder {
   relation(oid: number): Relation | null {
     const { relations, schemas, functions } = this.#definitions;
     const relation = relations.get(oid);
-    const schema = relation && schemas.get(relation.schema)?.name;
+    const schema = relation && schemas.get(relation.schema);
     if (relation === undefined || schema === undefined) return null;
     const { name, hasRowSecurity, lockers, inserters, parents, partitionKey } = relation;
     const triggers = relation.triggers.filter(
@@ -132,7 +152,8 @@ export class LockSchemaBuilder {
     const isOpaque = relation.rules !== undefined || resolved.length < foreignKeys.length;
     return {
       oid,
-      schema,
+      schema: schema.name,
+      schemaUsers: schema.users,
       name,
       kind: isOpaque ? 'opaque' : (RELATION_KINDS[relation.kind] ?? 'opaque'),
       hasRowSecurity,
@@ -153,11 +174,16 @@ export class LockSchemaBuilder {
   routine(oid: number): Routine | null {
     const routine = this.#definitions.functions.get(oid);
     if (routine === undefined || this.#harmlessName(oid) !== undefined) return null;
-    const { schema, name, takesRow } = routine;
+    const { schema, name, takesRow, parameters, settings, definer } = routine;
+    const setting = (wanted: string): string | undefined =>
+      settings.find((one) => one.startsWith(`${wanted}=`))?.slice(wanted.length + 1);
+    const setsRole = (setting('role') ?? setting('session_authorization')) !== undefined;
+    const runsAs = setsRole ? 'unknown' : (definer ?? undefined);
+    const head = { oid, schema, name, takesRow, parameters, searchPath: setting('search_path'), runsAs } as const;
     const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
-    if (body.length > MAX_PARSED) return { oid, schema, name, takesRow, language: '', body: '' };
+    if (body.length > MAX_PARSED) return { ...head, language: '', body: '' };
     const language = routine.support.length > 0 ? 'sql' : routine.language;
-    return { oid, schema, name, takesRow, language, body, uses: this.#uses(expressionsOf(routine)) };
+    return { ...head, language, body, uses: this.#uses(expressionsOf(routine)) };
   }
 
   /** Returns the name of a function if it is known to lock no row. The name is empty for the proxy's own functions. */
@@ -180,7 +206,8 @@ export class LockSchemaBuilder {
     const kind = column.isDeterministic ? this.#kindOf(column.type, false) : undefined;
     if (column.isIdentity) return { name, kind, default: 'fresh' };
     const expression = column.expression ?? this.#definitions.types.get(column.type)?.default;
-    if (expression === undefined) return { name, kind };
+    const scale = this.#scaleOf(kind, column.type, column.typmod);
+    if (expression === undefined) return { name, kind, scale };
     const called = expression.functions
       .map((oid) => this.#harmlessName(oid) ?? '')
       .filter((one) => !PRESERVES_UNIQUENESS.test(one));
@@ -188,6 +215,7 @@ export class LockSchemaBuilder {
     return {
       name,
       kind,
+      scale,
       default: isFresh ? 'fresh' : 'unknown',
       defaultUses: isFresh ? undefined : this.#uses([expression]),
       generatedFrom: column.isGenerated ? columnsIn(relation, expression) : undefined,
@@ -211,14 +239,25 @@ export class LockSchemaBuilder {
     const type = this.#definitions.types.get(oid);
     if (type === undefined) return BUILTIN_TYPES.find((builtin) => builtin[0] === oid)?.[2];
     if (isCast && type.altersValues) return undefined;
+    if (type.isCitext) return 'caseless';
     return type.isEnum ? 'text' : this.#kindOf(type.base, isCast);
+  }
+
+  #scaleOf(kind: ValueKind | undefined, oid: number, typmod: number): number | undefined {
+    const domain = this.#definitions.types.get(oid);
+    if (typmod < 0) return domain && this.#scaleOf(kind, domain.base, domain.typmod);
+    // After an offset of 4, the low 11 bits of a numeric's modifier are its scale, which may be negative.
+    if (kind === 'numeric') return ((typmod - 4) << 21) >> 21;
+    return kind === 'timestamp' || kind === 'timestamptz' ? typmod : undefined;
   }
 
   #uses(expressions: Expressions): Uses | undefined {
     const functions = [...new Set(functionsIn(expressions))].filter((oid) => this.#harmlessName(oid) === undefined);
     const relations = [...new Set(expressions.flatMap((one) => one?.relations ?? []))];
-    if (functions.length + relations.length === 0) return undefined;
+    const setsConfig = functionsIn(expressions).includes(SET_CONFIG);
+    if (functions.length + relations.length === 0 && !setsConfig) return undefined;
     return {
+      setsConfig,
       functions,
       relations,
       locksRows: expressions.some((one) => one?.locksRows),

@@ -267,6 +267,7 @@ export class Context implements ContextParts {
    * - `words`: the hashed words of the text, for side-effect analysis. Omitting them rules out the fast path.
    */
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
+    this.transaction.searchPath.willRun();
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
     this.#recordLocks(mayLock);
   }
@@ -276,6 +277,7 @@ export class Context implements ContextParts {
    * the portal. The parameters are those of `willRun`.
    */
   willBind(mayLock: boolean, isSet: boolean, words: WordHashes | undefined): void {
+    this.transaction.searchPath.willRun();
     if (!isSet) this.transaction.fastPath.add(this.classifier.sideEffects, words);
     this.#recordLocks(mayLock);
   }
@@ -313,6 +315,7 @@ export class Context implements ContextParts {
   /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. */
   savepoint(): void {
     this.transaction.mark('savepoints');
+    this.transaction.searchPath.discard();
     this.advisoryIfUsed?.rolledBackToSavepoint();
   }
 

@@ -7,6 +7,7 @@ import { FastPath } from './commit/fast-path.ts';
 import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts';
 import { SchemaChanges } from './features/ddl-state.ts';
 import { TransactionLease } from './features/lease-state.ts';
+import { CachedSearchPath } from './features/search-path-state.ts';
 import { SequenceFetch } from './features/sequence-state.ts';
 
 /** Facts that stay true until the transaction ends, even after ROLLBACK TO SAVEPOINT. */
@@ -60,6 +61,7 @@ export class Transaction {
   readonly advisory = new TransactionLocks();
   readonly sequenceFetch = new SequenceFetch();
   readonly fastPath = new FastPath();
+  readonly searchPath = new CachedSearchPath();
   #marks: Set<Mark> | undefined;
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;
@@ -111,7 +113,11 @@ export class Transaction {
   /** True if this object must be replaced as soon as the transaction ends, rather than when the next one begins. */
   get needsCleanup(): boolean {
     return (
-      this.#hasTableLockPriority || this.lease.isUsed || this.isMarked('gid revealed') || this.isMarked('read only')
+      this.#hasTableLockPriority ||
+      this.lease.isUsed ||
+      this.searchPath.isCached ||
+      this.isMarked('gid revealed') ||
+      this.isMarked('read only')
     );
   }
 

@@ -74,6 +74,34 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(await c.rows('SELECT sum(n) FROM account')).toEqual([['4']]);
   });
 
+  it('follows search_path to the table of a tenant', async () => {
+    await c.on(
+      1,
+      ...['a', 'b'].map((name) => `CREATE SCHEMA ${name} CREATE TABLE invoice (id int PRIMARY KEY)`),
+      `CREATE FUNCTION enter(text) RETURNS text LANGUAGE sql AS $$SELECT set_config('search_path', $1, true)$$`,
+    );
+    const [write, inA, inB] = ['INSERT INTO invoice VALUES (1)', 'SET search_path = a', 'SET search_path = b'];
+    const other = { text: 'INSERT INTO invoice VALUES ($1)', values: [2] };
+    const holder = await begun(1, inA, write);
+    // With an outdated or unknown path, the last INSERT would wait for the holder until its timeout.
+    for (const steps of [
+      [inB],
+      [inA, other, 'SET LOCAL search_path = b, a'],
+      [inA, other, { text: `SELECT set_config('search_path', $1, true)`, values: ['b'] }],
+      [inA, other, `SELECT public.enter('b')`],
+      [inB, 'SAVEPOINT s', inA, other, 'ROLLBACK TO s'],
+      [inB, 'COMMIT', 'BEGIN', inA, other, 'ROLLBACK AND CHAIN'],
+      [inB, 'COMMIT', `BEGIN; ${inA}; SAVEPOINT s; INSERT INTO invoice VALUES (2); ROLLBACK; BEGIN`],
+    ])
+      for (const last of [write, { ...other, values: [1] }])
+        await begun(2, `SET lock_timeout = '3s'`, ...steps, last, 'ROLLBACK');
+    const same = await begun(2, inB, other, inA);
+    const waiting = endOf(same.query(write));
+    await waitsLong(2, same);
+    await holder.query('COMMIT');
+    expect(await waiting).toBe('23505');
+  });
+
   it('gives a row to one waiter at a time, and shows for whom each waits', async () => {
     const [first, second, third] = [await begun(1, increment(1)), await begun(2), await begun(3)];
     const waiting = [second.query(increment(1))];

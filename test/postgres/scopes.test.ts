@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { Classifier } from '../../src/sql/classifier.ts';
@@ -14,35 +14,12 @@ import type { LockSchemaChanges } from '../../src/sql/scopes/schema.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 import { loadModel, PlainCopy } from '../support/schema-model.ts';
+import { attempt, bindOf, hex, int32s, shown } from '../support/scopes.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import { CASES, MULTIPLIED, SCHEMA } from './scopes-cases.ts';
 
 const UTF8: LexicalSettings = { encoding: 'UTF8', standardStrings: true };
 const PAIRS = 800;
-
-const shown = ({ table, mode, index, equalities, isExact, policy, isOptional, isDeferred }: Scope): string =>
-  [
-    table === '' || isExact ? table : `~${table}`,
-    index === undefined ? mode : `${mode}(${index})`,
-    ...equalities.map(([column, values]) => `${column}=${values.join()}`),
-    policy,
-    isOptional && 'optional',
-    isDeferred && 'deferred',
-  ]
-    .filter(Boolean)
-    .join(' ');
-
-const hex = (digits: string): Buffer => Buffer.from(digits, 'hex');
-const int32s = (...numbers: number[]): Buffer =>
-  hex(numbers.map((one) => (one >>> 0).toString(16).padStart(8, '0')).join(''));
-
-/** A Bind message with one parameter, which is binary if it is a Buffer. */
-function bindOf(value: string | Buffer | null): Buffer {
-  const bytes = Buffer.from(value ?? '');
-  const head = hex(`00000001000${Buffer.isBuffer(value) ? 1 : 0}0001`);
-  const body = Buffer.concat([head, int32s(value === null ? -1 : bytes.length), bytes, hex('0000')]);
-  return Buffer.concat([Buffer.from('B'), int32s(body.length + 4), body]);
-}
 
 const onRowsOf = (table: string): string[] =>
   ['id = #', `id IN (#, '0#')`, 'n = #', 'id = # OR n = #'].flatMap((condition) => [
@@ -83,17 +60,6 @@ const pairs = fc.constantFrom(...FAMILIES).chain((groups) => {
     .map(([sql, numbers]) => numbers.reduce((text, number) => text.replace('#', String(number)), sql));
   return fc.tuple(statement, statement);
 });
-
-async function attempt(client: pg.Client, sql: string): Promise<'done' | 'blocked' | 'violation'> {
-  try {
-    await client.query(`BEGIN; SET LOCAL lock_timeout = 1; ${sql}`);
-    return 'done';
-  } catch (error) {
-    if (error instanceof pg.DatabaseError && error.code === '55P03') return 'blocked';
-    if (error instanceof pg.DatabaseError && error.code?.startsWith('23') === true) return 'violation';
-    throw error;
-  }
-}
 
 describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;

@@ -42,5 +42,19 @@ export function readExpression(tree: string | null): Expression | undefined {
   };
 }
 
+/** Matches lower() or upper(), which have the OIDs 870 and 871, of a column or of its binary-compatible cast. */
+const CASE_OF_COLUMN = /^\{FUNCEXPR :funcid 87[01] [^{]*(?:\{RELABELTYPE :arg )?\{VAR :varno 1 :varattno (\d+) [^{]*$/;
+
+/** For each expression in a stored list, returns the number of the column whose lower() or upper() it is, or else 0. */
+export function caselessColumnsIn(trees: string): number[] {
+  const columns: number[] = [];
+  let [depth, start] = [0, 0];
+  for (const { 0: token, index } of trees.matchAll(/\\.|[{}]/g)) {
+    if (token === '{' && depth++ === 0) start = index;
+    if (token === '}' && --depth === 0) columns.push(Number(CASE_OF_COLUMN.exec(trees.slice(start, index))?.[1] ?? 0));
+  }
+  return columns;
+}
+
 /** A row as its query returns it, in which the fields `Trees` are still text. */
 export type WithTrees<Row, Trees extends keyof Row> = Omit<Row, Trees> & Readonly<Record<Trees, string | null>>;

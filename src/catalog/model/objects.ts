@@ -1,6 +1,6 @@
 // The kinds of objects in the schema model, other than relations.
 import { wordsOf } from '../../sql/advisory.ts';
-import type { Role } from '../../sql/scopes/schema.ts';
+import type { Role, RoutineParameter } from '../../sql/scopes/schema.ts';
 import { IS_VOLATILE, MAY_WRITE, OPERATOR_AND_CAST_FUNCTIONS } from '../compiled-functions.ts';
 import { NOT_BUILT_IN } from '../sql/fragments.ts';
 import { readExpression, type Expression, type WithTrees } from './expression.ts';
@@ -33,6 +33,8 @@ export interface SchemaDefinition {
   readonly name: string;
   /** Whether the schema belongs to PostgreSQL or to the proxy. */
   readonly isSystem: boolean;
+  /** The roles that have been granted USAGE. */
+  readonly users: readonly number[];
 }
 
 export const SCHEMAS = objectKind(
@@ -41,7 +43,11 @@ export const SCHEMAS = objectKind(
     from: `pg_catalog.pg_namespace o, LATERAL (SELECT o.nspname) n WHERE ${isPermanent('o.oid')}`,
     version: versionWith('0'),
     weight: '1',
-    columns: `o.nspname AS name, NOT ${NOT_BUILT_IN} AS "isSystem"`,
+    columns: `o.nspname AS name, NOT ${NOT_BUILT_IN} AS "isSystem", ARRAY(
+      SELECT DISTINCT g.grantee::int8 FROM pg_catalog.aclexplode(CASE
+        WHEN o.nspacl IS NULL THEN pg_catalog.acldefault('n', o.nspowner)
+        WHEN pg_catalog.cardinality(o.nspacl) > 0 THEN o.nspacl END) g
+      WHERE g.privilege_type = 'USAGE' ORDER BY 1) AS users`,
   },
   (row: SchemaDefinition) => row,
 );
@@ -66,6 +72,12 @@ export interface FunctionDefinition {
   readonly hasLockingWords: boolean;
   readonly returnsTrigger: boolean;
   readonly takesRow: boolean;
+  /** Empty for a variadic or compiled function, and for the proxy's own functions. */
+  readonly parameters: readonly RoutineParameter[];
+  /** The SET clauses, as `name=value`. */
+  readonly settings: readonly string[];
+  /** The owner of a SECURITY DEFINER function. */
+  readonly definer: number | null;
   /** The support functions of an aggregate. Empty for other functions. */
   readonly support: readonly number[];
   /** The SQL-standard body. */
@@ -75,6 +87,13 @@ export interface FunctionDefinition {
 
 /** Contrib libraries whose functions change nothing, even if they are volatile. */
 const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
+
+const PARAMETERS = `
+SELECT coalesce(p.proargnames[a.at], '') AS name, a.type::int8,
+  coalesce(p.proargmodes[a.at], 'i') IN ('i', 'b') AS "isInput",
+  coalesce(p.proargmodes[a.at], 'i') IN ('i', 'b') OR p.prokind = 'p' AS "isPassed"
+FROM pg_catalog.unnest(coalesce(p.proallargtypes, p.proargtypes::oid[])) WITH ORDINALITY a (type, at)
+WHERE p.provariadic = 0 AND l.lanname IN ('sql', 'plpgsql') AND n.nspname <> 'multimaster' ORDER BY a.at`;
 
 /** The alias `p` is for the conditions of catalog/compiled-functions.ts. */
 export const FUNCTIONS = objectKind(
@@ -96,6 +115,8 @@ export const FUNCTIONS = objectKind(
       p.prorettype = 'pg_catalog.trigger'::regtype AS "returnsTrigger",
       coalesce((SELECT typtype IN ('c', 'p') FROM pg_catalog.pg_type t WHERE t.oid = p.proargtypes[0]), false)
         AS "takesRow",
+      ${jsonRows(PARAMETERS)} AS parameters, coalesce(p.proconfig, '{}') AS settings,
+      CASE WHEN p.prosecdef THEN p.proowner::int8 END AS definer,
       coalesce((
         SELECT pg_catalog.array_remove(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn,
           aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[]::int8[], 0::int8)
@@ -110,29 +131,35 @@ export const FUNCTIONS = objectKind(
   }),
 );
 
-/** A domain or enum type. */
+/** A domain, an enum type or citext. */
 export interface TypeDefinition {
   readonly name: string;
   readonly isEnum: boolean;
+  readonly isCitext: boolean;
   readonly base: number;
+  readonly typmod: number;
   /** Whether a cast to the type can change a value, or how it is compared. */
   readonly altersValues: boolean;
   readonly default: Expression | undefined;
   readonly checks: Expression | undefined;
 }
 
+const IS_CITEXT = `o.typtype = 'b' AND o.typname = 'citext'`;
+const IS_MODELED_TYPE = `(o.typtype IN ('d', 'e') OR ${IS_CITEXT})`;
+
 export const TYPES = objectKind(
   'types',
   {
     // Most rows of pg_type are the row types of users' tables. The cast avoids an index scan, which would be slower,
     // and CASE avoids looking up the schemas of those rows.
-    from: `pg_catalog.pg_type o WHERE o.typtype IN ('d', 'e') AND o.oid::int8 >= ${FIRST_USER_OID}
-      AND CASE WHEN o.typtype IN ('d', 'e') THEN ${isPermanent('o.typnamespace')} END`,
+    from: `pg_catalog.pg_type o WHERE ${IS_MODELED_TYPE} AND o.oid::int8 >= ${FIRST_USER_OID}
+      AND CASE WHEN ${IS_MODELED_TYPE} THEN ${isPermanent('o.typnamespace')} END`,
     version: versionWith(
       `CASE o.typtype WHEN 'd' THEN ${versionOfRows('pg_constraint WHERE contypid = o.oid')} ELSE 0 END`,
     ),
     weight: '10',
     columns: `o.typname AS name, o.typtype = 'e' AS "isEnum", o.typbasetype::int8 AS base,
+      ${IS_CITEXT} AS "isCitext", o.typtypmod AS typmod,
       o.typtypmod <> -1 OR NOT ${isDeterministic('o.typcollation')} AS "altersValues",
       o.typdefaultbin::text AS default,
       (SELECT pg_catalog.string_agg(conbin::text, ' ') FROM pg_catalog.pg_constraint WHERE contypid = o.oid) AS checks`,
@@ -155,7 +182,10 @@ export const ROLES = objectKind(
       SELECT u.oid::int8, rolname AS name, rolsuper AS "isSuperuser", ARRAY(
         SELECT roleid::int8 FROM pg_catalog.pg_auth_members WHERE member = u.oid UNION ALL
         SELECT 'pg_database_owner'::regrole::oid::int8 FROM pg_catalog.${THIS_DATABASE} AND datdba = u.oid
-      ) AS "memberOf" FROM pg_catalog.pg_authid u ORDER BY 1`)} AS roles`,
+      ) AS "memberOf", ARRAY(
+        SELECT roleid::int8 FROM pg_catalog.pg_auth_members
+        WHERE member = u.oid AND NOT rolsuper AND pg_catalog.pg_has_role(u.oid, roleid, 'USAGE')
+      ) AS "inheritsFrom" FROM pg_catalog.pg_authid u ORDER BY 1`)} AS roles`,
   },
   ({ roles }: { readonly roles: readonly Role[] }) => roles,
 );

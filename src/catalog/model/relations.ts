@@ -1,5 +1,5 @@
 import { ROW_EXPRESSIONS } from '../sql/fragments.ts';
-import { readExpression, type Expression, type WithTrees } from './expression.ts';
+import { caselessColumnsIn, readExpression, type Expression, type WithTrees } from './expression.ts';
 import { objectKind } from './object-cache.ts';
 import { FIRST_USER_OID, isPermanent, jsonRows, versionOfRows } from './query.ts';
 
@@ -7,6 +7,7 @@ export interface ColumnDefinition {
   readonly number: number;
   readonly name: string;
   readonly type: number;
+  readonly typmod: number;
   readonly isDeterministic: boolean;
   readonly isIdentity: boolean;
   readonly isGenerated: boolean;
@@ -19,8 +20,11 @@ export interface KeyDefinition {
   readonly oid: number;
   readonly name: string;
   readonly numbers: readonly number[];
-  /** The columns that the index compares by plain equality. */
+  /** The positions in `numbers` that the index compares by plain equality. */
   readonly equal: readonly number[];
+  /** For each 0 in `numbers`, which is an expression: the column whose lower() or upper() it is, or else 0. */
+  readonly caseless: readonly number[];
+  readonly isPartial: boolean;
   /** The expressions and the predicate. */
   readonly expression: Expression | undefined;
   readonly isUnique: boolean;
@@ -100,7 +104,7 @@ export const isDeterministic = (collation: string): string =>
 const joined = (trees: string): string => `pg_catalog.array_to_string(ARRAY(${trees}), ' ')`;
 
 const COLUMNS = `
-SELECT attnum AS number, attname AS name, atttypid::int8 AS type,
+SELECT attnum AS number, attname AS name, atttypid::int8 AS type, atttypmod AS typmod,
   ${isDeterministic('attcollation')} AS "isDeterministic", attidentity <> '' AS "isIdentity",
   attgenerated <> '' AS "isGenerated", CASE WHEN atthasdef THEN (
     SELECT adbin::text FROM pg_catalog.pg_attrdef WHERE adrelid = attrelid AND adnum = attnum) END AS expression
@@ -110,11 +114,13 @@ ORDER BY attnum`;
 const KEYS = `
 SELECT indexrelid::int8 AS oid, c.relname AS name, (indkey::int2[])[0:indnkeyatts - 1] AS numbers,
   ARRAY(
-    SELECT indkey[n] FROM pg_catalog.generate_series(0, indnkeyatts - 1) n
-    WHERE indkey[n] > 0 AND ${isDeterministic('indcollation[n]')} AND CASE WHEN indisexclusion THEN EXISTS (
+    SELECT n FROM pg_catalog.generate_series(0, indnkeyatts - 1) n
+    WHERE ${isDeterministic('indcollation[n]')} AND CASE WHEN indisexclusion THEN EXISTS (
       SELECT FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_operator p ON p.oid = k.conexclop[n + 1]
       WHERE k.conrelid = indrelid AND k.conindid = indexrelid AND p.oprname = '=' AND p.oid < ${FIRST_USER_OID}
-    ) ELSE indclass[n] < ${FIRST_USER_OID} END) AS equal,
+    ) ELSE indclass[n] < ${FIRST_USER_OID}
+      OR (SELECT opcname = 'citext_ops' FROM pg_catalog.pg_opclass WHERE oid = indclass[n]) END) AS equal,
+  indexprs::text AS caseless, indpred IS NOT NULL AS "isPartial",
   pg_catalog.concat(indexprs, indpred) AS expression, indisunique AS "isUnique", indisvalid AS "isValid",
   indnullsnotdistinct AS "nullsAreEqual", NOT indimmediate AS "isDeferrable"
 FROM pg_catalog.pg_index,
@@ -184,7 +190,9 @@ ELSE ${versionOfRows(
 
 type Lists = 'columns' | 'keys' | 'triggers';
 type Row = WithTrees<Omit<RelationDefinition, Lists>, 'onRead' | 'onWrite' | 'rules' | 'partitionKey'> & {
-  readonly [List in Lists]: readonly WithTrees<RelationDefinition[List][number], 'expression'>[];
+  readonly columns: readonly WithTrees<ColumnDefinition, 'expression'>[];
+  readonly keys: readonly WithTrees<KeyDefinition, 'expression' | 'caseless'>[];
+  readonly triggers: readonly WithTrees<TriggerDefinition, 'expression'>[];
 };
 
 const withExpression = <Part extends { readonly expression: string | null }>(
@@ -208,7 +216,7 @@ export const RELATIONS = objectKind(
   (row: Row): RelationDefinition => ({
     ...row,
     columns: row.columns.map(withExpression),
-    keys: row.keys.map(withExpression),
+    keys: row.keys.map((key) => ({ ...withExpression(key), caseless: caselessColumnsIn(key.caseless ?? '') })),
     triggers: row.triggers.map(withExpression),
     onRead: readExpression(row.onRead),
     onWrite: readExpression(row.onWrite),

@@ -83,7 +83,7 @@ export class SchemaModel {
       invalidateSafety();
     });
     this.#schemas = new ObjectCache(client, SCHEMAS, (oid, before, now) => {
-      if (before?.name !== now?.name) log.inputChanged(oid);
+      if (before?.name !== now?.name || before?.users.join() !== now?.users.join()) log.inputChanged(oid);
       invalidateSafety();
     });
     this.#roles = new ObjectCache(client, ROLES, () => log.generalChanged());

@@ -4,6 +4,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { routeLease, type LeaseNeed } from '../query/route.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
+import { readSearchPath } from './search-path.ts';
 import { waitFor } from '../wait.ts';
 
 const READ_ONLY = /\bread\s+only\b/i;
@@ -32,7 +33,14 @@ export function* awaitLease(
     const error = yield* awaitWhole(context, style);
     if (error !== undefined || context.phase.isAborted()) return error;
   }
-  return yield* awaitScopes(context, style, demand, awaitReplies);
+  const { searchPath } = context.transaction;
+  for (;;) {
+    const error = yield* awaitScopes(context, style, demand, awaitReplies);
+    if (error !== undefined || !searchPath.isWanted) return error;
+    if (awaitReplies !== undefined && !(yield* awaitReplies())) return undefined;
+    const failure = yield* readSearchPath(context, style);
+    if (failure !== undefined) return failure;
+  }
 }
 
 function takeWhole(context: Context): boolean {

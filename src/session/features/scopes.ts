@@ -18,7 +18,7 @@ export function leaseRequest(context: Context): LeaseRequest {
   return { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
 }
 
-/** Returns the scopes that a statement needs, or undefined while the schema is still being read. */
+/** Returns the scopes that a statement needs, or undefined while the schema or search path has yet to be read. */
 function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Demand): readonly Scope[] | undefined {
   const { transaction, classifier, database, link } = context;
   if (namesOnlyTemporary(context, kind)) {
@@ -35,9 +35,14 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
   const names = harmlessNames(context);
-  const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link, names), link.user) ?? [WHOLE_DATABASE];
+  const { searchPath } = transaction;
+  const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link, names, searchPath), link.user) ?? [
+    WHOLE_DATABASE,
+  ];
+  if (searchPath.isWanted) return undefined;
   if (scopes.some(({ isWeak }) => isWeak === true)) analysis.invalidateIfOld();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;
+  if (isParse) searchPath.resetAnalysis();
   if (!isParse || scopes.length === 0) return scopes;
   // A Parse locks no rows, so TABLE_USE is enough. But if executing the statement will need the whole database, request
   // that at once: two transactions that both upgraded from TABLE_USE would wait for each other.
@@ -56,6 +61,7 @@ export function takeScopes(context: Context, demand: Demand): boolean {
   const { claims } = commits.lease;
   if (claims === undefined || !context.usesLease) return true;
   if (transaction.lease.claim?.isWaiting === true) return false;
+  transaction.searchPath.resetAnalysis();
   if (transaction.lease.claim === undefined && commits.refusal() !== undefined) return true;
   const scopes = scopesOf(context, claims, demand);
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
@@ -65,7 +71,8 @@ export function takeScopes(context: Context, demand: Demand): boolean {
 
 /**
  * Waits until the arbiter grants a statement's scopes. Returns an error after a cancel request, a timeout or a failed
- * NOWAIT, like a lock wait. Stops waiting, without an error, if an earlier pipelined statement has failed.
+ * NOWAIT, like a lock wait. Stops waiting, without an error, if an earlier pipelined statement has failed, or if the
+ * search path must be read first.
  *
  * In the extended protocol, `awaitReplies` sends a Sync and waits for the replies, so that the proxy can run its own
  * queries meanwhile.
@@ -76,10 +83,11 @@ export function* awaitScopes(
   demand: Demand,
   awaitReplies?: () => Coroutine<boolean>,
 ): Coroutine<PgError | undefined> {
-  const { lease } = context.transaction;
+  const { lease, searchPath } = context.transaction;
   let isGranted = false;
   const error = yield* waitFor(context, 'lease scopes', {
-    isOver: () => (isGranted ||= takeScopes(context, demand)) || lease.claim?.refusedTable !== undefined,
+    isOver: () =>
+      (isGranted ||= takeScopes(context, demand)) || searchPath.isWanted || lease.claim?.refusedTable !== undefined,
     timed: {
       style,
       awaitReplies,

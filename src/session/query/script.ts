@@ -216,6 +216,7 @@ export class Script {
       case 'unsupported':
         return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate));
       case 'set-read-only':
+        this.#context.transaction.searchPath.discard();
         return yield* this.#setReadOnly(kind);
       case 'show-read-only':
         if (kind.name === 'transaction_read_only' && this.#block.state !== 'none') return yield* this.#plain(part);

@@ -46,6 +46,10 @@ export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExac
 
 /** The number of scopes per transaction beyond which new scopes are widened to whole tables. */
 const MAX_SCOPES = 64;
+/** A list of more values than this is long. Only an INSERT of many rows has such lists. */
+export const LONG_LIST = 100;
+/** The most values in a transaction's long lists. Old arbiters compare them in quadratic time. */
+const MAX_LONG_VALUES = 4000;
 
 /**
  * How likely two scopes are to conflict, in ascending order. The degree is `weak` if either scope is the whole
@@ -61,8 +65,16 @@ const valuesOf = ({ equalities }: Scope, column: string): readonly string[] | un
 
 type Equalities = readonly Equality[] | undefined;
 
+const SETS = new WeakMap<readonly string[], ReadonlySet<string>>();
+
+function includes(values: readonly string[], value: string): boolean {
+  if (values.length <= LONG_LIST) return values.includes(value);
+  if (!SETS.has(values)) SETS.set(values, new Set(values));
+  return SETS.get(values)!.has(value);
+}
+
 const contradicts = (equalities: Equalities, scope: Scope): boolean =>
-  equalities?.some(([name, values]) => valuesOf(scope, name)?.some((one) => values.includes(one)) === false) === true;
+  equalities?.some(([name, values]) => valuesOf(scope, name)?.some((one) => includes(values, one)) === false) === true;
 
 const bindsAllOf = (equalities: Equalities, scope: Scope): boolean =>
   scope.equalities.every(([column]) => equalities?.some(([name]) => name === column));
@@ -109,7 +121,7 @@ export function covers(held: Scope, wanted: Scope): boolean {
   if (held.table !== wanted.table || held.mode === 'use' || (held.mode === 'key') !== (wanted.mode === 'key'))
     return false;
   if (rank(held) < rank(wanted) || (held.index !== undefined && held.index !== wanted.index)) return false;
-  return held.equalities.every(([column, values]) => valuesOf(wanted, column)?.every((one) => values.includes(one)));
+  return held.equalities.every(([column, values]) => valuesOf(wanted, column)?.every((one) => includes(values, one)));
 }
 
 /**
@@ -117,12 +129,23 @@ export function covers(held: Scope, wanted: Scope): boolean {
  * scopes, the result is widened to whole tables, or even to the whole database.
  */
 export function missingScopes(held: readonly Scope[], wanted: readonly Scope[]): readonly Scope[] {
-  const missing = wanted.filter((scope) => !held.some((one) => covers(one, scope)));
+  const uncovered = wanted.filter((scope) => !held.some((one) => covers(one, scope)));
+  const isTooLong = uncovered.some(hasLongList) && longValuesIn([...held, ...uncovered]) > MAX_LONG_VALUES;
+  const missing = isTooLong ? uncovered.map(withoutLongLists) : uncovered;
   if (missing.length === 0 || held.length + missing.length <= MAX_SCOPES) return missing;
   const tables = withScopes([], missing.map(wholeTable));
   if (withScopes(held, tables).length <= 2 * MAX_SCOPES) return tables;
   return held.some(({ mode }) => mode === 'any') ? [] : [WHOLE_DATABASE];
 }
+
+const isLong = ([, values]: Equality): boolean => values.length > LONG_LIST;
+const hasLongList = ({ equalities }: Scope): boolean => equalities.some(isLong);
+
+const longValuesIn = (scopes: readonly Scope[]): number =>
+  scopes.flatMap(({ equalities }) => equalities.filter(isLong)).reduce((sum, [, values]) => sum + values.length, 0);
+
+const withoutLongLists = (scope: Scope): Scope =>
+  hasLongList(scope) ? { ...scope, equalities: scope.equalities.filter((one) => !isLong(one)), isExact: false } : scope;
 
 const wholeTable = (scope: Scope): Scope => ({ ...scope, equalities: [], isExact: false });
 

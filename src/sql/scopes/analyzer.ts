@@ -13,6 +13,7 @@ import type { Plan, StatementScope, TableNames } from './plan.ts';
 import { Privileges } from './privileges.ts';
 import { Routines } from './routines.ts';
 import type { LockSchemaChanges, ValueKind } from './schema.ts';
+import { NameResolver, type PathSource, type SearchPath } from './search-path.ts';
 import { MAX_SCANNED, shapeOf, type Shape } from './shape.ts';
 import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
@@ -40,12 +41,15 @@ export class ScopeAnalyzer {
   #database: Database = {
     tables: new Tables(),
     routines: new Routines(),
+    resolver: new NameResolver([]),
+    kinds: new Map(),
     kindOf: () => undefined,
     typeUses: undefined,
   };
   #privileges = new Privileges(this.#database.tables, []);
-  #kinds: ReadonlyMap<number, ValueKind> = new Map();
   readonly #plans = lruCache<Plan>(MAX_SHAPES);
+  /** The plans for particular search paths. They have their own cache, so that many tenants evict no other plans. */
+  readonly #pathPlans = lruCache<Plan>(2 * MAX_SHAPES);
   readonly #largePlans = lruCache<Plan>(MAX_LARGE_PLANS);
   /** Caches `shapeOf` for long texts. The key is the message's buffer, so an entry is freed with its message. */
   readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
@@ -58,6 +62,7 @@ export class ScopeAnalyzer {
     const { relations, routines, general } = changes;
     if (relations.length + routines.length === 0 && general === undefined) return;
     this.#plans.clear();
+    this.#pathPlans.clear();
     this.#largePlans.clear();
     this.#database.tables.update(relations);
     this.#database.routines.update(changes);
@@ -65,8 +70,15 @@ export class ScopeAnalyzer {
     const named = new Map<string, ValueKind | undefined>();
     for (const [, name, kind] of general.types)
       named.set(name, named.has(name) && named.get(name) !== kind ? undefined : kind);
-    this.#kinds = new Map(general.types.map(([oid, , kind]) => [oid, kind]));
-    this.#database = { ...this.#database, kindOf: (name) => named.get(name), typeUses: general.typeUses };
+    const resolver = new NameResolver(general.roles);
+    const kinds = new Map(general.types.map(([oid, , kind]) => [oid, kind]));
+    this.#database = {
+      ...this.#database,
+      resolver,
+      kinds,
+      kindOf: (name) => named.get(name),
+      typeUses: general.typeUses,
+    };
     this.#privileges = new Privileges(this.#database.tables, general.roles);
   }
 
@@ -75,13 +87,19 @@ export class ScopeAnalyzer {
     { text, parameterTypes, bind }: StatementSource,
     reading: LexicalSettings,
     temporary?: TableNames,
+    paths?: PathSource,
   ): readonly StatementScope[] {
     try {
       const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
-      const plan = shape && this.#planOf(shape.text, charsetOf(reading));
-      if (shape === undefined || plan === undefined) return [WHOLE_DATABASE];
+      const general = shape && this.#planOf(shape.text, charsetOf(reading));
+      if (shape === undefined || general === undefined) return [WHOLE_DATABASE];
+      const path = general.dependsOnPath ? paths?.get() : undefined;
+      if (paths?.isWanted === true) return [WHOLE_DATABASE];
+      const plan = (path && this.#planOf(shape.text, charsetOf(reading), path)) ?? general;
       const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
-      return plan.scopesWith(new Values(shape.literals, parameters, reading, this.#kinds), temporary);
+      const scopes = plan.scopesWith(new Values(shape, parameters, reading, this.#database.kinds), temporary);
+      if (!plan.mayChangePath && plan.unknownTables.size === 0) paths?.keep();
+      return scopes;
     } catch (error) {
       // A RangeError means a malformed message, a stack overflow, or a statement that is too complex to analyze.
       if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
@@ -112,18 +130,20 @@ export class ScopeAnalyzer {
     return shape;
   }
 
-  #planOf(shape: string, charset: Charset): Plan | undefined {
-    const known = this.#plans.get(charset + shape) ?? this.#largePlans.get(charset + shape);
+  #planOf(shape: string, charset: Charset, path?: SearchPath): Plan | undefined {
+    const prefix = path === undefined ? charset : JSON.stringify(path) + charset;
+    const smallPlans = path === undefined ? this.#plans : this.#pathPlans;
+    const known = smallPlans.get(prefix + shape) ?? this.#largePlans.get(prefix + shape);
     if (known !== undefined) return known;
     const bytes = Buffer.from(shape, 'latin1');
     if (repeatedWords(bytes) > MAX_REPEATED_WORDS) return undefined;
     const statements = parseBytes(bytes, charset);
-    const plan = statements && planOf(statements, this.#database);
+    const plan = statements && planOf(statements, this.#database, path);
     if (plan === undefined) return undefined;
-    const plans = shape.length + plan.size > LARGE_PLAN ? this.#largePlans : this.#plans;
+    const plans = shape.length + plan.size > LARGE_PLAN ? this.#largePlans : smallPlans;
     // Build the key from `bytes`, not `shape`. `shape` may be a slice of a larger string, which it would keep in
     // memory.
-    plans.set(charset + bytes.toString('latin1'), plan);
+    plans.set(prefix + bytes.toString('latin1'), plan);
     return plan;
   }
 }

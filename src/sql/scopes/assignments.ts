@@ -81,7 +81,7 @@ export function conflictOf(insert: InsertStmt, table: Table, source: TermSource)
   const arbiters = table.keys.filter(({ name, columns, inputs, isReferable }) =>
     named.length === 0
       ? name === clause.infer?.conname
-      : columns.every((one) => named.includes(one)) &&
+      : columns.every((one) => named.includes(table.caseless.has(one) ? '' : one)) &&
         named.every((one) => (one === '' ? !isReferable : inputs.includes(one))),
   );
   const changes = (row: Row): Row =>

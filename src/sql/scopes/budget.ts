@@ -16,7 +16,7 @@ export class Budget {
     if (this.#left < 0) throw new RangeError('the statement is too complex to analyze');
   }
 
-  spendOn(text: string): void {
+  spendOn(text: string | Buffer): void {
     this.spend(1 + text.length / CHARACTERS_PER_UNIT);
   }
 }

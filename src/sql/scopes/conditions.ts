@@ -1,7 +1,8 @@
 import type { Node, RangeVar } from '@pgsql/types';
 import { stringsOf, tagged, unwrap } from '../tree.ts';
+import { caselessName } from './schema.ts';
 import type { Table } from './tables.ts';
-import { oneOf, termOf } from './terms.ts';
+import { caseOf, oneOf, termOf } from './terms.ts';
 import type { Row, Term, TermSource } from './terms.ts';
 import { LONGEST_LIST } from './values.ts';
 
@@ -42,6 +43,11 @@ export function aliasOf(item: Node | undefined): string {
 export function selectionOf(condition: Node | undefined, range: RangeVar, table: Table, source: TermSource): Selection {
   const rangeName = aliasOf({ RangeVar: range });
   const columnOf = (expression: Node | undefined): string | undefined => {
+    const call = unwrap(expression, 'FuncCall');
+    if (call !== undefined && caseOf(call, source) !== undefined) {
+      const caseless = caselessName(columnOf(call.args?.[0]) ?? '');
+      return table.caseless.has(caseless) ? caseless : undefined;
+    }
     const { schema: own } = table.relation;
     const [name = '', alias = rangeName, schema = own] = stringsOf(unwrap(expression, 'ColumnRef')?.fields).reverse();
     return alias === rangeName && schema === own && table.columns.has(name) ? name : undefined;
@@ -56,7 +62,7 @@ export function selectionOf(condition: Node | undefined, range: RangeVar, table:
     source.budget.spend(1 + lefts.length + rights.length);
     if (lefts.length > 0 && lefts.length === rights.length)
       return allOf(lefts.map((one, at) => equal(one, rights[at])));
-    return unwrap(left, 'ColumnRef') ? bound(left, termOf(right, source)) : bound(right, termOf(left, source));
+    return columnOf(left) !== undefined ? bound(left, termOf(right, source)) : bound(right, termOf(left, source));
   };
   const select = (expression: Node | undefined): Selection => {
     source.budget.spend(1);

@@ -6,15 +6,19 @@ import { Plan } from './plan.ts';
 import type { Template } from './plan.ts';
 import type { Body, Routines } from './routines.ts';
 import { TriggerType } from './schema.ts';
-import type { ForeignKey, Key, Uses, ValueKind } from './schema.ts';
+import type { ForeignKey, Key, Trigger, Uses, ValueKind } from './schema.ts';
+import { pathInside, type NameResolver, type SearchPath } from './search-path.ts';
 import type { Table, Tables } from './tables.ts';
-import { cast, DEFAULT, hasAlternatives, NULL, PERHAPS_DEFAULT, UNKNOWN } from './terms.ts';
-import type { Row, Term } from './terms.ts';
+import { cast, DEFAULT, hasAlternatives, NULL, oneOf, PERHAPS_DEFAULT, roundedTo, UNKNOWN } from './terms.ts';
+import type { Row, Term, Variable } from './terms.ts';
+import { fieldsOfRow } from './variables.ts';
 
 /** The tables, routines and types of a database, indexed for computing scopes. */
 export interface Database {
   readonly tables: Tables;
   readonly routines: Routines;
+  readonly resolver: NameResolver;
+  readonly kinds: ReadonlyMap<number, ValueKind>;
   readonly kindOf: (typeName: string) => ValueKind | undefined;
   readonly typeUses: Uses | undefined;
 }
@@ -26,6 +30,7 @@ export interface Manner {
   /** The table's name is unqualified, and several schemas have a table of that name. */
   readonly isAmbiguous?: boolean;
   readonly isDeferred?: boolean;
+  readonly path?: SearchPath;
   /**
    * An ambiguous table name is analyzed once for each table that it may mean, and this is the current candidate's OID.
    * Undefined if the name is not ambiguous, or if it appears in a routine's body instead of the client's statement.
@@ -34,6 +39,9 @@ export interface Manner {
   /** The statement's NOWAIT or SKIP LOCKED option. It applies only to row locks on `table`. */
   readonly waiting?: { readonly table: string; readonly policy: Scope['policy'] };
 }
+
+/** Walks a routine's body, and calls `Effects.insert`, `update` and so on for its statements. */
+type RunBody = (body: Body, manner: Manner, variables: readonly Variable[]) => void;
 
 /** An ON CONFLICT clause. Without `changes` it is DO NOTHING. */
 export interface Conflict {
@@ -52,6 +60,9 @@ const deferredIf = (isDeferred: boolean, manner: Manner): Manner => (isDeferred 
 const unknownRow = ({ columns }: Table): Row => new Map([...columns.keys()].map((name) => [name, UNKNOWN]));
 const part = (row: Row, columns: readonly string[]): Row =>
   new Map(columns.map((name) => [name, row.get(name) ?? UNKNOWN]));
+/** Returns a row's values for the columns of a key, which may include pseudo-columns. */
+const keyIn = ({ caseless }: Table, row: Row, columns: readonly string[]): Row =>
+  new Map(columns.map((name) => [name, row.get(caseless.get(name) ?? name) ?? UNKNOWN]));
 const isFresh = (key: Key, row: Row): boolean => key.columns.some((name) => row.get(name)?.type === 'fresh');
 
 /** Maps the values of a row of `table` to the columns at the other end of a foreign key. */
@@ -65,33 +76,44 @@ const across = (table: Table, row: Row, from: readonly string[], to: readonly st
 export class Effects {
   readonly budget = new Budget();
   readonly plan = new Plan(this.budget);
+  hasPassedValues = false;
   readonly #database: Database;
-  readonly #run: (body: Body, manner: Manner) => void;
+  readonly #run: RunBody;
+  readonly #passesValues: boolean;
   readonly #seen = new Map<object, Set<string>>();
 
-  /** `run` is a callback that walks a routine's body, and calls `insert`, `update` and so on for its statements. */
-  constructor(database: Database, run: (body: Body, manner: Manner) => void) {
+  /** Without `passesValues`, the arguments of routines and the rows of triggers are unknown values. */
+  constructor(database: Database, run: RunBody, passesValues: boolean) {
+    this.#passesValues = passesValues;
     this.#database = database;
     this.#run = run;
   }
 
   lockWholeDatabase({ isDeferred = false }: Manner): void {
     this.plan.isUnbounded = true;
+    this.plan.mayChangePath = true;
     this.plan.isDeferred ||= isDeferred;
   }
 
-  call(oid: number, manner: Manner): void {
+  call(oid: number, manner: Manner, variablesOf?: (body: Body) => Variable[]): void {
     const { routines } = this.#database;
-    const body = routines.bodyOf(oid, this.budget);
-    if (body === undefined) return this.lockWholeDatabase(manner);
-    const inner: Manner = { isUncertain: true, isDeferred: manner.isDeferred };
-    this.evaluate(routines.get(oid)?.uses, inner);
-    if (this.#isNew(body, inner)) this.#run(body, inner);
+    const [routine, body] = [routines.get(oid), routines.bodyOf(oid, this.budget)];
+    if (routine === undefined || body === undefined) return this.lockWholeDatabase(manner);
+    const { isDeferred } = manner;
+    // The search path may change before a deferred call runs.
+    const outer: Manner = { isUncertain: true, isDeferred, path: isDeferred === true ? undefined : manner.path };
+    const inner: Manner = { ...outer, path: pathInside(routine, outer.path) };
+    // Argument defaults run under the caller's path, and an SQL-standard body under the routine's.
+    for (const one of [outer, inner]) this.evaluate(routine.uses, one);
+    this.hasPassedValues ||= this.#passesValues && variablesOf !== undefined;
+    const variables = this.#passesValues ? (variablesOf?.(body) ?? []) : [];
+    if (this.#isNew(body, inner, variables)) this.#run(body, inner, variables);
   }
 
   evaluate(uses: Uses | undefined, outer: Manner): void {
     const manner = uncertain(outer);
     if (uses === undefined || !this.#isNew(uses, manner)) return;
+    this.plan.mayChangePath ||= uses.setsConfig;
     for (const oid of uses.functions) this.call(oid, manner);
     for (const oid of uses.relations) {
       const table = this.#database.tables.get(oid);
@@ -151,7 +173,9 @@ export class Effects {
         conflict !== undefined && conflict.changes === undefined,
       );
       if (!isArbiter || conflict.changes === undefined || isFresh(key, row)) continue;
-      const existing: Selection = key.nullsAreEqual ? ANY_ROWS : { values: part(row, key.columns), fit: 'partial' };
+      const existing: Selection = key.nullsAreEqual
+        ? ANY_ROWS
+        : { values: keyIn(table, row, key.columns), fit: 'partial' };
       this.lock(table, 'no key update', existing, manner);
       this.#change(table, existing, conflict.changes(row), ifInserted);
     }
@@ -168,7 +192,7 @@ export class Effects {
   delete(table: Table, rows: Selection, manner: Manner): void {
     if (!this.#isNew(table, manner, 'delete', [...rows.values], rows.fit)) return;
     this.lock(table, 'update', rows, manner);
-    this.#write(table, TriggerType.delete, new Map(), manner);
+    this.#write(table, TriggerType.delete, new Map(), manner, rows.values);
     for (const base of this.#bases(table, manner)) this.delete(base, ANY_ROWS, manner);
     for (const key of table.referencedBy) this.#followChildren(table, key, rows, undefined, manner);
   }
@@ -183,7 +207,7 @@ export class Effects {
    * marked uncertain, because the new value may equal the old value.
    */
   #change(table: Table, rows: Selection, assigned: Row, manner: Manner): void {
-    const changes = this.#write(table, TriggerType.update, assigned, manner);
+    const changes = this.#write(table, TriggerType.update, assigned, manner, rows.values);
     const touches = (columns: readonly string[]): boolean => columns.some((name) => changes.has(name));
     const row = new Map([...rows.values, ...changes]);
     const ifChanged = uncertain(manner);
@@ -203,9 +227,9 @@ export class Effects {
 
   /**
    * Adds the scopes of the triggers, defaults and other expressions that a write runs. Returns the row's values after
-   * defaults, BEFORE triggers and generated columns have been applied.
+   * defaults, BEFORE triggers and generated columns have been applied. `old` has the known values of an existing row.
    */
-  #write(table: Table, event: number, given: Row, manner: Manner): Row {
+  #write(table: Table, event: number, given: Row, manner: Manner, old?: Row): Row {
     this.plan.writes = true;
     this.budget.spend(table.columns.size + table.triggers.length);
     this.evaluate(table.relation.readUses, manner);
@@ -220,10 +244,12 @@ export class Effects {
         if (generatedFrom?.some((input) => row.has(input)) === true) row.set(name, DEFAULT);
     };
     generate();
-    for (const { type, columns, onlyAssigns, isDeferrable, function: oid } of table.triggers) {
+    const fired: Trigger[] = [];
+    for (const trigger of table.triggers) {
+      const { type, columns, onlyAssigns, function: oid } = trigger;
       if ((type & event) === 0) continue;
       if (event === TriggerType.update && columns.length > 0 && !columns.some((name) => row.has(name))) continue;
-      if (onlyAssigns === undefined) this.call(oid, deferredIf(isDeferrable, manner));
+      if (onlyAssigns === undefined) fired.push(trigger);
       if ((type & TriggerType.beforeRow) !== TriggerType.beforeRow) continue;
       for (const name of onlyAssigns ??
         this.#database.routines.bodyOf(oid, this.budget)?.assigns ??
@@ -231,11 +257,41 @@ export class Effects {
         row.set(name, UNKNOWN);
     }
     generate();
-    for (const { name, default: type = 'null', defaultUses } of table.columns.values()) {
+    for (const { name, kind, scale, default: type = 'null', defaultUses } of table.columns.values()) {
       if (row.get(name) === DEFAULT || given.get(name) === DEFAULT) this.evaluate(defaultUses, manner);
       if (row.get(name) === DEFAULT) row.set(name, { type });
+      if (kind !== undefined && scale !== undefined && row.has(name))
+        row.set(name, roundedTo(row.get(name)!, kind, scale));
     }
+    if (fired.length > 0) this.#fire(table, fired, old, event === TriggerType.delete ? undefined : row, manner);
     return row;
+  }
+
+  /** Calls trigger functions. `old` is undefined for INSERT, and `changes` is undefined for DELETE. */
+  #fire(
+    table: Table,
+    triggers: readonly Trigger[],
+    old: Row | undefined,
+    changes: Row | undefined,
+    manner: Manner,
+  ): void {
+    // A BEFORE trigger that returns OLD undoes the changes for the later triggers.
+    const mayUndo = triggers.some(
+      ({ type, function: oid }) =>
+        (type & TriggerType.beforeRow) === TriggerType.beforeRow &&
+        this.#database.routines.bodyOf(oid, this.budget)?.returnsOld === true,
+    );
+    const row = new Map(old);
+    for (const [name, term] of changes ?? [])
+      row.set(name, old !== undefined && mayUndo ? oneOf([term, old.get(name) ?? UNKNOWN]) : term);
+    const variablesOf = (body: Body): Variable[] => {
+      this.budget.spend(table.columns.size);
+      return [...fieldsOfRow('new', changes && row, table, body), ...fieldsOfRow('old', old, table, body)];
+    };
+    for (const { type, isDeferrable, function: oid } of triggers) {
+      const hasRow = (type & TriggerType.row) !== 0 && table.relation.kind !== 'view';
+      this.call(oid, deferredIf(isDeferrable, manner), hasRow ? variablesOf : undefined);
+    }
   }
 
   #lockParent(table: Table, key: ForeignKey, row: Row, manner: Manner): void {
@@ -254,7 +310,8 @@ export class Effects {
     outer: Manner,
   ): void {
     const child = this.#database.tables.get(key.child)!;
-    const manner = uncertain(outer);
+    // The action runs as the owner of the child table.
+    const manner = uncertain({ ...outer, path: { setting: outer.path?.setting } });
     const children: Selection = { values: across(table, rows.values, key.parentColumns, key.columns), fit: 'loose' };
     const action = newRow === undefined ? key.onDelete : key.onUpdate;
     const setTo = (term: Term): void =>
@@ -263,6 +320,10 @@ export class Effects {
     if (action === 'n' || action === 'd') {
       setTo(action === 'n' ? NULL : DEFAULT);
       if (key.columns.length > 1 && action === 'd') setTo(UNKNOWN);
+      else if (key.columns.length > 1 && child.triggers.length > 0) {
+        const either = [...children.values].map(([name, term]) => [name, oneOf([NULL, term])] as const);
+        this.update(child, children, new Map(either), manner);
+      }
     } else if (action !== 'c') this.lock(child, 'key share', children, deferredIf(key.isDeferrable, manner));
     else if (newRow === undefined) this.delete(child, children, manner);
     else this.update(child, children, across(table, newRow, key.parentColumns, key.columns), manner);
@@ -273,11 +334,11 @@ export class Effects {
     // Identify the index by its columns, because its name can differ between partitions and between tenant schemas.
     const scope = { mode: 'key', index: key.inputs.join(), ...(isOptional && { isOptional }) } as const;
     const matching = { exactWith: key.isExact ? [key.columns] : [], nullsAreEqual: key.nullsAreEqual };
-    this.#add(table, scope, part(row, key.columns), matching, deferredIf(key.isDeferrable, manner));
+    this.#add(table, scope, keyIn(table, row, key.columns), matching, deferredIf(key.isDeferrable, manner));
   }
 
   #add(
-    { relation, root, hasNamesake, columns }: Table,
+    { relation, root, hasNamesake, columns, caseless }: Table,
     fields: Pick<Scope, 'mode' | 'index' | 'policy' | 'isOptional'>,
     values: Row,
     { exactWith, nullsAreEqual }: Pick<Template, 'exactWith' | 'nullsAreEqual'>,
@@ -294,10 +355,14 @@ export class Effects {
     };
     this.plan.writes = true;
     this.plan.isDeferred ||= isDeferred;
-    this.plan.add(
-      { scope, columns: [...values.keys()], exactWith: isUncertain || isAmbiguous ? [] : exactWith, nullsAreEqual },
-      [...values].map(([name, term]) => cast(term, columns.get(name)?.kind)),
+    const terms = new Map(
+      [...values].map(([name, term]) => [name, cast(term, caseless.has(name) ? 'caseless' : columns.get(name)?.kind)]),
     );
+    // A scope with a value for a column must be comparable with one that has a value only for lower() of that column.
+    for (const [name, column] of caseless)
+      if (terms.has(column) && !terms.has(name)) terms.set(name, cast(terms.get(column)!, 'caseless'));
+    const matching = { exactWith: isUncertain || isAmbiguous ? [] : exactWith, nullsAreEqual };
+    this.plan.add({ scope, columns: [...terms.keys()], independent: values.size, ...matching }, [...terms.values()]);
   }
 
   /** The relations in the query of a view. */

@@ -5,8 +5,11 @@ import { Words } from '../words.ts';
 export interface ExtractedSql {
   /** The statements. An expression is wrapped in SELECT, and a cursor's query in DECLARE. EXECUTE is kept as it is. */
   readonly statements: readonly string[];
-  /** The columns of NEW that a trigger function assigns. Undefined if the function may replace the whole row. */
+  /** The columns of NEW or OLD that a trigger function assigns. Undefined if it may replace a whole row. */
   readonly assigns: readonly string[] | undefined;
+  /** The names that the body may assign, or may declare and thereby hide. */
+  readonly changed: ReadonlySet<string>;
+  readonly returnsOld: boolean;
 }
 
 const QUERIES = ['select', 'with', 'values', 'table', 'insert', 'update', 'delete', 'merge', 'execute'];
@@ -21,6 +24,7 @@ export function extractSql(body: string): ExtractedSql {
   for (const { type, from, to } of splitBody(words)) {
     const part = words.slice(from, to);
     if (type === 'declaration') extractor.declaration(part);
+    else if (type === 'label') extractor.label(part);
     else if (type === 'assignment') extractor.assignment(part);
     else if (type === 'control') extractor.control(part);
     else if (type === 'statement') extractor.statement(part);
@@ -56,10 +60,17 @@ const unquoted = (word: string): string => (word.startsWith('"') ? word.slice(1,
 class Extractor implements ExtractedSql {
   readonly statements: string[] = [];
   assigns: string[] | undefined = [];
+  readonly changed = new Set(['found', 'sqlstate', 'sqlerrm']);
+  returnsOld = false;
+
+  label(words: readonly string[]): void {
+    this.#assign(words);
+  }
 
   declaration(words: readonly string[]): void {
-    if (words[1] === 'alias' || words[0] === 'new') this.#assign(words);
-    if (words.slice(1, 4).includes('cursor')) this.#cursor(after(words, 'for', 'is'));
+    const isCursor = words.slice(1, 4).includes('cursor');
+    this.#assign(words[1] === 'alias' ? words : words.slice(0, isCursor ? findWord(words, ['for', 'is']) : 1));
+    if (isCursor) this.#cursor(after(words, 'for', 'is'));
     else this.#expression(after(words, ':=', '=', 'default'));
   }
 
@@ -97,6 +108,7 @@ class Extractor implements ExtractedSql {
       case 'raise':
         return this.#raise(LEVELS.includes(rest[0]) ? rest.slice(1) : rest);
       case 'return':
+        this.returnsOld ||= rest[0] === 'old';
         if (!/^(?:new|old|null|coalesce\(new,old\))$/.test(rest.join(''))) this.assigns = undefined;
         return rest[0] === 'query'
           ? this.#sql(rest.slice(1))
@@ -142,7 +154,9 @@ class Extractor implements ExtractedSql {
 
   #assign(targets: readonly string[]): void {
     for (const [at, word] of targets.entries()) {
-      if (unquoted(word) !== 'new') continue;
+      const name = unquoted(word);
+      this.changed.add(name);
+      if (name !== 'new' && name !== 'old') continue;
       if (targets[at + 1] === '.') this.assigns?.push(unquoted(targets.at(at + 2) ?? ''));
       else this.assigns = undefined;
     }

@@ -1,5 +1,6 @@
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
 import type { Equality, Scope } from '../core/scopes.ts';
+import type { ValueKind } from './schema.ts';
 import type { Tables } from './tables.ts';
 import { Values } from './values.ts';
 
@@ -9,7 +10,8 @@ export interface Lookup {
   readonly read: (row: readonly (string | null)[]) => Equality[];
 }
 
-const constants = (): Values => new Values([], [], { encoding: 'UTF8', standardStrings: true }, new Map());
+const constants = (): Values =>
+  new Values({ text: '', literals: [], parameters: [] }, [], { encoding: 'UTF8', standardStrings: true }, new Map());
 
 /**
  * If a scope selects one row by a unique key, returns the query for the row's other unique keys. Returns undefined if
@@ -18,23 +20,25 @@ const constants = (): Values => new Values([], [], { encoding: 'UTF8', standardS
 export function lookupOf(tables: Tables, scope: Scope): Lookup | undefined {
   const named = tables.named('', scope.table);
   if (scope.mode === 'key' || named.length !== 1 || named[0].relation.hasRowSecurity) return undefined;
-  const [{ relation, columns, keys }] = named;
+  const [{ relation, columns, keys, caseless }] = named;
+  const kindOf = (name: string): ValueKind | undefined => (caseless.has(name) ? 'caseless' : columns.get(name)?.kind);
   const given = new Map(scope.equalities.filter(([, values]) => values.length === 1));
-  const key = keys.find((one) => one.isExact && one.columns.every((name) => given.has(name)));
+  const key = keys.find((one) => one.isExact && one.columns.every((name) => given.has(name) && columns.has(name)));
   const others = [...new Set(keys.flatMap((one) => one.columns))].filter(
-    (name) => !given.has(name) && columns.get(name)?.kind !== undefined,
+    (name) => !given.has(name) && kindOf(name) !== undefined,
   );
   if (key === undefined || others.length === 0) return undefined;
   const conditions = key.columns.map((name) => `${quote(name)} = ${plainLiteral(given.get(name)![0])}`);
+  const selected = others.map((name) => quote(caseless.get(name) ?? name));
   const table = `${quote(relation.schema)}.${quote(relation.name)}`;
   return {
-    sql: `SELECT ${others.map(quote).join(', ')} FROM ${table} WHERE ${conditions.join(' AND ')}`,
+    sql: `SELECT ${selected.join(', ')} FROM ${table} WHERE ${conditions.join(' AND ')}`,
     read: (row) =>
       others.flatMap((name, at): Equality[] => {
         const field = row[at];
         if (field === null) return [[name, []]];
         const text = Buffer.from(field).toString('latin1');
-        const [value] = constants().of({ type: 'constant', text, kind: columns.get(name)?.kind });
+        const [value] = constants().of({ type: 'constant', text, kind: kindOf(name) });
         return typeof value === 'string' ? [[name, [value]]] : [];
       }),
   };

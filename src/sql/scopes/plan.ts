@@ -1,6 +1,7 @@
 import { TABLE_USE, WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Equality, Scope } from '../core/scopes.ts';
 import type { Budget } from './budget.ts';
+import { MAX_ROWS } from './merged-rows.ts';
 import type { Term } from './terms.ts';
 import { MAX_VALUES } from './values.ts';
 import type { Values } from './values.ts';
@@ -25,6 +26,8 @@ export interface TableNames {
 export interface Template {
   readonly scope: StatementScope;
   readonly columns: readonly string[];
+  /** The number of leading `columns` that are independent. The values of the others follow from theirs. */
+  readonly independent: number;
   /** Lists of columns, such as unique keys. The scope gets `isExact` if all columns of some list have known values. */
   readonly exactWith: readonly (readonly string[])[];
   readonly nullsAreEqual: boolean;
@@ -47,6 +50,9 @@ export class Plan {
   writes = false;
   isUnbounded = false;
   isDeferred = false;
+  /** True if an unqualified name exists in several schemas. */
+  dependsOnPath = false;
+  mayChangePath = false;
   /**
    * The names of used tables that the schema lacks, each with whether its use is deferred. Unless all are temporary
    * tables, the statement gets the scope of the whole database.
@@ -91,7 +97,7 @@ export class Plan {
         const tuple = terms.map((term) => known(values, term, template.nullsAreEqual));
         if (tuple.every((column) => column?.length !== 0)) tuples.push(tuple);
       }
-      scopes.push(...merged(template, tuples));
+      scopes.push(...merged(template, tuples, values.hasMergedRows));
     }
     return scopes.length === 0 && this.writes ? [TABLE_USE] : scopes;
   }
@@ -106,23 +112,29 @@ function known(values: Values, term: Term, nullsAreEqual: boolean): string[] | u
   return found;
 }
 
-function merged(template: Template, tuples: readonly Tuple[]): Scope[] {
-  if (tuples.length < 2) return tuples.map((tuple) => filled(template, tuple));
+function merged(template: Template, tuples: readonly Tuple[], hasMergedRows: boolean): Scope[] {
+  if (tuples.length < 2) return tuples.map((tuple) => filled(template, tuple, hasMergedRows));
   const columns = template.columns.map((_name, at) => tuples.map((tuple) => tuple[at]));
   // A merged scope has one set of values for each column. That is exact only if the rows differ in at most one column.
   // For example, the merged scope of (1, 2) and (3, 4) also matches (1, 4).
-  const isFaithful = columns.filter((column) => new Set(column.map((one) => one?.join('\0'))).size > 1).length < 2;
-  if (!isFaithful && tuples.length <= MAX_SEPARATE_ROWS) return tuples.map((tuple) => filled(template, tuple));
+  const isFaithful =
+    columns.slice(0, template.independent).filter((column) => new Set(column.map((one) => one?.join('\0'))).size > 1)
+      .length < 2;
+  if (!isFaithful && tuples.length <= MAX_SEPARATE_ROWS)
+    return tuples.map((tuple) => filled(template, tuple, hasMergedRows));
   const union = columns.map((column) => (column.includes(undefined) ? undefined : column.flatMap((one) => one ?? [])));
-  return [filled(isFaithful ? template : { ...template, exactWith: [] }, union)];
+  return [filled(isFaithful ? template : { ...template, exactWith: [] }, union, hasMergedRows)];
 }
 
-function filled({ scope, columns, exactWith }: Template, tuple: Tuple): Scope {
+function filled({ scope, columns, independent, exactWith }: Template, tuple: Tuple, hasMergedRows: boolean): Scope {
+  const limit = hasMergedRows ? MAX_ROWS : MAX_VALUES;
   const equalities: Equality[] = [...scope.equalities];
   tuple.forEach((values, at) => {
     const distinct = values !== undefined && values.length > 1 ? [...new Set(values)] : values;
-    if (distinct !== undefined && distinct.length <= MAX_VALUES) equalities.push([columns[at], distinct]);
+    if (distinct !== undefined && distinct.length <= limit) equalities.push([columns[at], distinct]);
   });
+  if (hasMergedRows && tuple.slice(0, independent).filter((values) => new Set(values).size > 1).length > 1)
+    return { ...scope, equalities, isExact: false };
   const isExact = exactWith.some((names) => names.every((name) => equalities.some(([column]) => column === name)));
   return { ...scope, equalities, isExact };
 }

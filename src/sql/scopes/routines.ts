@@ -2,6 +2,7 @@ import { Multimap } from '../../runtime/multimap.ts';
 import { parse } from '../parser.ts';
 import type { RawStatement } from '../parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
+import { descendants, stringOf } from '../tree.ts';
 import type { Budget } from './budget.ts';
 import { extractSql } from './extract-sql.ts';
 import type { ExtractedSql } from './extract-sql.ts';
@@ -10,20 +11,25 @@ import { grouped } from './tables.ts';
 
 const NODES_PER_WORD = 8;
 
-export interface Body {
+export interface Body extends Omit<ExtractedSql, 'statements'> {
   readonly statements: readonly RawStatement[];
-  readonly assigns: ExtractedSql['assigns'];
+  /** The last parts of all column references, such as `id` for `NEW.id`. */
+  readonly fields: ReadonlySet<string>;
 }
 
 /** Parses a routine's body. Returns undefined if it cannot be analyzed. Throws GrammarFailure or RangeError. */
 export function parseBody(language: string, text: string, budget: Budget): Body | undefined {
   if (language !== 'sql' && language !== 'plpgsql') return undefined;
   budget.spend(text.length);
-  const extract = language === 'sql' ? { statements: [text], assigns: undefined } : extractSql(text);
+  const extract =
+    language === 'sql'
+      ? { statements: [text], assigns: undefined, changed: new Set<string>(), returnsOld: false }
+      : extractSql(text);
   const sql = extract.statements.join(';');
   budget.spend(NODES_PER_WORD * repeatedWords(Buffer.from(sql)));
   const statements = parse(sql);
-  return statements && { statements, assigns: extract.assigns };
+  const fields = new Set(Array.from(descendants(statements, 'ColumnRef'), (one) => stringOf(one.fields?.at(-1))));
+  return statements && { ...extract, statements, fields };
 }
 
 /** Finds the functions and procedures of a database, and parses each body when it is first needed. */

@@ -1,5 +1,23 @@
-/** The families of types whose values can be normalized and then compared as strings. An enum counts as text. */
-export type ValueKind = 'integer' | 'boolean' | 'uuid' | 'text';
+/**
+ * The families of types whose values can be normalized and then compared as strings. An enum counts as text. `caseless`
+ * is citext, or a text under lower() or upper().
+ */
+export type ValueKind =
+  | 'integer'
+  | 'numeric'
+  | 'boolean'
+  | 'uuid'
+  | 'text'
+  | 'char'
+  | 'caseless'
+  | 'date'
+  | 'timestamp'
+  | 'timestamptz'
+  | 'bytea'
+  | 'inet';
+
+/** The name of the pseudo-column that stands for both lower() and upper() of a column, in keys and scopes. */
+export const caselessName = (column: string): string => `lower(${column})`;
 
 /** Functions that never return a value twice. */
 export const FRESH_FUNCTIONS = /^(?:nextval|gen_random_uuid|uuidv[47]|uuid_generate_v(?:1|1mc|4))$/;
@@ -14,11 +32,15 @@ export interface Uses {
   readonly relations: readonly number[];
   readonly locksRows: boolean;
   readonly writes: boolean;
+  /** Whether set_config() is called, which may change search_path. */
+  readonly setsConfig: boolean;
 }
 
 export interface Column {
   readonly name: string;
   readonly kind?: ValueKind;
+  /** The decimal places to which an assignment rounds a number or timestamp. */
+  readonly scale?: number;
   /** `fresh` if the default never repeats a value, like nextval(). Absent if the default is NULL. */
   readonly default?: 'fresh' | 'unknown';
   readonly defaultUses?: Uses;
@@ -28,7 +50,7 @@ export interface Column {
 /** A unique or exclusion index. */
 export interface Key {
   readonly name: string;
-  /** The columns that must be equal for two rows to conflict in this index. */
+  /** The columns that must be equal for two rows to conflict in this index. May include a `caselessName`. */
   readonly columns: readonly string[];
   /** The columns whose change can create a new index entry. */
   readonly inputs: readonly string[];
@@ -51,7 +73,7 @@ export interface ForeignKey {
 }
 
 /** The bits of pg_trigger.tgtype. */
-export const TriggerType = { beforeRow: 3, insert: 4, delete: 8, update: 16 } as const;
+export const TriggerType = { row: 1, beforeRow: 3, insert: 4, delete: 8, update: 16 } as const;
 
 export interface Trigger {
   readonly function: number;
@@ -81,10 +103,20 @@ export interface Relation {
   /** The OIDs of the roles that can lock the relation's rows, as owner or by privilege. */
   readonly lockers: readonly number[];
   readonly inserters: readonly number[];
+  /** The OIDs of the roles that have been granted USAGE on the relation's schema. */
+  readonly schemaUsers: readonly number[];
   /** The objects used by the query of a view, or by the policies of a table. */
   readonly readUses?: Uses;
   /** The objects used by check constraints, index expressions, partition keys and trigger conditions. */
   readonly writeUses?: Uses;
+}
+
+export interface RoutineParameter {
+  readonly name: string;
+  readonly type: number;
+  readonly isInput: boolean;
+  /** Whether a call has an argument for the parameter. CALL also has arguments for output parameters. */
+  readonly isPassed: boolean;
 }
 
 export interface Routine {
@@ -96,6 +128,12 @@ export interface Routine {
   readonly body: string;
   /** Whether the routine takes a row as its argument, so that `t.f` can mean `f(t)`. */
   readonly takesRow: boolean;
+  /** Empty for a variadic routine. */
+  readonly parameters: readonly RoutineParameter[];
+  /** The value in the routine's SET search_path clause. */
+  readonly searchPath?: string;
+  /** The owner's OID under SECURITY DEFINER, or `unknown` if a SET clause changes the role. */
+  readonly runsAs?: number | 'unknown';
   /** The objects used by an SQL-standard body, by argument defaults, or by an aggregate's definition. */
   readonly uses?: Uses;
 }
@@ -105,6 +143,8 @@ export interface Role {
   readonly name: string;
   readonly isSuperuser: boolean;
   readonly memberOf: readonly number[];
+  /** The roles in `memberOf` whose privileges apply without SET ROLE. */
+  readonly inheritsFrom: readonly number[];
 }
 
 /** The part of the lock schema that belongs to no single relation or routine. */

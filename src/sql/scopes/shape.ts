@@ -1,6 +1,7 @@
 import { readable } from '../reading.ts';
 import type { LexicalSettings } from '../reading.ts';
 import { Words } from '../words.ts';
+import { mergeRows, type MergedRows } from './merged-rows.ts';
 import { MAX_PARSED } from './schema.ts';
 
 /** A statement without comments, split into its text and its constants. Both are decoded as Latin-1, byte for byte. */
@@ -12,6 +13,9 @@ export interface Shape {
   readonly text: string;
   /** The constants as they were written. */
   readonly literals: readonly string[];
+  /** The number of each parameter, once for each use. */
+  readonly parameters: readonly number[];
+  readonly alternatives?: MergedRows['alternatives'];
 }
 
 /** The size of the longest text to scan. Scanning a longer text would delay the other sessions of the thread. */
@@ -27,6 +31,7 @@ export function shapeOf(original: Buffer, reading: LexicalSettings): Shape | und
   const source = original.toString('latin1');
   const words = new Words(bytes, 0, bytes.length);
   const literals: string[] = [];
+  const parameters: number[] = [];
   let [text, copied, end] = ['', 0, 0];
   let [isFirst, isDo] = [true, false];
   for (let count = 0; words.next(); count++) {
@@ -41,14 +46,19 @@ export function shapeOf(original: Buffer, reading: LexicalSettings): Shape | und
     }
     end = words.end;
     if (isDo || kind === 'word' || kind === 'sign' || kind === 'name') continue;
-    if (kind === 'dollar' && source[end - 1] !== '$') continue;
+    if (kind === 'dollar' && source[end - 1] !== '$') {
+      parameters.push(Number(source.slice(start + 1, end)));
+      continue;
+    }
     const number = literals.push(source.slice(start, end));
     text += source.slice(copied, start) + (kind === 'number' ? String(number) : `'${number}'`);
     copied = end;
   }
   text += source.slice(copied, end);
+  const merged = mergeRows(text);
+  if (merged !== undefined && merged.text.length <= MAX_PARSED) return { ...merged, literals, parameters };
   const short = text.length > MAX_PARSED ? abridged(text) : text;
-  return short === undefined || short.length > MAX_PARSED ? undefined : { text: short, literals };
+  return short === undefined || short.length > MAX_PARSED ? undefined : { text: short, literals, parameters };
 }
 
 /**

@@ -41,9 +41,11 @@ import { Effects, uncertain } from './effects.ts';
 import type { Database, Manner } from './effects.ts';
 import type { Plan } from './plan.ts';
 import { parseBody } from './routines.ts';
+import { changesPath, setsPath, type SearchPath } from './search-path.ts';
 import type { Table } from './tables.ts';
 import { hasAlternatives, UNKNOWN } from './terms.ts';
-import type { TermSource } from './terms.ts';
+import type { TermSource, Variable } from './terms.ts';
+import { argumentsOf, unshadowed } from './variables.ts';
 
 /**
  * The statements that need no scope. FETCH, SET CONSTRAINTS and COMMIT can lock rows, but the statement that declared
@@ -79,21 +81,32 @@ interface Context {
   /** The WITH queries that are visible. */
   readonly queries: ReadonlyMap<string | undefined, CommonTableExpr>;
   readonly statement: StatementNode['node'];
+  /** The routine's variables, including those that `source` omits because a column may hide them. */
+  readonly variables: readonly Variable[];
+  /** True in the client's first statement, whose names are resolved before anything can change the search path. */
+  readonly isFirst: boolean;
 }
 
 /**
  * Builds the scope plan for parsed statements. Statements that are too complex or too deeply nested get the scope of
  * the whole database. Throws GrammarFailure.
  */
-export function planOf(statements: readonly RawStatement[], database: Database): Plan {
-  const walker = new Walker(database);
-  try {
-    walker.run(statements, {}, true);
-  } catch (error) {
-    if (!(error instanceof RangeError)) throw error;
-    walker.effects.lockWholeDatabase({});
-  }
-  return walker.effects.plan;
+export function planOf(statements: readonly RawStatement[], database: Database, path?: SearchPath): Plan {
+  const walk = (passesValues: boolean, isPathStable: boolean): Plan => {
+    const walker = new Walker(database, passesValues, isPathStable);
+    const { effects } = walker;
+    try {
+      walker.run(statements, { path }, true);
+    } catch (error) {
+      if (!(error instanceof RangeError)) throw error;
+      // Without values, a body is walked only once, however often it is called.
+      if (effects.hasPassedValues) return walk(false, isPathStable);
+      effects.lockWholeDatabase({});
+    }
+    const { plan } = effects;
+    return walker.reliesOnStablePath && plan.mayChangePath ? walk(passesValues, false) : plan;
+  };
+  return walk(true, true);
 }
 
 const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
@@ -106,25 +119,56 @@ const explainRuns = (explain: ExplainStmt): boolean =>
 /** Walks parse trees, and reports their table operations and function calls to `Effects`. */
 class Walker {
   readonly effects: Effects;
+  reliesOnStablePath = false;
   readonly #database: Database;
   /** The tables that each SELECT locks with NOWAIT or SKIP LOCKED. */
   readonly #policies = new Map<SelectStmt, Map<Table, Scope['policy']>>();
+  readonly #isPathStable: boolean;
 
-  constructor(database: Database) {
+  /** Without `isPathStable`, the search path applies only to the names in the client's first statement. */
+  constructor(database: Database, passesValues: boolean, isPathStable: boolean) {
     this.#database = database;
-    this.effects = new Effects(database, ({ statements }, manner) => this.run(statements, manner, false));
+    this.#isPathStable = isPathStable;
+    this.effects = new Effects(
+      database,
+      ({ statements }, manner, variables) => this.run(statements, manner, false, variables),
+      passesValues,
+    );
   }
 
-  run(statements: readonly RawStatement[], manner: Manner, isShape: boolean): void {
+  run(
+    statements: readonly RawStatement[],
+    manner: Manner,
+    isShape: boolean,
+    variables: readonly Variable[] = [],
+  ): void {
     const { kindOf, routines } = this.#database;
     const source: TermSource = {
       isShape,
+      variables,
       budget: this.effects.budget,
       kindOf,
       isRoutine: (name) => routines.named(name)?.length !== 0,
     };
-    for (const statement of statements)
-      this.#visit(statement, { source, manner, queries: new Map(), statement: statement.node });
+    for (const statement of statements) {
+      const { node } = statement;
+      const isFirst = isShape && statement === statements[0];
+      const context: Context = { source, manner, queries: new Map(), statement: node, variables, isFirst };
+      this.#visit(statement, { ...context, source: this.#sourceIn(node, context) });
+    }
+  }
+
+  #sourceIn(tree: object, { source, variables }: Context): TermSource {
+    return { ...source, variables: unshadowed(variables, tree, this.#database.tables, source.budget) };
+  }
+
+  /** Returns the search path for an unqualified name that exists in several schemas. */
+  #pathIn({ manner: { path }, isFirst }: Context): SearchPath | undefined {
+    this.effects.plan.dependsOnPath = true;
+    if (path?.setting === undefined || !(isFirst || this.#isPathStable)) return undefined;
+    this.effects.budget.spendOn(path.setting);
+    this.reliesOnStablePath ||= !isFirst;
+    return path;
   }
 
   /** Visits a subtree, children first. WITH and locking clauses are handled with the statement that has them. */
@@ -138,6 +182,7 @@ class Walker {
 
   #visitStatement(statement: StatementNode, outer: Context): void {
     const { name, node } = statement;
+    this.effects.plan.mayChangePath ||= changesPath(statement);
     if (LOCKS_NOTHING.has(name) || (name === 'ExplainStmt' && !explainRuns(node))) return;
     this.effects.budget.spend(1);
     if (this.#temporary(statement, outer)) return;
@@ -190,7 +235,7 @@ class Walker {
     const { manner } = context;
     switch (name) {
       case 'FuncCall':
-        return this.#call(node, manner);
+        return this.#call(node, context);
       case 'ColumnRef':
         return this.#selectFields(stringsOf(node.fields).slice(1), manner);
       case 'A_Indirection':
@@ -210,11 +255,17 @@ class Walker {
     }
   }
 
-  #call({ funcname }: FuncCall, manner: Manner): void {
-    const [name, schema] = stringsOf(funcname).reverse();
-    const called = this.#database.routines.named(name, schema);
-    if (called === undefined) this.effects.lockWholeDatabase(manner);
-    else for (const { oid } of called) this.effects.call(oid, manner);
+  #call(call: FuncCall, context: Context): void {
+    const { manner, source } = context;
+    const { routines, resolver, kinds } = this.#database;
+    const [name, schema = ''] = stringsOf(call.funcname).reverse();
+    const named = routines.named(name, schema);
+    if (named === undefined) return this.effects.lockWholeDatabase(manner);
+    this.effects.plan.mayChangePath ||= setsPath(call, source.isShape);
+    source.budget.spend(named.length);
+    const isAmbiguous = named.some((routine) => routine.schema !== named[0].schema);
+    for (const routine of isAmbiguous ? resolver.routines(named, this.#pathIn(context)) : named)
+      this.effects.call(routine.oid, manner, (body) => argumentsOf(routine, body, call.args ?? [], source, kinds));
   }
 
   /** Treats each field name as a possible function call, because PostgreSQL accepts `t.f` for `f(t)`. */
@@ -263,10 +314,12 @@ class Walker {
    * Returns the tables that a name may refer to. If none of them has all columns in `targets`, the cached schema must
    * be out of date, and the statement gets the scope of the whole database.
    */
-  #tables(range: RangeVar, { manner, source }: Context, targets: readonly ResTarget[] = []): [Table, Manner][] {
-    const tables = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
-    if (tables.length === 0 && this.#useIfUnknown(range, manner)) return [];
-    source.budget.spend(tables.length);
+  #tables(range: RangeVar, context: Context, targets: readonly ResTarget[] = []): [Table, Manner][] {
+    const { manner, source } = context;
+    const named = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
+    if (named.length === 0 && this.#useIfUnknown(range, manner)) return [];
+    source.budget.spend(named.length);
+    const tables = named.length > 1 ? this.#database.resolver.tables(named, this.#pathIn(context)) : named;
     if (!tables.some(({ columns }) => targets.every(({ name = '' }) => columns.has(name))))
       this.effects.lockWholeDatabase(manner);
     if (tables.length === 1) return [[tables[0], manner]];
@@ -320,8 +373,11 @@ class Walker {
 
   #insert(node: InsertStmt, context: Context): void {
     const targets = [...targetsIn(node.cols), ...targetsIn(node.onConflictClause?.targetList)];
+    // The columns of the target table hide no variable in the VALUES list or query.
+    const source =
+      node === context.statement ? this.#sourceIn([node.withClause, node.selectStmt], context) : context.source;
     for (const [table, manner] of this.#tables(node.relation ?? {}, context, targets)) {
-      const { rows, isCertain } = newRowsOf(node, table, context.source);
+      const { rows, isCertain } = newRowsOf(node, table, source);
       const conflict = conflictOf(node, table, context.source);
       for (const row of rows) this.effects.insert(table, row, isCertain ? manner : uncertain(manner), conflict);
     }

@@ -1,4 +1,5 @@
 import { Multimap } from '../../runtime/multimap.ts';
+import { caselessName } from './schema.ts';
 import type { Column, ForeignKey, Key, LockSchemaChanges, Relation, Trigger } from './schema.ts';
 
 /** A relation with all keys and triggers that apply to its rows, including those of its parent and child tables. */
@@ -10,6 +11,8 @@ export interface Table {
   readonly lineage: readonly Relation[];
   readonly columns: ReadonlyMap<string, Column>;
   readonly keys: readonly Key[];
+  /** The column behind each `caselessName` in the keys. */
+  readonly caseless: ReadonlyMap<string, string>;
   readonly foreignKeys: readonly ForeignKey[];
   readonly referencedBy: readonly Reference[];
   readonly triggers: readonly Trigger[];
@@ -101,12 +104,18 @@ export class Tables {
     const lineage = [...reachable(relation, up), ...reachable(relation, down).slice(1)];
     const spansTree = (owner: Relation): boolean =>
       owner === root && (root === relation || root.kind === 'partitioned');
+    const columns = new Map(relation.columns.map((column) => [column.name, column]));
+    const inKeys = new Set(lineage.flatMap(({ keys }) => keys.flatMap((key) => key.columns)));
+    const caseless = [...columns.keys()]
+      .map((name) => [caselessName(name), name] as const)
+      .filter(([name]) => inKeys.has(name) && !columns.has(name));
     const table: Table = {
       relation,
       root,
       hasNamesake: this.#byName.count(root.name) !== 1,
       lineage,
-      columns: new Map(relation.columns.map((column) => [column.name, column])),
+      columns,
+      caseless: new Map(caseless),
       keys: lineage.flatMap((owner) => owner.keys.map((key) => (spansTree(owner) ? key : { ...key, isExact: false }))),
       foreignKeys: lineage.flatMap(({ foreignKeys }) => foreignKeys),
       referencedBy: lineage.flatMap(({ oid }) => this.#referencesTo(oid)),

@@ -1,8 +1,12 @@
 import { createHash } from 'node:crypto';
+import { LONG_LIST } from '../core/scopes.ts';
 import type { LexicalSettings } from '../reading.ts';
 import { Budget } from './budget.ts';
 import type { ValueKind } from './schema.ts';
-import type { Supplied, Term } from './terms.ts';
+import type { Shape } from './shape.ts';
+import { fromBinary, fromText, isAscii, LONGEST_VALUE, rounded } from './spellings.ts';
+import { isConvertible } from './terms.ts';
+import type { Conversion, Supplied, Term } from './terms.ts';
 
 /** A value in its normalized spelling, such as `7` for `007`. Null means NULL, and undefined means unknown. */
 export type Value = string | null | undefined;
@@ -13,23 +17,35 @@ interface Parameter {
   readonly type: number;
 }
 
-export const MAX_VALUES = 100;
+export const MAX_VALUES: number = LONG_LIST;
 /**
  * The longest IN list or array that is analyzed. A longer list would take too much work, and would probably have more
  * distinct values than a scope can list (MAX_VALUES).
  */
 export const LONGEST_LIST = 2 * MAX_VALUES;
-const LONGEST_VALUE = 64;
 const LONGEST_INPUT = 16 * 1024;
 /** The type OIDs of a parameter whose type the server infers: unspecified, and `unknown`. */
 const UNTYPED = [0, 705];
-const ELEMENT_TYPES: Partial<Record<number, number>> = {
+/**
+ * The kinds whose input a related type also accepts, with another meaning. An untyped parameter gets its type from its
+ * first use, so in `VALUES ($1::date, $1)` a timestamp column receives a date.
+ */
+const NEEDS_OWN_TYPE: readonly ValueKind[] = ['numeric', 'date', 'timestamp', 'timestamptz', 'inet'];
+/** The element type of each built-in array type, by OID. */
+export const ELEMENT_TYPES: Partial<Record<number, number>> = {
   1000: 16,
+  1001: 17,
   1005: 21,
   1007: 23,
   1009: 25,
+  1014: 1042,
   1015: 1043,
   1016: 20,
+  1041: 869,
+  1115: 1114,
+  1182: 1082,
+  1185: 1184,
+  1231: 1700,
   2951: 2950,
 };
 
@@ -63,22 +79,28 @@ export function parametersOf(bind: Buffer, types: Buffer | undefined): Parameter
  * decoded as Latin-1, byte for byte.
  */
 export class Values {
-  readonly #literals: readonly string[];
+  readonly #shape: Shape;
   readonly #parameters: readonly Parameter[];
   readonly #reading: LexicalSettings;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
   readonly #budget = new Budget();
+  #repeated: ReadonlySet<number> | undefined;
 
   constructor(
-    literals: readonly string[],
+    shape: Shape,
     parameters: readonly Parameter[],
     reading: LexicalSettings,
     kinds: ReadonlyMap<number, ValueKind>,
   ) {
-    this.#literals = literals;
+    this.#shape = shape;
     this.#parameters = parameters;
     this.#reading = reading;
     this.#kinds = kinds;
+  }
+
+  /** True if one row of the statement's shape may stand for many rows of its VALUES list. */
+  get hasMergedRows(): boolean {
+    return this.#shape.alternatives !== undefined;
   }
 
   /** The values that a term may have. Throws RangeError for a malformed binary array, or after too much work. */
@@ -91,19 +113,28 @@ export class Values {
       case 'constant':
         return this.#fromText(term.text, term);
       case 'literal':
-        return term.number === 0 ? [undefined] : this.#fromText(this.#literal(term.number), term);
-      case 'parameter':
-        return this.#parameter(this.#parameters[term.number - 1], term);
+      case 'parameter': {
+        const { type, number } = term;
+        const all = this.#shape.alternatives?.get(type === 'literal' ? String(Math.abs(number)) : `$${number}`);
+        if (all === undefined) return this.#numbered(number, term);
+        this.#budget.spend(all.size);
+        return [...all].flatMap((one) => this.#numbered(Math.sign(number) * one, term));
+      }
       default:
         return [undefined];
     }
   }
 
+  #numbered(number: number, term: Supplied): Value[] {
+    if (number === 0) return [undefined];
+    return term.type === 'literal' ? this.#fromText(this.#literal(number), term) : this.#parameter(number, term);
+  }
+
   #literal(number: number): string | undefined {
-    const written = this.#literals.at(Math.abs(number) - 1) ?? '';
+    const written = this.#shape.literals.at(Math.abs(number) - 1) ?? '';
     if (written.length > LONGEST_INPUT) return undefined;
     this.#budget.spendOn(written);
-    if (/^\d+$/.test(written)) return number < 0 ? `-${written}` : written;
+    if (/^\d/.test(written)) return number < 0 ? `-${written}` : written;
     if (written.startsWith('$')) {
       const tag = written.indexOf('$', 1) + 1;
       return written.slice(tag, -tag);
@@ -116,34 +147,48 @@ export class Values {
     return parts.some((part) => part.includes("'")) ? undefined : parts.join("'");
   }
 
-  #parameter(parameter: Parameter | undefined, term: Supplied): Value[] {
-    if (parameter === undefined) return [undefined];
+  #parameter(number: number, term: Supplied): Value[] {
+    const parameter = this.#parameters.at(number - 1);
+    const { kind, isArray = false, conversions = [] } = term;
+    if (parameter === undefined || kind === undefined) return [undefined];
     const { bytes, isBinary, type } = parameter;
-    const { kind, isArray = false } = term;
     if (bytes === null) return [null];
-    if (!UNTYPED.includes(type) && this.#kinds.get(isArray ? (ELEMENT_TYPES[type] ?? 0) : type) !== kind)
-      return [undefined];
+    if (UNTYPED.includes(type))
+      return NEEDS_OWN_TYPE.includes(kind) && this.#isRepeated(number)
+        ? [undefined]
+        : this.#fromBytes(bytes, isBinary, term);
+    const declared = this.#kinds.get(isArray ? (ELEMENT_TYPES[type] ?? 0) : type);
+    if (declared === kind) return this.#fromBytes(bytes, isBinary, term);
+    if (declared === undefined || !isConvertible(declared, kind)) return [undefined];
+    return this.#fromBytes(bytes, isBinary, { ...term, kind: declared, conversions: [{ kind }, ...conversions] });
+  }
+
+  #isRepeated(number: number): boolean {
+    if (this.#repeated === undefined) {
+      const sorted = this.#shape.parameters.toSorted((a, b) => a - b);
+      this.#repeated = new Set(sorted.filter((one, at) => one === sorted[at + 1]));
+    }
+    return this.#repeated.has(number);
+  }
+
+  #fromBytes(bytes: Buffer, isBinary: boolean, term: Supplied): Value[] {
+    const { kind, isArray = false } = term;
     if (bytes.length > LONGEST_INPUT) return [undefined];
     if (!isBinary) return this.#fromText(bytes.toString('latin1'), term);
-    if (!isArray) return [this.#fromBinary(bytes, kind)];
+    if (!isArray) return [this.#canonical(bytes, term)];
+    // The parameter need not be an array, because a call is analyzed for every overload of the function.
+    if (bytes.length < 12) return [undefined];
     // The header of array_send: dimensions, flags, element type, and the length and lower bound of each dimension.
     if (bytes.readInt32BE(0) === 0) return [];
     if (bytes.readInt32BE(0) !== 1 || this.#kinds.get(bytes.readUInt32BE(8)) !== kind) return [undefined];
     if (bytes.readInt32BE(12) > LONGEST_LIST) return [undefined];
     this.#budget.spend(bytes.readUInt32BE(12));
-    return fieldsAt(bytes, 20, bytes.readUInt32BE(12)).map((field) => field && this.#fromBinary(field, kind));
+    return fieldsAt(bytes, 20, bytes.readUInt32BE(12)).map((field) => field && this.#canonical(field, term));
   }
 
-  #fromBinary(bytes: Buffer, kind: ValueKind | undefined): Value {
-    if (kind === 'boolean') return bytes.length === 1 ? String(bytes[0] !== 0) : undefined;
-    if (kind !== 'integer') return this.#canonical(bytes.toString(kind === 'uuid' ? 'hex' : 'latin1'), kind);
-    if (bytes.length === 8) return String(bytes.readBigInt64BE());
-    return bytes.length === 2 || bytes.length === 4 ? String(bytes.readIntBE(0, bytes.length)) : undefined;
-  }
-
-  #fromText(text: string | undefined, { kind, isArray = false }: Supplied): Value[] {
+  #fromText(text: string | undefined, term: Supplied): Value[] {
     if (text === undefined || text.length > LONGEST_INPUT) return [undefined];
-    if (!isArray) return [this.#canonical(text, kind)];
+    if (term.isArray !== true) return [this.#canonical(text, term)];
     if (text === '{}') return [];
     if (!text.startsWith('{') || !text.endsWith('}')) return [undefined];
     const elements = text.slice(1, -1).split(',', LONGEST_LIST + 1);
@@ -153,35 +198,28 @@ export class Values {
       this.#budget.spendOn(element);
       const word = /^ *("[^"\\]*"|[^\s"\\{}]+) *$/.exec(element)?.[1];
       if (word === undefined) return undefined;
-      return word.toLowerCase() === 'null' ? null : this.#canonical(word.replaceAll('"', ''), kind);
+      return word.toLowerCase() === 'null' ? null : this.#canonical(word.replaceAll('"', ''), term);
     });
   }
 
-  #canonical(text: string, kind: ValueKind | undefined): Value {
-    this.#budget.spendOn(text);
-    switch (kind) {
-      case 'integer':
-        if (/^-?[1-9]\d{0,18}$/.test(text)) return text;
-        return /^ *[+-]?\d{1,30} *$/.test(text) ? String(BigInt(text)) : undefined;
-      case 'boolean':
-        if (/^(?:t|true|y|yes|on|1)$/i.test(text)) return 'true';
-        return /^(?:f|false|n|no|off|0)$/i.test(text) ? 'false' : undefined;
-      case 'uuid':
-        return /^(\w{8})(\w{4})(\w{4})(\w{4})(\w{12})$/
-          .exec(text.replaceAll(/[{}-]/g, '').toLowerCase())
-          ?.slice(1)
-          .join('-');
-      case 'text': {
-        const isAscii = !/[\x80-\xff]/.test(text);
-        // A value with trailing spaces counts as unknown, because an assignment to varchar(n) may cut them off.
-        if (text.endsWith(' ') || text.includes('\0') || !(isAscii || this.#reading.encoding === 'UTF8'))
-          return undefined;
-        // The hash is longer than LONGEST_VALUE, so it cannot equal an unhashed value.
-        if (text.length > LONGEST_VALUE) return `#${createHash('sha256').update(text, 'latin1').digest('hex')}`;
-        return Buffer.from(text, 'latin1').toString();
-      }
-      case undefined:
-        return undefined;
-    }
+  #canonical(input: string | Buffer, { kind, conversions = [] }: Supplied): Value {
+    if (kind === undefined) return undefined;
+    this.#budget.spendOn(input);
+    let value = typeof input === 'string' ? fromText(input, kind) : fromBinary(input, kind);
+    for (const conversion of conversions) if (value !== undefined) value = convert(value, conversion);
+    if (value === undefined) return undefined;
+    if (this.#reading.encoding !== 'UTF8' && !isAscii(value)) return undefined;
+    // The hash is longer than LONGEST_VALUE, so it cannot equal an unhashed value.
+    if (value.length > LONGEST_VALUE) return `#${createHash('sha256').update(value, 'latin1').digest('hex')}`;
+    // Copy the value. It may be a slice of the statement's text, which it would keep in memory.
+    return kind === 'integer' ? value : Buffer.from(value, 'latin1').toString();
   }
+}
+
+function convert(value: string, { kind, scale, case: newCase }: Conversion): string | undefined {
+  if (scale !== undefined) return rounded(value, kind, scale);
+  if (newCase === undefined) return fromText(value, kind);
+  // Within ASCII, only the letter I depends on the locale: Turkish has it with and without a dot.
+  if (!isAscii(value) || value.includes(newCase === 'lower' ? 'I' : 'i')) return undefined;
+  return newCase === 'lower' ? value.toLowerCase() : value.toUpperCase();
 }
