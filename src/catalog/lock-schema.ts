@@ -40,6 +40,15 @@ const PRESERVES_UNIQUENESS = /^(?:int[248]|numeric|text|varchar|regclass|textcat
 const ONLY_ASSIGNS =
   /^(?:moddatetime|insert_username|suppress_redundant_updates_trigger|tsvector_update_trigger(?:_byid|_bycolumn))$/;
 
+const MATERIALIZED: Uses = {
+  functions: [],
+  relations: [],
+  locksRows: false,
+  writes: false,
+  setsConfig: false,
+  isMaterialized: true,
+};
+
 type Expressions = readonly (Partial<Expression> | undefined)[];
 
 const functionsIn = (expressions: Expressions): number[] => expressions.flatMap((one) => one?.functions ?? []);
@@ -118,6 +127,7 @@ export class LockSchemaBuilder {
     const casts = implicitCalls.casts.map((cast) => cast.function).filter((oid) => oid >= FIRST_USER_OID);
     return {
       roles,
+      eventUses: this.#uses([{ functions: implicitCalls.eventTriggers }]),
       harmlessFunctions: [...new Set(harmless)],
       operators: implicitCalls.operators
         .filter((operator) => this.#harmlessName(operator.function) === undefined)
@@ -165,7 +175,8 @@ export class LockSchemaBuilder {
       keys: relation.keys.map((key) => keyOf(relation, key)),
       foreignKeys: resolved,
       triggers: triggers.map((trigger) => this.#trigger(relation, trigger)),
-      readUses: relation.kind === 'm' ? undefined : this.#uses([relation.onRead]),
+      readUses: relation.kind === 'm' ? MATERIALIZED : this.#uses([relation.onRead]),
+      refreshUses: relation.kind === 'm' ? this.#uses([relation.onRead]) : undefined,
       writeUses: this.#uses([relation.onWrite, partitionKey, ...triggers.map(({ expression }) => expression)]),
     };
   }
@@ -183,7 +194,7 @@ export class LockSchemaBuilder {
     const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
     if (body.length > MAX_PARSED) return { ...head, language: '', body: '' };
     const language = routine.support.length > 0 ? 'sql' : routine.language;
-    return { ...head, language, body, uses: this.#uses(expressionsOf(routine)) };
+    return { ...head, language, body, isReadOnly: !routine.isVolatile, uses: this.#uses(expressionsOf(routine)) };
   }
 
   /** Returns the name of a function if it is known to lock no row. The name is empty for the proxy's own functions. */

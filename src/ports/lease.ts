@@ -82,6 +82,8 @@ export interface Lease {
   readonly isAvailable: boolean;
   /** Undefined while some proxy is too old to coordinate migrations. */
   readonly migrations?: Migrations | undefined;
+  /** True if the sessions of all proxies request `VIEW_READ` (sql/core/scopes.ts). */
+  readonly hasViewScopes?: boolean;
   /**
    * Undefined as long as any proxy's version is too old to support scopes. When this is defined, transactions claim
    * scopes through it, and only SERIALIZABLE transactions still call `request`.

@@ -74,6 +74,8 @@ const UNANNOUNCED: StatementKind = {
   prelude: `SET LOCAL multimaster.ddl = ''`,
 };
 
+const FILLING_DDL: StatementKind = { type: 'ddl', fills: true };
+
 /** The rules for schema statements, by node type. The header of classify.ts explains how to add a statement. */
 export const DDL_RULES = {
   CreateStmt: createTable,
@@ -176,11 +178,11 @@ export const DDL_RULES = {
  * PREPARE TRANSACTION, so that form becomes a call of the proxy's own implementation (catalog/sql/ddl/refresh.sql).
  */
 function refresh(node: RefreshMatViewStmt): StatementKind {
-  if (!node.concurrent || node.skipData) return DDL;
+  if (!node.concurrent || node.skipData) return FILLING_DDL;
   // The cast through text makes a prepared statement resolve the name at every execution.
   const relation = `${plainLiteral(quotedName(node.relation))}::pg_catalog.text::pg_catalog.regclass`;
   const sql = perform(`multimaster.refresh_concurrently(${relation}, pg_catalog.current_setting('search_path'))`);
-  return { ...TRUNCATE, instead: { sql, tag: 'REFRESH MATERIALIZED VIEW' } };
+  return { ...TRUNCATE, fills: true, instead: { sql, tag: 'REFRESH MATERIALIZED VIEW' } };
 }
 
 const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
@@ -232,7 +234,7 @@ function createSchema({ schemaElts = [] }: CreateSchemaStmt): StatementKind {
 export function fillTable(into: IntoClause | undefined, query: Node | undefined): StatementKind {
   if (isTemporary(into?.rel)) return TEMPORARY;
   const needsClientState = tagged(query).name === 'ExecuteStmt' || contains(query, 'ParamRef');
-  return needsClientState || callsTemporary(query) ? UNANNOUNCED : DDL;
+  return needsClientState || callsTemporary(query) ? UNANNOUNCED : FILLING_DDL;
 }
 
 function alterTable(node: AlterTableStmt): StatementKind {

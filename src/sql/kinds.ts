@@ -59,6 +59,8 @@ export type StatementKind = Handling & {
    * waits for the transactions that use those tables on any node.
    */
   readonly tables?: ForeseenLocks;
+  /** Set if the statement fills a new table or a materialized view from a query, which determines its scopes. */
+  readonly fills?: true;
 };
 
 type Handling =

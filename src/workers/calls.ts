@@ -46,6 +46,7 @@ export interface MirroredState {
   readonly canCommitUnprepared: boolean;
   readonly hasLease: boolean;
   readonly hasScopes: boolean;
+  readonly hasViewScopes: boolean;
   /** The databases with pending migrations. Undefined while some proxy is too old to coordinate migrations. */
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;

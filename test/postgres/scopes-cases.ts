@@ -56,7 +56,7 @@ export const SCHEMA = `
   ${withTrigger('audited', 'AFTER UPDATE', `IF TG_OP = 'UPDATE' THEN INSERT INTO log (note) VALUES (NEW.id); END IF`)}
   ${withTrigger('renumbered', 'BEFORE INSERT', 'SELECT 7 INTO NEW."id"')}
   ${withTrigger('replaced', 'BEFORE INSERT', 'NEW := ROW(1, NULL)')}
-  ${withTrigger('late', 'AFTER INSERT', `EXECUTE 'SELECT 1'`, true)}
+  ${withTrigger('late', 'AFTER INSERT', 'EXECUTE TG_ARGV[0]', true)}
   INSERT INTO t SELECT i, i FROM generate_series(1, 3) i;
   INSERT INTO users SELECT id, 'e' || id, n FROM t; INSERT INTO posts SELECT id, id, n FROM t;
   INSERT INTO pairs SELECT id, id, n FROM t; INSERT INTO parts SELECT id, n FROM t;`;

@@ -197,6 +197,8 @@ export interface ImplicitCalls {
   readonly casts: readonly Readonly<{ function: number; types: readonly string[] }>[];
   /** The support functions of operator families and range types. */
   readonly support: readonly number[];
+  /** The functions of event triggers. */
+  readonly eventTriggers: readonly number[];
 }
 
 const OPERATORS = `pg_operator WHERE ${IS_USERS}`;
@@ -214,6 +216,7 @@ export const IMPLICIT_CALLS = objectKind(
         SELECT pg_catalog.unnest(ARRAY[castsource, casttarget]) FROM pg_catalog.${CASTS}))`,
       FAMILY_SUPPORT,
       'pg_range',
+      'pg_event_trigger',
     ),
     columns: `${jsonRows(`
       SELECT oid::int8, oprnamespace::int8 AS schema, oprname AS name, oprcode::oid::int8 AS function
@@ -224,7 +227,8 @@ export const IMPLICIT_CALLS = objectKind(
       FROM pg_catalog.${CASTS} ORDER BY oid`)} AS casts,
     ARRAY(
       SELECT amproc::oid::int8 FROM pg_catalog.${FAMILY_SUPPORT}
-      UNION SELECT rngsubdiff::oid::int8 FROM pg_catalog.pg_range ORDER BY 1) AS support`,
+      UNION SELECT rngsubdiff::oid::int8 FROM pg_catalog.pg_range ORDER BY 1) AS support,
+    ARRAY(SELECT evtfoid::int8 FROM pg_catalog.pg_event_trigger ORDER BY 1) AS "eventTriggers"`,
   },
   (row: ImplicitCalls) => row,
 );

@@ -1,6 +1,12 @@
 import { performance } from 'node:perf_hooks';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
-import { LEASE_MOVES_SINCE, LEASE_SINCE, MIGRATIONS_SINCE, SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
+import {
+  LEASE_MOVES_SINCE,
+  LEASE_SINCE,
+  MIGRATIONS_SINCE,
+  SCOPES_SINCE,
+  VIEW_SCOPES_SINCE,
+} from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type {
@@ -96,6 +102,10 @@ export class LeaseTickets implements Lease, Claims {
   get isAvailable(): boolean {
     const { version, members } = this.#node.core.logState;
     return version >= LEASE_SINCE && members.size > 1;
+  }
+
+  get hasViewScopes(): boolean {
+    return this.#node.core.logState.version >= VIEW_SCOPES_SINCE;
   }
 
   get migrations(): MigrationWaits | undefined {

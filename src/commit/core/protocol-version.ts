@@ -25,6 +25,9 @@ export const CHECKSUMS_SINCE = 12;
 /** The first version in which transactions claim scopes of the write lease (docs/internals/lease.md). */
 export const SCOPES_SINCE = 11;
 
+/** The first version in which the readers of materialized views claim a scope that a refresh can wait for. */
+export const VIEW_SCOPES_SINCE = 16;
+
 /**
  * The first version in which a migration waits for the transactions that use its tables on all nodes
  * (docs/internals/migrations.md).

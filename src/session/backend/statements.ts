@@ -20,11 +20,21 @@ export interface Demand {
    * The text and parameters from which scopes are computed. Without them, the statement is assumed to lock anything.
    */
   readonly source?: StatementSource | undefined;
+  /**
+   * The statement's text, if it is a read. A function that it calls may later be redefined to take advisory locks, so
+   * the calls are checked at execution; see session/features/advisory-locks/unchecked-calls.ts.
+   */
+  readonly readText?: Buffer | undefined;
 }
 
 /** Adds the parameters of a Bind message to a statement's properties, so that its scopes can be computed. */
-export function boundDemand({ kind, locks, source }: Demand, bind: Buffer): Demand {
-  return { kind, locks, source: source && { text: source.text, parameterTypes: source.parameterTypes, bind } };
+export function boundDemand({ kind, locks, source, readText }: Demand, bind: Buffer): Demand {
+  return {
+    kind,
+    locks,
+    readText,
+    source: source && { text: source.text, parameterTypes: source.parameterTypes, bind },
+  };
 }
 
 /** The proxy's record of a statement that the client has prepared with a Parse message. */
@@ -41,11 +51,6 @@ export interface Prepared extends Demand {
   locks: boolean;
   /** The statement's text. Kept only for schema statements, temporary objects, jobs and calls, which need it later. */
   readonly text: ClientText | undefined;
-  /**
-   * The statement's text, if it is a read. A function that it calls may later be redefined to take advisory locks, so
-   * the calls are checked at execution; see session/features/advisory-locks/unchecked-calls.ts.
-   */
-  readonly readText?: Buffer | undefined;
   /**
    * The hashes of the words in the text, for side-effect analysis. Set for a query that the lexer understands, empty
    * for BEGIN and COMMIT, and undefined for all other statements.

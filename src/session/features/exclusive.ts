@@ -1,5 +1,6 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { rewriteOf, type StatementKind } from '../../sql/kinds.ts';
+import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { answered, CANCELLED } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -24,6 +25,8 @@ export interface ExclusiveStatement {
   readonly offset: number;
   /** Whether the statement may also lock rows or other tables. */
   readonly locks: boolean;
+  /** The statement as the client sent it. `text` may be a rewritten form. */
+  readonly source: StatementSource;
 }
 
 /**
@@ -66,7 +69,7 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   context.injectBegin('simple');
   const leaseError = yield* leaseFor(context, 'simple', statement);
   if (leaseError !== undefined) return yield* fail(context, errorResponse(leaseError));
-  const tableWaitError = yield* awaitTables(context, 'simple', statement.kind);
+  const tableWaitError = yield* awaitTables(context, 'simple', statement);
   if (tableWaitError !== undefined) return yield* fail(context, tableWaitError);
   context.willRun(statement.locks);
   const error = yield* begin(context, statement);

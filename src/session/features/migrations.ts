@@ -5,6 +5,7 @@ import { DDL, type StatementKind } from '../../sql/kinds.ts';
 import type { ForeseenLocks } from '../../sql/lock-modes.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
+import type { Demand } from '../backend/statements.ts';
 import { failureOf, takeAbort } from '../commit/rollback.ts';
 import { answered, CANCELLED, awaitOwnCancel } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -35,10 +36,10 @@ export const isMigration = (context: Context, kind: StatementKind): boolean =>
  * Waits until no transaction on any node uses the tables that a statement will lock (docs/internals/migrations.md).
  * Returns the ErrorResponse that has ended the wait, if any. The caller must then make the transaction fail.
  */
-export function* awaitTables(context: Context, style: Style, kind: StatementKind): Coroutine<Buffer | undefined> {
-  if (!isMigration(context, kind)) return undefined;
+export function* awaitTables(context: Context, style: Style, demand: Demand): Coroutine<Buffer | undefined> {
+  if (!isMigration(context, demand.kind)) return undefined;
   context.takeConflictPriority();
-  const error = yield* new TableWait(context, style, context.commits.lease.migrations!, kind).run();
+  const error = yield* new TableWait(context, style, context.commits.lease.migrations!, demand).run();
   return error === undefined ? takeAbort(context) : failureOf(context, errorResponse(error));
 }
 
@@ -47,11 +48,15 @@ class TableWait {
   readonly #style: Style;
   readonly #migrations: Migrations;
   readonly #tables: ForeseenLocks;
+  /** The statement for which the lease is requested again after each wait. */
+  readonly #demand: Demand;
   /** Whether the statement is LOCK TABLE, which unlike other migrations takes no snapshot. */
   readonly #isLockTable: boolean;
   readonly #cancelsSince: number;
 
-  constructor(context: Context, style: Style, migrations: Migrations, kind: StatementKind) {
+  constructor(context: Context, style: Style, migrations: Migrations, demand: Demand) {
+    const { kind } = demand;
+    this.#demand = kind.fills ? demand : { kind: DDL, locks: false };
     this.#context = context;
     this.#style = style;
     this.#migrations = migrations;
@@ -85,7 +90,7 @@ class TableWait {
         return timedOut(step.user, noWait ? undefined : timeout?.error);
       const { claim, ticket } = context.transaction.lease;
       const hadLease = claim === undefined ? ticket?.state === 'granted' : !claim.isRecalled;
-      const error = yield* leaseFor(context, this.#style, { kind: DDL, locks: false });
+      const error = yield* leaseFor(context, this.#style, this.#demand);
       if (error !== undefined || step.type === 'timed-out' || (step.type === 'run' && hadLease)) return error;
       if (step.type === 'deadlock') break;
     }

@@ -6,6 +6,7 @@ import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
+import { scopeOfRead } from './read-scopes.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
@@ -19,15 +20,17 @@ export function leaseRequest(context: Context): LeaseRequest {
 }
 
 /** Returns the scopes that a statement needs, or undefined while the schema or search path has yet to be read. */
-function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Demand): readonly Scope[] | undefined {
+function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Scope[] | undefined {
+  const { kind, locks, source } = demand;
   const { transaction, classifier, database, link } = context;
   if (namesOnlyTemporary(context, kind)) {
     if (!transaction.lease.analyze(classifier, claims, database, context.hooks.log).isReady(context.wake))
       return undefined;
     if (locksOnlyTemporary(context, kind)) return [TABLE_USE];
   }
-  if (kind.tables !== undefined || locksTables(kind)) return [WHOLE_DATABASE];
-  if (kind.type === 'read' && !locks) return [TABLE_USE];
+  const isAnalyzed = kind.fills === true && context.commits.lease.hasViewScopes === true;
+  if (!isAnalyzed && (kind.tables !== undefined || locksTables(kind))) return [WHOLE_DATABASE];
+  if (kind.type === 'read' && !locks) return [scopeOfRead(context, claims, demand)];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
   // The analysis reads the catalogs on another connection, so it cannot see this transaction's schema changes.
   if (source === undefined || transaction.schema.any) return [WHOLE_DATABASE];
@@ -46,7 +49,9 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (!isParse || scopes.length === 0) return scopes;
   // A Parse locks no rows, so TABLE_USE is enough. But if executing the statement will need the whole database, request
   // that at once: two transactions that both upgraded from TABLE_USE would wait for each other.
-  return [scopes.some(({ mode }) => mode === 'any') ? WHOLE_DATABASE : TABLE_USE];
+  if (scopes.some(({ mode }) => mode === 'any')) return [WHOLE_DATABASE];
+  // A Parse does lock the materialized views that the statement reads.
+  return [scopes.find(({ table }) => table === '') ?? TABLE_USE];
 }
 
 /**

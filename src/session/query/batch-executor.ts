@@ -84,7 +84,7 @@ export class BatchExecutor {
       if (!(yield* this.#sender.awaitReplies())) return;
       if (this.#context.link.status === 'T') reportBeforeExecute(this.#context, prepared);
     }
-    if (kind.tables !== undefined && !(yield* this.#block.tables(kind))) return;
+    if (kind.tables !== undefined && !(yield* this.#block.tables(prepared))) return;
     recordDefaultLevel(this.#context, kind);
     if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;

@@ -1,6 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
-import type { FinishPrepared, LockStatement, StatementKind } from '../../sql/kinds.ts';
+import type { FinishPrepared, LockStatement } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen, confirmUnforeseen, recordDefinition } from '../features/advisory-locks/unforeseen.ts';
@@ -8,7 +8,7 @@ import { answered } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
-import type { ClientText } from '../backend/statements.ts';
+import type { ClientText, Demand } from '../backend/statements.ts';
 import { announceDdl, endDdl } from '../features/ddl.ts';
 import { beginChained, commitExplicit, endDoomed, restoreChainedModes } from '../commit/explicit.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
@@ -199,11 +199,11 @@ export class Block {
    * If the statement is a migration, waits for the transactions that use the tables it will lock. Returns false if the
    * statement must not run.
    */
-  *tables(kind: StatementKind): Coroutine<boolean> {
+  *tables(demand: Demand): Coroutine<boolean> {
     const context = this.#context;
-    if (this.state === 'none' || !isMigration(context, kind)) return true;
+    if (this.state === 'none' || !isMigration(context, demand.kind)) return true;
     if (!(yield* this.#protocol.awaitReplies())) return false;
-    const error = context.link.status === 'E' ? undefined : yield* awaitTables(context, this.#protocol.style, kind);
+    const error = context.link.status === 'E' ? undefined : yield* awaitTables(context, this.#protocol.style, demand);
     if (error === undefined) return true;
     this.#protocol.release();
     yield* this.#fail(error);

@@ -74,7 +74,10 @@ function register(
     text: needsText ? context.clientText(kept ?? '') : undefined,
     edition: context.classifier.unsafeSince.edition,
     locks,
-    source: kind.type === 'write' || kind.type === 'locking' || locks ? sourceOf(bytes, fields, end) : undefined,
+    source:
+      kind.type === 'write' || kind.type === 'locking' || kind.fills || locks
+        ? sourceOf(bytes, fields, end)
+        : undefined,
     readText: kind.type === 'read' ? copyIfNamed(name, bytes.subarray(textStart, textEnd)) : undefined,
     words: statementWords(context, kind, bytes, textStart, textEnd),
     targets: sequenceTargets(kind, bytes, textStart, textEnd),

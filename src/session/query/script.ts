@@ -113,7 +113,8 @@ export class Script {
     if (this.#isExclusive) {
       const [part] = this.#parts;
       const { kind, locks } = part;
-      yield* exclusive(context, { text: this.#sqlToRun(part), kind, offset: this.#offsetOf(part), locks });
+      const source = { text: this.#sql(part) };
+      yield* exclusive(context, { text: this.#sqlToRun(part), kind, offset: this.#offsetOf(part), locks, source });
     } else if (!(yield* this.#committingCall())) {
       yield* this.#each();
     }
@@ -190,7 +191,8 @@ export class Script {
     }
     if (part.setsReads) reads.expectChange();
     else if (!isPlain(kind)) reads.expectTransactionControl();
-    if (!(yield* this.#lease(part)) || !(yield* this.#block.tables(kind))) return;
+    if (!(yield* this.#lease(part))) return;
+    if (!(yield* this.#block.tables({ kind, locks: part.locks, source: { text: this.#sql(part) } }))) return;
     const cancelled = yield* sequencesFor(this.#context, sequenceTargets(kind, this.#text, part.start, part.end));
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     switch (kind.type) {

@@ -17,7 +17,7 @@ export type Equality = readonly [column: string, values: readonly string[]];
 
 /** Rows or keys that a statement may lock (docs/internals/lease.md). */
 export interface Scope {
-  /** The table's unqualified name; for a partition or child table, its root's. Empty in modes `any` and `use`. */
+  /** The table's unqualified name; for a partition or child table, its root's. Empty if no table is named. */
   readonly table: string;
   readonly mode: ScopeMode;
   /** The index of a `key` scope, identified by its columns. If absent, the scope applies to all the table's indexes. */
@@ -43,6 +43,18 @@ export interface Scope {
 
 export const WHOLE_DATABASE: Scope = { table: '', mode: 'any', equalities: [], isExact: false };
 export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExact: false };
+
+// The next three scopes lock an imaginary table without a name, so they overlap only each other and the whole database.
+
+/** A statement that fills a new table or a materialized view from a query. Only one node at a time runs these. */
+export const FILL: Scope = { table: '', mode: 'no key update', equalities: [], isExact: false, isWeak: true };
+/** REFRESH MATERIALIZED VIEW without CONCURRENTLY, which also blocks the readers of the view. */
+export const VIEW_REPLACE: Scope = { ...FILL, mode: 'update' };
+/** A statement that may read a materialized view. */
+export const VIEW_READ: Scope = { table: '', mode: 'key share', equalities: [], isExact: false };
+
+/** Whether a statement with this scope may create an object or change its catalog rows. */
+export const mayChangeSchema = (scope: Scope): boolean => covers(scope, FILL);
 
 /** The number of scopes per transaction beyond which new scopes are widened to whole tables. */
 const MAX_SCOPES = 64;

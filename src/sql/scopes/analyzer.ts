@@ -78,6 +78,7 @@ export class ScopeAnalyzer {
       kinds,
       kindOf: (name) => named.get(name),
       typeUses: general.typeUses,
+      eventUses: general.eventUses,
     };
     this.#privileges = new Privileges(this.#database.tables, general.roles);
   }
@@ -103,6 +104,18 @@ export class ScopeAnalyzer {
     } catch (error) {
       // A RangeError means a malformed message, a stack overflow, or a statement that is too complex to analyze.
       if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
+      throw error;
+    }
+  }
+
+  /** Returns false only if a text certainly reads no materialized view. */
+  mayReadMaterialized(text: Buffer, reading: LexicalSettings): boolean {
+    try {
+      const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
+      const plan = shape && this.#planOf(shape.text, charsetOf(reading));
+      return plan === undefined || plan.readsMaterialized || plan.isUnbounded || plan.unknownTables.size > 0;
+    } catch (error) {
+      if (error instanceof GrammarFailure || error instanceof RangeError) return true;
       throw error;
     }
   }

@@ -21,6 +21,7 @@ export interface Database {
   readonly kinds: ReadonlyMap<number, ValueKind>;
   readonly kindOf: (typeName: string) => ValueKind | undefined;
   readonly typeUses: Uses | undefined;
+  readonly eventUses?: Uses | undefined;
 }
 
 /** The circumstances of an operation on a table. They are passed on to its consequences, such as cascaded deletes. */
@@ -114,6 +115,7 @@ export class Effects {
     const manner = uncertain(outer);
     if (uses === undefined || !this.#isNew(uses, manner)) return;
     this.plan.mayChangePath ||= uses.setsConfig;
+    if (uses.isMaterialized) this.plan.readsMaterialized = true;
     for (const oid of uses.functions) this.call(oid, manner);
     for (const oid of uses.relations) {
       const table = this.#database.tables.get(oid);

@@ -1,4 +1,4 @@
-import { TABLE_USE, WHOLE_DATABASE } from '../core/scopes.ts';
+import { TABLE_USE, VIEW_READ, WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Equality, Scope } from '../core/scopes.ts';
 import type { Budget } from './budget.ts';
 import { MAX_ROWS } from './merged-rows.ts';
@@ -53,6 +53,9 @@ export class Plan {
   /** True if an unqualified name exists in several schemas. */
   dependsOnPath = false;
   mayChangePath = false;
+  readsMaterialized = false;
+  /** The scope of a statement that fills a new table or a materialized view. */
+  fill: Scope | undefined;
   /**
    * The names of used tables that the schema lacks, each with whether its use is deferred. Unless all are temporary
    * tables, the statement gets the scope of the whole database.
@@ -99,6 +102,8 @@ export class Plan {
       }
       scopes.push(...merged(template, tuples, values.hasMergedRows));
     }
+    const unnamed = this.fill ?? (this.readsMaterialized && this.writes ? VIEW_READ : undefined);
+    if (unnamed !== undefined && !isUnbounded) scopes.push(unnamed);
     return scopes.length === 0 && this.writes ? [TABLE_USE] : scopes;
   }
 }

@@ -34,6 +34,8 @@ export interface Uses {
   readonly writes: boolean;
   /** Whether set_config() is called, which may change search_path. */
   readonly setsConfig: boolean;
+  /** Set in the `readUses` of a materialized view, whose query a read does not run. */
+  readonly isMaterialized?: boolean;
 }
 
 export interface Column {
@@ -107,6 +109,8 @@ export interface Relation {
   readonly schemaUsers: readonly number[];
   /** The objects used by the query of a view, or by the policies of a table. */
   readonly readUses?: Uses;
+  /** The objects used by the query of a materialized view. */
+  readonly refreshUses?: Uses;
   /** The objects used by check constraints, index expressions, partition keys and trigger conditions. */
   readonly writeUses?: Uses;
 }
@@ -125,6 +129,8 @@ export interface Routine {
   readonly name: string;
   /** The routine's language. Only bodies in `sql` and `plpgsql` can be analyzed. */
   readonly language: string;
+  /** Whether the routine is STABLE or IMMUTABLE. */
+  readonly isReadOnly?: boolean;
   readonly body: string;
   /** Whether the routine takes a row as its argument, so that `t.f` can mean `f(t)`. */
   readonly takesRow: boolean;
@@ -150,6 +156,8 @@ export interface Role {
 /** The part of the lock schema that belongs to no single relation or routine. */
 export interface GeneralSchema {
   readonly roles: readonly Role[];
+  /** The functions of event triggers. */
+  readonly eventUses?: Uses;
   /** The names of compiled functions that lock no row. */
   readonly harmlessFunctions: readonly string[];
   readonly operators: readonly (readonly [name: string, routine: number])[];

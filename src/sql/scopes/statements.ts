@@ -37,11 +37,13 @@ import {
 } from '../tree.ts';
 import { changesOf, conflictOf, isLimited, newRowOf, newRowsOf, targetsIn } from './assignments.ts';
 import { aliasOf, ANY_ROWS, equatedIn, narrowed, selectionOf } from './conditions.ts';
+import { ANY_NAME } from './dynamic-sql.ts';
 import { Effects, uncertain } from './effects.ts';
 import type { Database, Manner } from './effects.ts';
 import type { Plan } from './plan.ts';
 import { parseBody } from './routines.ts';
 import { changesPath, setsPath, type SearchPath } from './search-path.ts';
+import { addAnyRead, addTableStatement } from './table-statements.ts';
 import type { Table } from './tables.ts';
 import { hasAlternatives, UNKNOWN } from './terms.ts';
 import type { TermSource, Variable } from './terms.ts';
@@ -263,16 +265,18 @@ class Walker {
     if (named === undefined) return this.effects.lockWholeDatabase(manner);
     this.effects.plan.mayChangePath ||= setsPath(call, source.isShape);
     source.budget.spend(named.length);
-    const isAmbiguous = named.some((routine) => routine.schema !== named[0].schema);
+    const isAmbiguous = schema === '' && named.some((routine) => routine.schema !== named[0].schema);
     for (const routine of isAmbiguous ? resolver.routines(named, this.#pathIn(context)) : named)
       this.effects.call(routine.oid, manner, (body) => argumentsOf(routine, body, call.args ?? [], source, kinds));
   }
 
   /** Treats each field name as a possible function call, because PostgreSQL accepts `t.f` for `f(t)`. */
   #selectFields(names: readonly string[], manner: Manner): void {
-    for (const name of names)
-      for (const { oid, takesRow } of this.#database.routines.named(name) ?? [])
-        if (takesRow) this.effects.call(oid, manner);
+    for (const name of names) {
+      const routines = this.#database.routines.named(name) ?? [];
+      if (name === ANY_NAME) this.effects.budget.spend(routines.length);
+      for (const { oid, takesRow } of routines) if (takesRow) this.effects.call(oid, manner);
+    }
   }
 
   #operator(qualifiedName: readonly Node[] | undefined, manner: Manner): void {
@@ -281,7 +285,8 @@ class Walker {
       for (const oid of this.#database.routines.ofOperator(operator)) this.effects.call(oid, manner);
   }
 
-  #statement({ name, node }: StatementNode, context: Context): void {
+  #statement(statement: StatementNode, context: Context): void {
+    const { name, node } = statement;
     switch (name) {
       case 'SelectStmt':
         for (const clause of unwrapAll(node.lockingClause, 'LockingClause')) this.#lock(node, clause, context);
@@ -297,6 +302,8 @@ class Walker {
         return this.#copy(node, context);
       case 'DoStmt': {
         const { language, body = '' } = bodyIn(node);
+        // This language marks a dynamic query (dynamic-sql.ts). It needs `use`, so that it waits for migrations.
+        if (language === 'sql') this.effects.plan.writes = true;
         const statements = parseBody(language, body, this.effects.budget)?.statements;
         if (statements === undefined) return this.effects.lockWholeDatabase(context.manner);
         return this.run(statements, uncertain(context.manner), false);
@@ -305,8 +312,11 @@ class Walker {
       case 'ExplainStmt':
       case 'DeclareCursorStmt':
         return;
-      default:
-        this.effects.lockWholeDatabase(context.manner);
+      default: {
+        const isTopLevel = context.source.isShape && node === context.statement;
+        if (!addTableStatement(statement, isTopLevel, this.effects, this.#database))
+          this.effects.lockWholeDatabase(context.manner);
+      }
     }
   }
 
@@ -331,6 +341,7 @@ class Walker {
 
   #read(range: RangeVar, context: Context): void {
     const { schemaname: schema = '', relname: name = '' } = range;
+    if (schema === ANY_NAME || name === ANY_NAME) return addAnyRead(this.effects, this.#database, context.manner);
     if (queryOf(range, context) !== undefined) return;
     const { tables } = this.#database;
     const isTransition = !context.source.isShape && tables.isTransitionTable(name);

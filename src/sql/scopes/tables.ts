@@ -77,6 +77,10 @@ export class Tables {
     return relation && this.#table(relation);
   }
 
+  get relations(): Iterable<Relation> {
+    return this.#byOid.values();
+  }
+
   isTransitionTable(name: string): boolean {
     return this.#transitionTables.count(name) > 0;
   }

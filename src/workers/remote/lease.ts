@@ -60,6 +60,10 @@ export class RemoteLease implements Lease {
     return this.#mirror.state.hasLease;
   }
 
+  get hasViewScopes(): boolean {
+    return this.#mirror.state.hasViewScopes;
+  }
+
   get migrations(): Migrations | undefined {
     return this.#mirror.state.migrating === undefined ? undefined : this.#migrations;
   }

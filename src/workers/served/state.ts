@@ -48,6 +48,7 @@ export class ServedState {
       canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,
       hasScopes: commits.lease.claims !== undefined,
+      hasViewScopes: commits.lease.hasViewScopes === true,
       migrating: commits.lease.migrations?.databases,
       inBlocks: ddl.sequences.inBlocks(),
       frontsEdition: ddl.sequenceMover.edition,
@@ -76,5 +77,6 @@ const isSame = (a: MirroredState, b: MirroredState): boolean =>
   a.canCommitUnprepared === b.canCommitUnprepared &&
   a.hasLease === b.hasLease &&
   a.hasScopes === b.hasScopes &&
+  a.hasViewScopes === b.hasViewScopes &&
   a.migrating === b.migrating &&
   a.inBlocks === b.inBlocks;

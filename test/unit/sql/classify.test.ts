@@ -205,7 +205,8 @@ const INSTEAD = [
 
 describe('what becomes of a statement', () => {
   it.each(REPLAYED)('replayed: %s', (sql) => {
-    expect(kindOf(sql)).toEqual({ type: 'ddl' });
+    const fills = /(?:table t|materialized view v) as |^refresh |^select /.test(sql) || undefined;
+    expect(kindOf(sql)).toEqual({ type: 'ddl', fills });
   });
 
   it.each(REFUSED)('refused: %s', (sql) => {

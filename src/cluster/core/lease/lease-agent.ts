@@ -32,6 +32,7 @@
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Gid, NodeId } from '../../../runtime/ids.ts';
+import { mayChangeSchema } from '../../../sql/core/scopes.ts';
 import type { LeaseMessage } from '../../messages.ts';
 import { NodeClaims, type NodeClaimsView } from './node-claims.ts';
 import type { ClaimEffect } from './own-claim.ts';
@@ -219,12 +220,11 @@ export class LeaseAgent {
 
   /**
    * Ends a transaction's claim when its commit is proposed. By then every member has prepared the transaction, so
-   * PostgreSQL's own locks make conflicting statements wait. A claim on the whole database is kept until the commit is
+   * PostgreSQL's own locks make conflicting statements wait. A schema statement's claim is kept until the commit is
    * visible, because no lock protects a newly created object.
    */
   proposed(gid: Gid): void {
-    const isWhole = this.#claims.get(gid)?.claim.held.some(({ mode }) => mode === 'any') === true;
-    if (isWhole) this.#release(gid);
+    if (this.#claims.get(gid)?.claim.held.some(mayChangeSchema) === true) this.#release(gid);
     else this.leave(gid);
   }
 

@@ -1,0 +1,59 @@
+import type pg from 'pg';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
+
+describe('work that locks no rows', () => {
+  let c: ReplayCluster<SharedCluster>;
+  let holder: pg.Client;
+  let other: pg.Client;
+
+  beforeAll(async () => {
+    c = await ReplayCluster.shared();
+    await c.on(
+      1,
+      `CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0);
+      CREATE MATERIALIZED VIEW m AS TABLE t; CREATE UNIQUE INDEX ON m (id);
+      CREATE FUNCTION search() RETURNS SETOF t LANGUAGE plpgsql AS $$ BEGIN RETURN QUERY EXECUTE 'TABLE t'; END $$`,
+    );
+    [holder, other] = [await c.connect(1), await c.connect(2)];
+  });
+  afterEach(() => Promise.all([holder, other].map((client) => client.query('ROLLBACK'))));
+  afterAll(async () => {
+    await Promise.all([holder.end(), other.end()]);
+    await c.expectSame().finally(() => c.stop());
+  });
+
+  /** Whether the holder has stand-ins, which it gets once another node has waited for it. */
+  async function hasDelayed(): Promise<boolean> {
+    const { processID } = holder as unknown as { processID: number };
+    return (await c.on(1, `SELECT FROM multimaster.lease WHERE pid = ${processID}`)).rowCount === 1;
+  }
+
+  describe.each(['simple', 'extended'])('in the %s protocol', (queryMode) => {
+    async function begin(client: pg.Client, ...statements: string[]): Promise<void> {
+      for (const query of ['BEGIN', ...statements].map((text) => ({ text, queryMode }))) await client.query(query);
+    }
+
+    it.each([
+      'REFRESH MATERIALIZED VIEW m',
+      'REFRESH MATERIALIZED VIEW CONCURRENTLY m',
+      `CREATE TABLE ${queryMode} AS TABLE t`,
+      'SELECT search()',
+      'LOCK t IN ROW SHARE MODE',
+      'ANALYZE t',
+    ])('%s does not delay a writer on another node', async (sql) => {
+      await begin(holder, sql);
+      await begin(other, 'UPDATE t SET n = n + 1 WHERE id = 1', 'SELECT n FROM t', 'COMMIT');
+      expect(await hasDelayed()).toBe(false);
+      await holder.query('COMMIT');
+    });
+
+    it('REFRESH delays a block that reads the view', async () => {
+      await begin(holder, 'REFRESH MATERIALIZED VIEW m');
+      await begin(other, 'SELECT n FROM m', 'COMMIT');
+      expect(await hasDelayed()).toBe(true);
+      await holder.query('COMMIT');
+    });
+  });
+});
