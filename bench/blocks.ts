@@ -1,11 +1,31 @@
 /** Workloads that pgbench cannot run, because their clients differ from each other or count the jobs they receive. */
+import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { latency } from './latency.ts';
 import type { Measurement } from './measure.ts';
 
-export const BLOCK_NAMES = ['beside-slow', 'behind-slow', 'jobs', 'slow-jobs'] as const;
+export const BLOCK_NAMES = [
+  'beside-slow',
+  'behind-slow',
+  'jobs',
+  'slow-jobs',
+  'counter-trigger',
+  'sign-ups',
+  'many-workers',
+] as const;
 export type BlockName = (typeof BLOCK_NAMES)[number];
+
+/** The tables of `counter-trigger` and `sign-ups`. */
+export const BLOCK_TABLES = `
+  CREATE TABLE bench_posts (id integer PRIMARY KEY, n integer NOT NULL, title text);
+  INSERT INTO bench_posts SELECT generate_series(1, 100), 0;
+  CREATE TABLE bench_comments (id bigserial PRIMARY KEY, post integer NOT NULL REFERENCES bench_posts);
+  CREATE FUNCTION bench_count() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN UPDATE bench_posts SET n = n + 1 WHERE id = NEW.post; RETURN NULL; END';
+  CREATE TRIGGER count AFTER INSERT ON bench_comments FOR EACH ROW EXECUTE FUNCTION bench_count();
+  CREATE TABLE bench_users (id bigserial PRIMARY KEY, mail text NOT NULL);
+  CREATE UNIQUE INDEX ON bench_users (lower(mail))`;
 
 export interface BlockRun {
   /** The clients are assigned to these ports round-robin. */
@@ -20,6 +40,8 @@ export interface BlockRun {
 export interface BlockResult extends Pick<Measurement, 'tps' | 'transactions' | 'failed' | 'latency' | 'errors'> {
   /** The number of jobs that were handed out more than once; undefined if the workload does not count them. */
   readonly twice?: number | undefined;
+  /** The commits through each port, which show whether a node starves. */
+  readonly byNode?: readonly number[];
 }
 
 /** The transaction that one client repeats. */
@@ -32,15 +54,23 @@ interface Block {
   readonly isTimed: boolean;
 }
 
-/** Updates a row, and keeps the transaction open for `ms`. */
-const update = (row: number, ms: number): Block => ({
+/** Runs a statement with one parameter, and keeps the transaction open for `ms`. */
+const write = (sql: string, parameter: () => number | string, ms: number): Block => ({
   work: async (client) => {
-    await client.query('UPDATE bench_counters SET n = n + 1 WHERE id = $1', [row]);
+    await client.query(sql, [parameter()]);
     if (ms > 0) await sleep(ms);
   },
   pause: 20,
   isTimed: ms === 0,
 });
+
+const update = (row: number, ms: number): Block =>
+  write('UPDATE bench_counters SET n = n + 1 WHERE id = $1', () => row, ms);
+const edit = (post: number, ms: number): Block =>
+  write("UPDATE bench_posts SET title = 'edited' WHERE id = $1", () => post, ms);
+const comment = (post: number): Block => write('INSERT INTO bench_comments (post) VALUES ($1)', () => post, 0);
+const signUp = (ms: number): Block =>
+  write('INSERT INTO bench_users (mail) VALUES ($1)', () => `${randomUUID()}@Example.com`, ms);
 
 /** A finished job returns to the end of the queue as a new one, so its name includes the time at which it was due. */
 const worker = (ms: number): Block => ({
@@ -64,6 +94,15 @@ const BLOCKS: Readonly<Record<BlockName, (clients: number) => Block[]>> = {
   'behind-slow': () => [1, 2, 3, 2, 3, 1, 3, 1, 2].map((row, at) => update(row, at < 3 ? 1500 : 0)),
   jobs: (clients) => Array.from({ length: clients }, () => worker(0)),
   'slow-jobs': () => Array.from({ length: 6 }, () => worker(500)),
+  // Post 1 is locked, and a comment on every node waits for it in the trigger. The timed clients write other posts.
+  'counter-trigger': () => [
+    edit(1, 1500),
+    ...[1, 1, 1].map((post) => ({ ...comment(post), isTimed: false })),
+    ...[2, 3, 4].map((post) => edit(post, 0)),
+    ...[5, 6, 7].map(comment),
+  ],
+  'sign-ups': () => [300, 300, 300, 0, 0, 0, 0, 0, 0].map(signUp),
+  'many-workers': () => Array.from({ length: 102 }, () => worker(500)),
 };
 
 export const isBlockName = (name: string): name is BlockName => Object.hasOwn(BLOCKS, name);
@@ -76,15 +115,16 @@ export async function measureBlocks(name: BlockName, run: BlockRun): Promise<Blo
   const times: number[] = [];
   const errors: string[] = [];
   const jobs = new Map<string, number>();
-  let transactions = 0;
+  const byNode = ports.map(() => 0);
 
-  async function repeat(client: pg.Client, { work, pause, isTimed }: Block, until: number): Promise<void> {
+  async function repeat(client: pg.Client, at: number, until: number): Promise<void> {
+    const { work, pause, isTimed } = blocks[at];
     for (let began = performance.now(); began < until; began = performance.now()) {
       try {
         await client.query('BEGIN');
         await work(client, (job) => jobs.set(job, (jobs.get(job) ?? 0) + 1));
         await client.query('COMMIT');
-        transactions += 1;
+        byNode[at % ports.length] += 1;
         if (isTimed) times.push(performance.now() - began);
       } catch (error) {
         errors.push(error instanceof Error ? error.message : String(error));
@@ -97,10 +137,11 @@ export async function measureBlocks(name: BlockName, run: BlockRun): Promise<Blo
   try {
     await Promise.all(clients.map((client) => client.on('error', ({ message }) => errors.push(message)).connect()));
     const start = performance.now();
-    await Promise.all(clients.map((client, at) => repeat(client, blocks[at], start + 1000 * run.seconds)));
+    await Promise.all(clients.map((client, at) => repeat(client, at, start + 1000 * run.seconds)));
+    const transactions = byNode.reduce((sum, count) => sum + count);
     const tps = (1000 * transactions) / (performance.now() - start);
     const twice = jobs.size === 0 ? undefined : [...jobs.values()].filter((count) => count > 1).length;
-    return { tps, transactions, failed: errors.length, latency: latency(times), errors, twice };
+    return { tps, transactions, failed: errors.length, latency: latency(times), errors, twice, byNode };
   } finally {
     await Promise.all(clients.map((client) => client.end()));
   }

@@ -1,4 +1,5 @@
-import { isBlockName, measureBlocks } from './blocks.ts';
+import { join, resolve } from 'node:path';
+import { BLOCK_TABLES, isBlockName, measureBlocks } from './blocks.ts';
 import type { BlockName, BlockResult } from './blocks.ts';
 import { Interrupts } from './interrupts.ts';
 import { median } from './latency.ts';
@@ -6,7 +7,8 @@ import { measure } from './measure.ts';
 import type { MeasureOptions } from './measure.ts';
 import { Pgbench } from './pgbench.ts';
 import { aligned } from './report.ts';
-import { load, startProxies } from './targets.ts';
+import { executeOn, load, startProxies } from './targets.ts';
+import type { Target } from './targets.ts';
 import { workload } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
@@ -20,27 +22,50 @@ export interface ContentionOptions {
   readonly scale: number;
   readonly warmUp: number;
   readonly leaseOnly?: boolean;
+  /** A directory with another commit of this project, installed and built. */
+  readonly versus?: string;
   readonly pgbench?: string;
   readonly postgresBin?: string;
 }
 
 const WITHOUT_LEASE = '-c multimaster.write_lease=off';
 
-/** Ratios are relative to the first setup. */
-const SETUPS: readonly (Pick<MeasureOptions, 'placement' | 'options'> & { readonly name: string })[] = [
-  { name: 'one node', placement: 'one' },
-  { name: 'all nodes', placement: 'spread' },
-  { name: 'all nodes, no lease', placement: 'spread', options: WITHOUT_LEASE },
+interface Setup extends Pick<MeasureOptions, 'placement' | 'options'> {
+  readonly name: string;
+  readonly cluster: Target;
+}
+
+const HEADER = [
+  'workload',
+  'on',
+  'tps',
+  'ratio',
+  'median, ms',
+  'ratio',
+  'commits',
+  'failed',
+  'failed, %',
+  'jobs twice',
+  'by node',
 ];
+
+/** Returns the setups to compare. Ratios are relative to the first. */
+function setupsOf(cluster: Target, otherBuild: Target | undefined, { leaseOnly }: ContentionOptions): Setup[] {
+  const spread: Setup = { name: 'all nodes', placement: 'spread', cluster };
+  if (otherBuild !== undefined) return [{ ...spread, name: 'all nodes, other build', cluster: otherBuild }, spread];
+  const withLease: Setup[] = [{ name: 'one node', placement: 'one', cluster }, spread];
+  return leaseOnly === true
+    ? withLease
+    : [...withLease, { ...spread, name: 'all nodes, no lease', options: WITHOUT_LEASE }];
+}
 
 /** `npm run bench -- contention`: clients that never retry, with and without the write lease. */
 export async function contention(options: ContentionOptions): Promise<void> {
-  const { clients, scale, postgresBin } = options;
+  const { clients, scale, postgresBin, versus } = options;
   const pgbench = await Pgbench.find(options.pgbench);
   const interrupts = new Interrupts();
-  const cluster = await startProxies({ nodes: 3, postgresBin });
-  const setups = SETUPS.filter((setup) => options.leaseOnly !== true || setup.options !== WITHOUT_LEASE);
-  const run = async (name: Name, setup: (typeof SETUPS)[number], seconds: number): Promise<BlockResult> => {
+  const clusters: Target[] = [];
+  const run = async (name: Name, { cluster, ...setup }: Omit<Setup, 'name'>, seconds: number): Promise<BlockResult> => {
     interrupts.check();
     if (!isBlockName(name))
       return measure(cluster, pgbench, { ...setup, workload: workload(name), clients, seconds, scale, maxTries: 1 });
@@ -50,11 +75,16 @@ export async function contention(options: ContentionOptions): Promise<void> {
     return result;
   };
   try {
-    await load(cluster, pgbench, scale);
-    await run('tpcb', SETUPS[1], options.warmUp);
-    const rows = [
-      ['workload', 'on', 'tps', 'ratio', 'median, ms', 'ratio', 'commits', 'failed', 'failed, %', 'jobs twice'],
-    ];
+    clusters.push(await startProxies({ nodes: 3, postgresBin }));
+    if (versus !== undefined)
+      clusters.push(await startProxies({ nodes: 3, postgresBin, main: join(resolve(versus), 'dist/main.js') }));
+    for (const cluster of clusters) {
+      await executeOn(cluster, [BLOCK_TABLES]);
+      await load(cluster, pgbench, scale);
+      await run('tpcb', { cluster, placement: 'spread' }, options.warmUp);
+    }
+    const setups = setupsOf(clusters[0], clusters.at(1), options);
+    const rows = [HEADER];
     for (const name of options.workloads) {
       const runs = setups.map((): BlockResult[] => []);
       for (let round = 0; round < options.repeats; round++)
@@ -64,7 +94,7 @@ export async function contention(options: ContentionOptions): Promise<void> {
     }
     console.log(aligned(rows).join('\n'));
   } finally {
-    await cluster.stop();
+    await Promise.all(clusters.map((cluster) => cluster.stop()));
     interrupts.end();
   }
 }
@@ -83,5 +113,6 @@ function summarise(runs: readonly BlockResult[], base: readonly BlockResult[]): 
     String(failed),
     failed === 0 ? '0' : ((100 * failed) / (failed + committed)).toFixed(2),
     twice.length === 0 ? '' : String(twice.reduce((sum, count) => sum + count)),
+    runs[0].byNode?.map((_, at) => runs.reduce((sum, { byNode }) => sum + (byNode?.[at] ?? 0), 0)).join('/') ?? '',
   ];
 }

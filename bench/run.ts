@@ -207,6 +207,7 @@ function contentionCommand(): Command {
     .option('--scale <n>', "pgbench's scale", integer, 10)
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 15)
     .option('--lease-only', 'leave out the runs without the write lease')
+    .option('--versus <checkout>', 'compare with another build instead, with clients on all nodes')
     .action(async (names: string[], flags: Omit<ContentionOptions, 'workloads'> & CommonFlags) => {
       if (flags.build) build();
       const workloads = names.map((name) => oneOf([...WORKLOAD_NAMES, ...BLOCK_NAMES], name));
