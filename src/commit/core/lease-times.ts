@@ -50,6 +50,13 @@ export const LEASE_TIMES = {
    * because more of them take longer to finish, and longer to get stand-ins.
    */
   queuePatience: ({ patience }: LeaseSettings, holders: number): number => patience * Math.min(holders / 10, 1),
+  /**
+   * How long the workers of a queue (`holders`) must be idle before the arbiter recalls them, unless `queuePatience`
+   * ends first. The time is about the cost of their stand-ins, which are saved if the jobs end meanwhile. A few
+   * stand-ins are cheap. Dozens saturate the processors, because each needs a connection and commits outside any group.
+   */
+  queueIdle: ({ slice }: LeaseSettings, holders: number): number =>
+    (slice / 4) * Math.min(holders, 8) + slice * Math.max(holders - 8, 0),
 
   // ---- a waiting session (session/wait.ts)
 

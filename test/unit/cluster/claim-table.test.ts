@@ -75,6 +75,25 @@ describe('the table of claims', () => {
     run(10 * workers, 10 * workers + 1);
     expect(gidsWithRuling('recall')).toHaveLength(workers);
   });
+
+  it.each([
+    [20, 560],
+    [34, SETTINGS.lease.patience],
+  ])('gives %i workers %i ms to finish without stand-ins', (workers, time) => {
+    const { run, told: gidsWithRuling } = queueOf(workers);
+    run(0, time);
+    expect(gidsWithRuling('recall')).toEqual([]);
+    run(time, time + 10);
+    expect(gidsWithRuling('recall')).toHaveLength(workers);
+  });
+
+  it('recalls a slow worker soon after the other workers have finished', () => {
+    const { table, run, told: gidsWithRuling } = queueOf(34);
+    run(0, 200);
+    for (const gid of table.gidsOf(1 as NodeId).slice(1)) table.end(gid, 200);
+    run(200, 220);
+    expect(gidsWithRuling('recall')).toEqual(['holder 0']);
+  });
 });
 
 describe('a graph of waits', () => {

@@ -122,7 +122,7 @@ function isRecallDue(conflict: Conflict, { claim, times }: ScopeHolder, circumst
     // Wait longer if more transactions block the request: they take longer to finish, and longer to get stand-ins.
     const workers = isUrgent ? 1 : circumstances.holders;
     return (
-      idle >= workers * LEASE_TIMES.clientPause(circumstances) ||
+      idle >= LEASE_TIMES.queueIdle(circumstances, workers) ||
       now - since >= LEASE_TIMES.queuePatience(circumstances, workers)
     );
   }
