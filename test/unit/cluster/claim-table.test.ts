@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ClaimTable } from '../../../src/cluster/core/lease/claim-table.ts';
 import type { Claim, Ruling } from '../../../src/cluster/core/lease/claim.ts';
 import { WaitGraph } from '../../../src/cluster/core/lease/wait-graph.ts';
@@ -23,9 +23,15 @@ const queue = (table: string): Scope => ({
 function queueOf(workers: number) {
   const rulings: Ruling[] = [];
   const table = new ClaimTable(SETTINGS, (_node, ruling) => rulings.push(ruling));
-  const report = (node: number, gid: string, held: Scope[], wanted?: Scope[]): void => {
+  const report = (
+    node: number,
+    gid: string,
+    held: Scope[],
+    wanted?: Scope[],
+    times = { began: 0, asked: 0, active: 0 },
+  ): void => {
     const claim: Claim = { ...IDLE, gid: gid as Gid, held, wanted, standIns: 'none' };
-    table.update(node as NodeId, claim, { began: 0, asked: 0, active: 0 }, 0);
+    table.update(node as NodeId, claim, times, 0);
   };
   for (let at = 0; at < workers; at++) report(1, `holder ${at}`, [queue('job')]);
   for (let at = 0; at < workers; at++) report(2, `waiter ${at}`, [], [queue('job')]);
@@ -85,6 +91,18 @@ describe('the table of claims', () => {
     expect(gidsWithRuling('recall')).toEqual([]);
     run(time, time + 10);
     expect(gidsWithRuling('recall')).toHaveLength(workers);
+  });
+
+  it('examines all workers before their recall only to report them as blockers', () => {
+    const { report, run, told: gidsWithRuling } = queueOf(34);
+    const times = { began: 0, asked: 0, active: 0 };
+    report(1, 'last holder', [queue('job')], undefined, times);
+    const reads = vi.spyOn(times, 'active', 'get').mockReturnValue(0);
+    run(0, 250);
+    expect(reads.mock.calls.length).toBe(0);
+    run(250, 260);
+    expect(reads).toHaveBeenCalled();
+    expect(gidsWithRuling('wait')).toHaveLength(34);
   });
 
   it('recalls a slow worker soon after the other workers have finished', () => {

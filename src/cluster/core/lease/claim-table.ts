@@ -206,6 +206,10 @@ export class ClaimTable {
       if (verdict !== 'pass') open.set(holder, verdict);
       if (verdict === 'early') this.#needsTimer ||= conflict.locks === Overlap.possible || isNonBlocking(conflict);
       else if (verdict === 'wait') this.#needsTimer ||= now - holder.changedAt < slice;
+      if (verdict === 'early' && this.#mayStopAt(conflict, request, now)) {
+        request.queuedBehind = undefined;
+        return;
+      }
     }
     request.queuedBehind = open.size === 0 ? this.#requestAhead(request, round) : undefined;
     if (open.size === 0 && request.queuedBehind === undefined) return this.#grant(entry, now);
@@ -216,6 +220,16 @@ export class ClaimTable {
     );
     this.#recallOrShare(open, now);
     this.#reportBlockers(request, open, round);
+  }
+
+  /**
+   * Whether a round may skip a request's remaining conflicts after this one has had the verdict `early`. That verdict
+   * rules out a grant, recalls and stand-ins, and a request with SKIP LOCKED is never refused. The remaining verdicts
+   * are thus needed only for `stuckAt` and the list of blockers, which are updated whenever that list is due.
+   */
+  #mayStopAt(conflict: Conflict, { wanted, blockersReportedAt }: Request, now: number): boolean {
+    if (now - blockersReportedAt >= LEASE_TIMES.blockersInterval(this.#settings)) return false;
+    return isNonBlocking(conflict) && wanted.every(({ policy }) => policy === 'skip locked');
   }
 
   /**
