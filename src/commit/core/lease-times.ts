@@ -57,6 +57,11 @@ export const LEASE_TIMES = {
    */
   queueIdle: ({ slice }: LeaseSettings, holders: number): number =>
     (slice / 4) * Math.min(holders, 8) + slice * Math.max(holders - 8, 0),
+  /**
+   * How long SKIP LOCKED waits for a queue's worker that is committing without stand-ins. Passing that worker may hand
+   * out its job twice. There is a limit because deadlock detection misses a replay that waits for the requester.
+   */
+  jobCommitPatience: ({ patience }: LeaseSettings): number => 30 * patience,
 
   // ---- a waiting session (session/wait.ts)
 

@@ -105,6 +105,24 @@ describe('the table of claims', () => {
     expect(gidsWithRuling('wait')).toHaveLength(34);
   });
 
+  it('keeps a worker waiting during the slow commit of a job without stand-ins', () => {
+    const { table, run, told: gidsWithRuling } = queueOf(1);
+    const held = [queue('job')];
+    const claim: Claim = {
+      ...IDLE,
+      gid: 'holder 0' as Gid,
+      held,
+      wanted: undefined,
+      running: held,
+      standIns: 'current',
+    };
+    table.update(1 as NodeId, claim, { began: 0, asked: 0, active: 0 }, 0);
+    run(29_999, 30_000);
+    expect(gidsWithRuling('grant')).toEqual([]);
+    run(30_000, 30_001);
+    expect(gidsWithRuling('grant')).toEqual(['waiter 0']);
+  });
+
   it('recalls a slow worker soon after the other workers have finished', () => {
     const { table, run, told: gidsWithRuling } = queueOf(34);
     run(0, 200);

@@ -9,6 +9,7 @@ import {
   isNonBlocking,
   verdictOn,
   neverWaits,
+  skipsLocked,
   type Conflict,
   type ScopeHolder,
   type Verdict,
@@ -229,7 +230,7 @@ export class ClaimTable {
    */
   #mayStopAt(conflict: Conflict, { wanted, blockersReportedAt }: Request, now: number): boolean {
     if (now - blockersReportedAt >= LEASE_TIMES.blockersInterval(this.#settings)) return false;
-    return isNonBlocking(conflict) && wanted.every(({ policy }) => policy === 'skip locked');
+    return isNonBlocking(conflict) && wanted.every(skipsLocked);
   }
 
   /**

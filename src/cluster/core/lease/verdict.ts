@@ -72,6 +72,8 @@ export type Verdict =
 /** Whether the scope's statement uses NOWAIT or SKIP LOCKED. */
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
+export const skipsLocked = ({ policy }: Scope): boolean => policy === 'skip locked';
+
 /**
  * Decides whether a request may be granted although the transaction `holder` has an overlapping scope. If not, returns
  * the step that must come first. `share` is normally the last verdict: `OwnClaim.onShared` then removes the overlap,
@@ -102,6 +104,10 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
 
   // Stand-ins exist or have failed, yet the scopes still overlap. Most conflicts end before this point.
   if (awaitsKey) return 'locked';
+  // A claim that is shared but not long is committing without stand-ins, so its job is free on peers until its replay.
+  const commitsJob = stage === 'shared' && !holder.claim.isLong && wanted.some(skipsLocked) && held.some(skipsLocked);
+  if (commitsJob && locks !== Overlap.weak && !isCycle && idle < LEASE_TIMES.jobCommitPatience(circumstances))
+    return 'wait';
   const areLocksCopied = stage === 'shared' && race !== Overlap.none;
   return isCycle || locks === Overlap.weak || areLocksCopied ? 'pass' : 'locked';
 }
