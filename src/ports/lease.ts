@@ -49,7 +49,7 @@ export type ClaimStep =
 export type ClaimNotice =
   /** The statement may run. If `isHeld` is false, it runs without its scopes, because the arbiter is unreachable. */
   | { readonly type: 'granted'; readonly request: number; readonly isHeld: boolean }
-  /** The request is refused, because the statement has NOWAIT and would have to wait. */
+  /** The statement has NOWAIT and would have to wait, or this is the answer to `Scope.removalCheck`. */
   | { readonly type: 'refused'; readonly request: number; readonly table: string }
   /** Another node waits for this claim. Later statements must request their scopes again, even those granted before. */
   | { readonly type: 'recalled' };
@@ -62,6 +62,8 @@ export interface ClaimHandle {
 
 /** The interface through which sessions request scopes of the write lease. */
 export interface Claims {
+  /** True once every proxy's version supports `Scope.removalCheck`. */
+  readonly checksRemovals?: boolean;
   /** Returns the next changes to the lock schema, or undefined if they cannot be read. Never rejects. */
   schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined>;
   /** Opens a transaction's claim. `listener` may be called synchronously from `ClaimHandle.step`. */

@@ -1,5 +1,5 @@
 import type { ClaimHandle, ClaimNotice, Claims, LeaseRequest } from '../ports/lease.ts';
-import { missingScopes, withScopes, type Equality, type Scope } from '../sql/core/scopes.ts';
+import { isKnownKey, missingScopes, withScopes, type Equality, type Scope } from '../sql/core/scopes.ts';
 
 const joined = (scopes: readonly Scope[], added: readonly Scope[]): readonly Scope[] =>
   withScopes(scopes, missingScopes(scopes, added));
@@ -15,6 +15,11 @@ export class SessionClaim {
   deferred: readonly Scope[] = [];
   /** Set if a statement with NOWAIT was refused its scopes: the table to name in the error. */
   refusedTable: string | undefined;
+  /** If the refusal is the answer to a `removalCheck` instead: the scopes that were checked. */
+  refusedKeys: readonly Scope[] = [];
+  /** True while a statement that has already waited for removed keys requests its scopes. */
+  skipsRemovalCheck = false;
+  readonly #checksRemovals: boolean;
   readonly #handle: ClaimHandle;
   readonly #wake: () => void;
   /** The granted scopes, in which statements may take locks without a new request. */
@@ -31,9 +36,10 @@ export class SessionClaim {
   #isRecalled = false;
   #isAsking = false;
 
-  constructor(claims: Pick<Claims, 'open'>, transaction: LeaseRequest, wake: () => void) {
+  constructor(claims: Pick<Claims, 'open' | 'checksRemovals'>, transaction: LeaseRequest, wake: () => void) {
     this.#handle = claims.open(transaction, (notice) => this.#onNotice(notice));
     this.#wake = wake;
+    this.#checksRemovals = claims.checksRemovals === true;
   }
 
   get isWaiting(): boolean {
@@ -67,9 +73,24 @@ export class SessionClaim {
         this.#running = joined(this.#running, scopes);
         return true;
       }
-      this.#ask(missing);
+      this.#ask(this.#withRemovalCheck(missing));
     }
     return false;
+  }
+
+  #withRemovalCheck(scopes: readonly Scope[]): readonly Scope[] {
+    if (!this.#checksRemovals || this.skipsRemovalCheck || !scopes.some(isKnownKey)) return scopes;
+    // With NOWAIT, a refusal would be ambiguous.
+    if (scopes.some(({ policy }) => policy === 'nowait')) return scopes;
+    return scopes.map((scope) => (isKnownKey(scope) ? { ...scope, removalCheck: 'before grant' } : scope));
+  }
+
+  /**
+   * Asks to be woken when every transaction of another node that may have removed these rows has ended or has
+   * stand-ins. In the second case, `refusedTable` is then not empty. The claim gains no scope.
+   */
+  askAboutRemovals(rows: readonly Scope[]): void {
+    this.#ask(rows.map((scope) => ({ ...scope, removalCheck: 'after wait' })));
   }
 
   #ask(missing: readonly Scope[]): void {
@@ -139,7 +160,10 @@ export class SessionClaim {
     if (notice.type === 'granted') [this.#granted, this.#isRecalled] = [notice.request, false];
     if (notice.request !== this.#requests || this.#wanted === undefined) return;
     if (notice.type === 'granted') this.#held = withScopes(this.#held, this.#wanted);
-    else this.refusedTable = notice.table;
+    else {
+      this.refusedTable = notice.table;
+      this.refusedKeys = this.#wanted.filter(({ removalCheck }) => removalCheck !== undefined);
+    }
     this.#wanted = undefined;
     if (!this.#isAsking) this.#wake();
   }

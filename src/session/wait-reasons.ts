@@ -57,6 +57,8 @@ export const WAIT_REASONS = {
   'whole lease': { cancel: 'fails', timeout: 'fails', conflict: 'ends' },
   /** The arbiter has yet to grant the statement's rows, keys or tables. Another node's transaction may have them. */
   'lease scopes': { cancel: 'fails', timeout: 'fails', conflict: 'fails' },
+  /** The arbiter has yet to answer whether another node may be deleting a key of an autocommit statement. */
+  'removal check': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
   /** Transactions on any node still use the tables that a migration will lock. */
   'table users': { cancel: 'fails', timeout: 'delegated', conflict: 'fails' },
   /** The statement's sequences are moving to this node, so that their values are in time order. */

@@ -47,6 +47,7 @@ export interface MirroredState {
   readonly hasLease: boolean;
   readonly hasScopes: boolean;
   readonly hasViewScopes: boolean;
+  readonly checksRemovals: boolean;
   /** The databases with pending migrations. Undefined while some proxy is too old to coordinate migrations. */
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;

@@ -4,7 +4,7 @@ import { SCOPES_SINCE } from '../../src/commit/core/protocol-version.ts';
 import type { ClaimNotice } from '../../src/ports/lease.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { SessionClaim } from '../../src/session/claim.ts';
-import type { Scope } from '../../src/sql/core/scopes.ts';
+import { rowsWithKey, type Scope } from '../../src/sql/core/scopes.ts';
 import type { SimNode } from './node.ts';
 import { DATABASE } from './postgres.ts';
 import { Violation } from './trace.ts';
@@ -93,6 +93,18 @@ export class LeaseClients {
     };
     this.#waiting.set(gid, attempt);
     attempt();
+  }
+
+  /** Asks whether another node's transaction may have removed a row. Returns a function that polls for the answer. */
+  askAboutRemoval(key: string): () => boolean | undefined {
+    const gid = this.#node.allocate(undefined, true);
+    const claim = this.#open(gid);
+    claim.askAboutRemovals([rowsWithKey(scopeOf(key))]);
+    return () => {
+      if (claim.isWaiting) return undefined;
+      claim.end();
+      return claim.refusedTable === TABLE;
+    };
   }
 
   #open(gid: Gid): SessionClaim {
@@ -265,7 +277,8 @@ export class LeaseClients {
     const keys = [...this.#rows].filter(([, owner]) => owner === gid).map(([key]) => key);
     const old = keys.filter((key) => !isNew(key));
     const records = old.length === 0 ? undefined : new TextEncoder().encode(old.join(' '));
-    const list = { records, written: keys.some(isNew) ? [TABLE] : [], whole: [] };
+    const removedFrom = keys.some((key) => key.startsWith('deleted')) ? [TABLE] : undefined;
+    const list = { records, removedFrom, written: keys.some(isNew) ? [TABLE] : [], whole: [] };
     this.#node.feed({ type: 'locks-listed', gid, database: DATABASE, backend: 0, list });
   }
 

@@ -59,6 +59,10 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
     edits: [[`${LEASE}/arbiter.ts`, "reporters.every(({ knowledge }) => knowledge.name !== 'none')", 'true']],
   },
   {
+    name: 'forgets the deleted rows of a long transaction',
+    edits: [[`${LEASE}/own-claim.ts`, 'this.claim.removedFrom = unlisted.removedFrom;', '']],
+  },
+  {
     name: 'relies on a stand-in that has failed',
     edits: [[LONG, 'sent.isHeld &&= isHeld;', '']],
   },

@@ -1,3 +1,4 @@
+import { REMOVAL_CHECKS_SINCE } from '../../src/commit/core/protocol-version.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
@@ -40,6 +41,17 @@ function* newKeys(_world: World, one: SimNode, other: SimNode): Steps {
   yield ['a deadlock over new keys ends', () => !one.leases.busy || !other.leases.busy];
 }
 
+/** An INSERT must learn of a deleted row even after stand-ins have replaced its scope, but not of a locked row. */
+function* removedKeys(one: SimNode, other: SimNode): Steps {
+  for (const key of ['deleted a', 'locked a']) {
+    yield* holding(one, key);
+    const answer = other.leases.askAboutRemoval(key);
+    yield ['a check for removals is answered', () => answer() !== undefined];
+    if (answer() !== (key === 'deleted a')) throw new Violation('scopes', `the check of row "${key}" is wrong`);
+    one.leases.endAll();
+  }
+}
+
 function* failedStandIn(world: World, one: SimNode, other: SimNode): Steps {
   other.leases.canStandIn = false;
   yield* manyWaiters(world, one);
@@ -72,4 +84,5 @@ const SCENARIOS: readonly Scenario[] = [unrelatedRows, manyWaiters, newKeys, fai
 export function* scopeScenario(world: World, one: SimNode, other: SimNode): Steps {
   yield* SCENARIOS[world.seed % SCENARIOS.length](world, one, other);
   yield ['the transactions with scopes end', () => world.nodes.every((node) => !node.leases.busy)];
+  if (one.core.logState.version >= REMOVAL_CHECKS_SINCE) yield* removedKeys(one, other);
 }

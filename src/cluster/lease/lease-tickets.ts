@@ -4,6 +4,7 @@ import {
   LEASE_MOVES_SINCE,
   LEASE_SINCE,
   MIGRATIONS_SINCE,
+  REMOVAL_CHECKS_SINCE,
   SCOPES_SINCE,
   VIEW_SCOPES_SINCE,
 } from '../../commit/core/protocol-version.ts';
@@ -114,6 +115,10 @@ export class LeaseTickets implements Lease, Claims {
 
   get claims(): Claims | undefined {
     return this.#node.core.logState.version >= SCOPES_SINCE ? this : undefined;
+  }
+
+  get checksRemovals(): boolean {
+    return this.#node.core.logState.version >= REMOVAL_CHECKS_SINCE;
   }
 
   admit(after: number): LogIndex | PgError {

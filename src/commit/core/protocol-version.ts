@@ -79,6 +79,9 @@ export const SEQUENCE_BLOCKS_SINCE = 2;
 /** The first version in which a node answers for transactions of a cluster that `pgmm force-quorum` superseded. */
 export const FORMER_OUTCOMES_SINCE = 15;
 
+/** The first version in which the arbiter answers `Scope.removalCheck`. */
+export const REMOVAL_CHECKS_SINCE = 16;
+
 /** The first version in which every node stores the state of subscriptions. */
 export const SUBSCRIPTIONS_SINCE = 5;
 

@@ -107,6 +107,8 @@ export class LockedFile {
   #lasting = 0;
   /** The subtransactions that have inserted or updated a row. */
   readonly #writing = new Set<number>();
+  /** The subtransactions that have deleted a row, or updated a row that they had locked as for a change of key. */
+  readonly #removing = new Set<number>();
   /**
    * The subtransaction with a pending speculative insertion: a row that INSERT ... ON CONFLICT has written, but will
    * remove again if it finds a conflict.
@@ -130,6 +132,11 @@ export class LockedFile {
     );
   }
 
+  /** True if the transaction may have deleted a row or changed its key, and has not rolled that back. */
+  get hasRemovals(): boolean {
+    return [...this.#removing].some((xid) => !this.#transaction.aborted.has(xid));
+  }
+
   insert(xid: number, isSpeculative = false): void {
     if (isSpeculative) this.#speculating = xid;
     else this.#writing.add(xid);
@@ -149,6 +156,7 @@ export class LockedFile {
 
   /** Records an UPDATE or DELETE. `held` is the row's lock afterwards, which may stem from an earlier explicit lock. */
   change(xid: number, at: Ctid, change: Change, held: number = change): void {
+    if (held > NO_KEY_UPDATE) this.#removing.add(xid);
     this.#raise(xid, at, { change, held });
   }
 

@@ -14,6 +14,8 @@ export interface ListedLocks {
   readonly records: Uint8Array | undefined;
   /** The tables in which the transaction may have inserted or updated a row. */
   readonly written: readonly string[];
+  /** The tables, if any, in which the transaction may have deleted a row or changed its key. */
+  readonly removedFrom?: readonly string[] | undefined;
   /**
    * The relations that count as locked in full. A table is listed if it has too many locked rows to send. A
    * materialized view is listed because a stand-in cannot lock it.
@@ -97,7 +99,10 @@ export class OpenTransactionLocks {
     const records = await this.#encode(survey, tables, overLimit, isComplete || hasShrunk);
     this.#overLimit = overLimit;
     const written = isRead ? writtenAmong(relations, files) : relations.filter(mayBeWritten);
-    return { records, written: rootsOf(written), whole: rootsOf(whole) };
+    const withRemovals = new Set(files.filter(({ hasRemovals }) => hasRemovals).map(({ file }) => file.node));
+    const removedFrom =
+      withRemovals.size > 0 ? rootsOf(relations.filter(({ node }) => withRemovals.has(node))) : undefined;
+    return { records, written: rootsOf(written), removedFrom, whole: rootsOf(whole) };
   }
 
   /** Scans the WAL that was written since the previous list. Returns false if the scan stopped early. */

@@ -3,6 +3,7 @@ import type { Demand } from '../backend/statements.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { routeLease, type LeaseNeed } from '../query/route.ts';
+import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
 import { waitFor } from '../wait.ts';
@@ -64,6 +65,8 @@ function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefi
 
 /** Requests the lease or scopes that a statement needs, and waits for them. Returns the error, if any. */
 export function* leaseFor(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
+  const cancelled = context.retries.isOptimistic ? yield* checkOptimistic(context, demand) : undefined;
+  if (cancelled !== undefined) return cancelled;
   if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
   return yield* awaitLease(context, style, demand);
 }

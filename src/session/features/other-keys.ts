@@ -1,5 +1,6 @@
-import type { PgError } from '../../runtime/errors.ts';
+import { PgError } from '../../runtime/errors.ts';
 import type { Style } from '../backend/injected.ts';
+import type { InjectedSegment } from '../backend/segments.ts';
 import { answered } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { endsWait } from '../wait.ts';
@@ -21,16 +22,34 @@ export function* findOtherKeys(context: Context, style: Style): Coroutine<PgErro
     return lookup === undefined ? [] : { scope, ...lookup };
   });
   if (lookups.length === 0) return undefined;
+  const found = yield* queryAndRollBack(
+    context,
+    style,
+    lookups.map(({ sql }) => sql),
+  );
+  if (found instanceof PgError) return found;
+  claim.refine(lookups.flatMap(({ scope, read }, at) => found[at].map((row) => [scope, read(row)] as const)));
+  return undefined;
+}
+
+/**
+ * Runs queries under a savepoint, and returns the rows of each. Returns an error only if the client's statement must
+ * fail. After any other error, that query and the later ones have no rows.
+ */
+export function* queryAndRollBack(
+  context: Context,
+  style: Style,
+  texts: readonly string[],
+): Coroutine<PgError | InjectedSegment['rows'][]> {
   context.willRun(false, false, []);
   const saved = context.injectFixed(style, SAVEPOINT);
-  const queries = lookups.map(({ sql }) => context.inject(style, sql));
+  const queries = texts.map((sql) => context.inject(style, sql));
   // Roll back to release the lookups' table locks, which could block a migration.
   const ended = ['ROLLBACK TO', 'RELEASE'].map((command) => context.injectFixed(style, `${command} ${SAVEPOINT}`));
   yield* answered(...ended);
   const error = [saved, ...queries, ...ended].find(({ failed }) => failed !== undefined)?.error;
-  if (context.link.status !== 'T' || (error !== undefined && endsWait(error))) return error;
+  if (error !== undefined && (context.link.status !== 'T' || endsWait(error))) return error;
   // Log only at debug level, because a client can cause such errors at will, for example by lacking a privilege.
-  if (error !== undefined) context.hooks.log.debug({ err: error }, 'could not look up the other keys of a row');
-  claim.refine(lookups.flatMap(({ scope, read }, at) => queries[at].rows.map((row) => [scope, read(row)] as const)));
-  return undefined;
+  if (error !== undefined) context.hooks.log.debug({ err: error }, 'could not look up a row by its key');
+  return queries.map(({ rows }) => rows);
 }

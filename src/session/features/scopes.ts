@@ -7,6 +7,7 @@ import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { scopeOfRead } from './read-scopes.ts';
+import { awaitRemovals } from './removed-keys.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
@@ -104,6 +105,15 @@ export function* awaitScopes(
   const table = lease.claim?.refusedTable;
   lease.claim?.withdraw();
   if (error !== undefined || table === undefined) return error;
+  const { claim } = lease;
+  if (claim !== undefined && claim.refusedKeys.length > 0) {
+    claim.skipsRemovalCheck = true;
+    const failure =
+      (yield* awaitRemovals(context, style, claim, awaitReplies)) ??
+      (yield* awaitScopes(context, style, demand, awaitReplies));
+    claim.skipsRemovalCheck = false;
+    return failure;
+  }
   return new PgError('55P03', `could not obtain lock on row in relation "${table}"`);
 }
 

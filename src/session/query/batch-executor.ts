@@ -40,6 +40,7 @@ import {
   routeLease,
 } from './route.ts';
 import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
+import { checkOptimistic } from '../features/removed-keys.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { continuesPipeline, executesOnce } from './look-ahead.ts';
 import { refuseWrite } from '../features/readmission.ts';
@@ -187,6 +188,8 @@ export class BatchExecutor {
     const context = this.#context;
     yield* this.#ensureBlock(prepared.kind);
     if (this.#sender.failed || this.#block.state === 'none') return;
+    const cancelled = context.retries.isOptimistic ? yield* checkOptimistic(context, demand) : undefined;
+    if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     const inBlock = this.#block.state === 'explicit';
     const need = routeLease(context, demand, context.retries.isOptimistic && prepared.repeatable, inBlock);
     if (takeLease(context, demand, need)) return;

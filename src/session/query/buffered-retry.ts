@@ -1,6 +1,7 @@
 import { CANCELLED, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { ProgressNotices } from '../frontend/progress-notices.ts';
+import { mayMeetRemoval } from '../features/removed-keys.ts';
 import { valuesMoved } from '../features/sequences.ts';
 import { retry, type Retryable } from './retry.ts';
 
@@ -69,12 +70,18 @@ class BufferedStatement implements Retryable {
     this.#notices.beginAttempt();
     if (this.#conflictRetries > 0 && !this.#hasLost) retries.runOptimistically();
     yield* this.#run(isRetry);
+    const { optimisticStatement } = retries;
     retries.requireLease();
     this.#notices.endAttempt();
     const { sqlstate = '', reports } = client.bufferedReply;
     // Do not retry if the reply reports a changed setting. PREPARE TRANSACTION has made the change permanent, so the
     // retry would start with different settings.
-    return !reports && sqlstate !== '' && (yield* this.#takeRetry(sqlstate));
+    if (reports || sqlstate === '') return false;
+    if (yield* this.#takeRetry(sqlstate)) return true;
+    if (sqlstate !== '23505' || optimisticStatement === undefined) return false;
+    // If another node is deleting the duplicate, the statement waits for that transaction once it uses the lease.
+    this.#hasLost = (yield* mayMeetRemoval(this.#context, optimisticStatement)) === true;
+    return this.#hasLost && client.bufferedReply.sqlstate === sqlstate;
   }
 
   sendReply(): void {

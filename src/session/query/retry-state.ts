@@ -1,9 +1,12 @@
 import type { RetrySlot, RetryResult } from '../../commit/retry-queue.ts';
 import type { Commits } from '../../ports/commits.ts';
 import type { Gid } from '../../runtime/ids.ts';
+import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 
 /** The state that a session keeps between the attempts of a transaction, whether the proxy or the client retries it. */
 export class RetryState {
+  /** The statement that the current attempt runs without the write lease. */
+  optimisticStatement: StatementSource | undefined;
   #firstLost: Gid | undefined;
   #slot: RetrySlot | undefined;
   #isOptimistic = false;
@@ -23,6 +26,7 @@ export class RetryState {
   }
 
   requireLease(): void {
+    this.optimisticStatement = undefined;
     this.#isOptimistic = false;
   }
 

@@ -35,6 +35,15 @@ export interface Scope {
   readonly policy?: 'nowait' | 'skip locked';
   /** True for a `key` that the statement skips if it already exists, as with ON CONFLICT DO NOTHING. */
   readonly isOptional?: boolean;
+  /**
+   * Makes the arbiter refuse the request, and name the table, if another node's open transaction may have deleted such
+   * a row or changed its key (session/features/removed-keys.ts).
+   *
+   * - `before grant`: checked when the request could be granted.
+   * - `after wait`: the same, but the request is never granted. Without a removal, the refusal names no table.
+   * - `at once`: like `after wait`, but checked on arrival.
+   */
+  readonly removalCheck?: 'before grant' | 'after wait' | 'at once';
   /** True if the session user may lack the privilege for these locks. Waits for such a scope are kept short. */
   readonly isWeak?: boolean;
   /** True if the lock may be taken after the statement: by FETCH, or by a deferred trigger or constraint. */
@@ -102,8 +111,7 @@ export function overlap(wanted: Scope, held: Scope): Overlap {
   if (!isNested && (contradicts(wanted.otherKeys, held) || contradicts(held.otherKeys, wanted))) return Overlap.none;
   if (wanted.isExact && held.isExact && (isNested || bindsAllOf(wanted.otherKeys, held))) return Overlap.certain;
   // An INSERT of a key waits for another transaction's row lock only if the overlap is certain, which is handled above.
-  // Otherwise every DELETE would delay every INSERT. If both do concern the same key, the INSERT at worst finds the old
-  // row, as if it had run before the DELETE.
+  // Otherwise every DELETE would delay every INSERT. `removalCheck` covers the other cases.
   if (wanted.mode === 'key' && held.mode !== 'key') return Overlap.none;
   return wanted.isWeak === true || held.isWeak === true ? Overlap.weak : Overlap.possible;
 }
@@ -114,6 +122,18 @@ function modesConflict(wanted: Scope, held: Scope): boolean {
   if (held.mode !== 'key') return held.mode === 'update' && held.equalities.length > 0;
   return wanted.index === undefined || held.index === undefined || wanted.index === held.index;
 }
+
+/** Whether the scope names new keys by their values, and PostgreSQL checks them during the statement. */
+export const isKnownKey = ({ mode, equalities, isDeferred }: Scope): boolean =>
+  mode === 'key' && isDeferred !== true && equalities.some(([column]) => column !== '');
+
+/** Returns the scope of the existing rows with these keys, in the mode that conflicts only with their removal. */
+export const rowsWithKey = ({ table, equalities, isExact }: Scope): Scope => ({
+  table,
+  mode: 'key share',
+  equalities,
+  isExact,
+});
 
 /** Returns the highest overlap between any wanted scope and any held scope. */
 export function overlapOfAll(wanted: readonly Scope[], held: readonly Scope[]): Overlap {

@@ -8,6 +8,7 @@ import { charsetOf } from '../reading.ts';
 import type { LexicalSettings } from '../reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
 import type { Database } from './effects.ts';
+import { existingRowsOf, type ExistingRows } from './existing-rows.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
 import type { Plan, StatementScope, TableNames } from './plan.ts';
 import { Privileges } from './privileges.ts';
@@ -122,6 +123,10 @@ export class ScopeAnalyzer {
 
   hasRelation(name: string): boolean {
     return this.#database.tables.named('', name).length > 0;
+  }
+
+  existingRowsOf(scope: Scope): ExistingRows | undefined {
+    return existingRowsOf(this.#database.tables, scope);
   }
 
   lookupOf(scope: Scope): Lookup | undefined {

@@ -7,10 +7,13 @@ import type { ToCore } from '../calls.ts';
 import { toMachineTime } from '../machine-clock.ts';
 import type { Mirror } from './mirror.ts';
 
-function remoteClaims(core: ToCore): Claims {
+function remoteClaims(core: ToCore, mirror: Mirror): Claims {
   const listeners = new Map<Gid, (notice: ClaimNotice) => void>();
   core.serve({ claimNotice: (gid, notice) => listeners.get(gid)?.(notice) });
   return {
+    get checksRemovals() {
+      return mirror.state.checksRemovals;
+    },
     schema: async (database, after) => {
       const json = await core.request('lockSchema', database, after);
       return json === undefined ? undefined : (JSON.parse(json) as LockSchemaChanges);
@@ -48,7 +51,7 @@ export class RemoteLease implements Lease {
       contested: (gid) => core.request('awaitContest', gid),
       stop: (gid) => core.notify('stopMigration', gid),
     };
-    this.#claims = remoteClaims(core);
+    this.#claims = remoteClaims(core, mirror);
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });
   }
 

@@ -49,6 +49,7 @@ export class ServedState {
       hasLease: commits.lease.isAvailable,
       hasScopes: commits.lease.claims !== undefined,
       hasViewScopes: commits.lease.hasViewScopes === true,
+      checksRemovals: commits.lease.claims?.checksRemovals === true,
       migrating: commits.lease.migrations?.databases,
       inBlocks: ddl.sequences.inBlocks(),
       frontsEdition: ddl.sequenceMover.edition,
@@ -78,5 +79,6 @@ const isSame = (a: MirroredState, b: MirroredState): boolean =>
   a.hasLease === b.hasLease &&
   a.hasScopes === b.hasScopes &&
   a.hasViewScopes === b.hasViewScopes &&
+  a.checksRemovals === b.checksRemovals &&
   a.migrating === b.migrating &&
   a.inBlocks === b.inBlocks;

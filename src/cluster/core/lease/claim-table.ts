@@ -14,6 +14,7 @@ import {
   type ScopeHolder,
   type Verdict,
 } from './verdict.ts';
+import { checkRemovals } from './removals.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 import { WaitGraph } from './wait-graph.ts';
 
@@ -150,9 +151,12 @@ export class ClaimTable {
   decide(onServers: () => readonly Wait[], now: number): void {
     invariant(this.#requests.size <= this.#entries.size, 'a claim has at most one open request');
     const arrivals = this.#arrivals.splice(0);
+    for (const request of arrivals)
+      if (request.wanted.at(0)?.removalCheck === 'at once' && this.#requests.get(request.entry) === request)
+        this.#answer(request.entry, now);
     if (now >= this.#nextRoundAt) return this.#runRound(onServers(), now);
     this.#needsTimer = true;
-    for (const request of arrivals) if (this.#isUnrelated(request)) this.#grant(request.entry, now);
+    for (const request of arrivals) if (this.#isUnrelated(request)) this.#answer(request.entry, now);
   }
 
   /** Whether the request is still pending and can be granted at once, as no other node holds or wants its scopes. */
@@ -213,7 +217,7 @@ export class ClaimTable {
       }
     }
     request.queuedBehind = open.size === 0 ? this.#requestAhead(request, round) : undefined;
-    if (open.size === 0 && request.queuedBehind === undefined) return this.#grant(entry, now);
+    if (open.size === 0 && request.queuedBehind === undefined) return this.#answer(entry, now);
     request.stuckAt = [...open].flatMap(([holder, verdict]) =>
       verdict === 'locked' || now - holder.times.active > LEASE_TIMES.longPatience(lease)
         ? conflicts.get(holder)!.wanted
@@ -299,6 +303,14 @@ export class ClaimTable {
         ? !earlier.wanted.some(neverWaits)
         : claim.isUrgent && overlap !== Overlap.certain;
     return !isImpatient || now - times.asked < LEASE_TIMES.shortPatience(lease);
+  }
+
+  /** Grants a request that need not wait any longer, unless its `removalCheck` calls for a refusal. */
+  #answer(entry: Entry, now: number): void {
+    const removers = checkRemovals(entry, this.#entries.values());
+    if (removers === undefined) return this.#grant(entry, now);
+    this.#requests.delete(entry);
+    this.#sendRuling(entry, 'refuse', removers);
   }
 
   #grant(entry: Entry, now: number): void {

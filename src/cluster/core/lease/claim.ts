@@ -17,6 +17,8 @@ export interface Claim {
   readonly database: string;
   readonly backend: number;
   held: readonly Scope[];
+  /** The value of `UnlistedLocks.removedFrom` when the transaction last got stand-ins. */
+  removedFrom?: readonly string[] | undefined;
   /** The sequence number of the transaction's latest request for scopes. */
   request: number;
   /** The scopes of the latest request. Undefined once the request is answered or withdrawn. */
@@ -92,7 +94,7 @@ export interface Blocker {
  * The arbiter's messages about a claim:
  *
  * - `grant`: the transaction has the requested scopes.
- * - `refuse`: a statement with NOWAIT would have to wait.
+ * - `refuse`: a statement with NOWAIT would have to wait, or the answer to `Scope.removalCheck`.
  * - `wait`: the request is still blocked by the listed transactions.
  * - `recall`: the transaction must report its running statements, and ask again before later statements.
  * - `share`: the transaction must get stand-ins.

@@ -18,6 +18,8 @@ export type Wait = readonly [waiter: string, holder: string];
 export interface UnlistedLocks {
   /** The tables in which the transaction may have created new keys. */
   readonly written: readonly string[];
+  /** The tables, if any, in which the transaction may have deleted a row or changed its key. */
+  readonly removedFrom?: readonly string[] | undefined;
   /** The tables in which the transaction has locked too many rows to list. */
   readonly whole: readonly string[];
 }

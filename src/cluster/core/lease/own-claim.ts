@@ -198,6 +198,7 @@ export class OwnClaim {
     if (sharing.name === 'idle') return;
     if (this.#phase.name === 'committing') return this.#onRecallOrShare('share', now);
     if (unlisted === undefined) return this.#change({ standIns: sharing.name === 'current' ? 'failed' : 'none' });
+    this.claim.removedFrom = unlisted.removedFrom;
     const lasts = ({ table, mode }: Scope): boolean =>
       (mode === 'key' ? unlisted.written : unlisted.whole).includes(table);
     const held = withScopes(this.claim.held.filter(lasts), sharing.kept);
