@@ -42,6 +42,22 @@ async function isValid(session: WorkSession, index: string): Promise<boolean> {
   return rows.length === 1;
 }
 
+/**
+ * Distinguishes a job's index from one of the same name that a client has created after cancelling the job. A plain
+ * CREATE INDEX writes its rows in pg_class and pg_index in one transaction; a concurrent build validates the index later.
+ */
+async function isBuiltConcurrently(session: WorkSession, index: string): Promise<boolean> {
+  const sql = `SELECT t.oid::pg_catalog.regclass::pg_catalog.text AS table, t.relkind = 'r' AS "isTable"
+    FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
+    JOIN pg_catalog.pg_class t ON t.oid = i.indrelid
+    WHERE i.indexrelid = pg_catalog.to_regclass($1) AND NOT (i.indisvalid AND i.xmin = c.xmin)`;
+  const found = (await session.run<{ table: string; isTable: boolean }>(sql, [index])).at(0);
+  if (found?.isTable !== true) return found !== undefined;
+  // Wait for any transaction that is replacing the index. LOCK needs the implicit block of a second statement.
+  await session.run(`LOCK TABLE ONLY ${found.table} IN SHARE UPDATE EXCLUSIVE MODE; SELECT`);
+  return (await session.run(sql, [index])).length > 0;
+}
+
 const createIndex: Action = {
   async note(session, { job }) {
     const table = await find(session, job.target ?? '');
@@ -66,7 +82,8 @@ const createIndex: Action = {
   async undo(session, _command, note, kept) {
     await endAnnouncement(session);
     const index = await canonicalName(session, textOf(note, 'index'));
-    if (index !== undefined && !kept.includes(index)) await dropIndexIfExists(session, index);
+    if (index !== undefined && !kept.includes(index) && (await isBuiltConcurrently(session, index)))
+      await dropIndexIfExists(session, index);
   },
   async invalidIndexesLeft(session, note) {
     const index = await canonicalName(session, textOf(note, 'index'));

@@ -8,6 +8,7 @@ import type { Commits } from '../ports/commits.ts';
 import type { VictimRegistry } from '../ports/conflicts.ts';
 import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
 import { newKey } from '../replication/databases/known-databases.ts';
+import { toMilliseconds } from '../session/wait.ts';
 import { isServerWide } from '../sql/databases.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { ConnectionOptions } from '../postgres/connection.ts';
@@ -16,7 +17,7 @@ import { CoordinatedWriter } from './coordinated-writer.ts';
 import { checkDetach } from './detach.ts';
 import { nameIndex } from './index-name.ts';
 import type { Run } from './index-trial.ts';
-import type { Job, JobCommand } from './job.ts';
+import { isInterruption, type Job, type JobCommand } from './job.ts';
 import { JobQueue } from './job-queue.ts';
 import { jobStatements } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
@@ -63,12 +64,26 @@ const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported u
   hint: 'Upgrade the proxies of all nodes, or run the statement without CONCURRENTLY.',
 });
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
+const TIMED_OUT: JobFailure = { sqlstate: '57014', message: 'canceling statement due to statement timeout' };
+
+/**
+ * The milliseconds that a job may last however short its statement_timeout is, to allow for the commits that coordinate
+ * it. Each node also applies the exact timeout to its own statement.
+ */
+const SHORTEST_DEADLINE = 1000;
+/**
+ * The milliseconds for which the client of an interrupted job waits for the cleanup. Dropping a partly built index can
+ * take much longer, because it waits for the transaction that blocked the build.
+ */
+const CLEANUP_WAIT = 500;
+const STILL_UNDOING = 'The nodes undo the statement in the background, as soon as no transaction or job blocks them.';
 
 /** The handle through which a client's session receives a job's notices and result, or cancels the job. */
 export class JobWaiter implements JobWait {
   readonly #wake: () => void;
   readonly #cancel: () => void;
   #notices: PgError[] = [];
+  readonly #timers: NodeJS.Timeout[] = [];
   result: JobWait['result'];
 
   constructor(wake: () => void, cancel: () => void) {
@@ -85,7 +100,13 @@ export class JobWaiter implements JobWait {
     this.#wake();
   }
 
+  /** Calls `action` after a delay, unless the client has its result by then. */
+  after(milliseconds: number, action: () => void): void {
+    this.#timers.push(setTimeout(action, milliseconds).unref());
+  }
+
   finish(error: PgError | undefined): void {
+    for (const timer of this.#timers.splice(0)) clearTimeout(timer);
     this.result ??= { error };
     this.#wake();
   }
@@ -132,7 +153,10 @@ export class JobCenter implements ClusterJobs {
   submit(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait {
     const queue = isServerWide(job) ? SERVER_QUEUE : database;
     const id = this.#options.commits.allocate(this.#storageDatabaseOf(queue));
-    const wait = new JobWaiter(wake, () => void this.#cancel(queue, id, job));
+    const wait = new JobWaiter(wake, () => void this.#cancel(queue, id, job, CANCELLED));
+    const timeout = toMilliseconds(as.settings['statement_timeout']);
+    if (timeout > 0)
+      wait.after(Math.max(timeout, SHORTEST_DEADLINE), () => void this.#cancel(queue, id, job, TIMED_OUT));
     if (this.#options.version() < JOBS_SINCE) wait.finish(UPGRADE_REQUIRED);
     else void this.#submit(id, queue, database, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
     return wait;
@@ -202,26 +226,26 @@ export class JobCenter implements ClusterJobs {
     }
   }
 
-  /** Handles a client's cancel request. A submitted job that cannot be undone continues without its client. */
-  async #cancel(database: string, id: string, job: JobStatement): Promise<void> {
+  /** Handles a cancel request or a timeout. A submitted job that cannot be undone continues without its client. */
+  async #cancel(database: string, id: string, job: JobStatement, reason: JobFailure): Promise<void> {
     const waiting = this.#waiting.get(id);
     if (waiting === undefined) return;
     if (!waiting.isSubmitted) {
       this.#waiting.delete(id);
-      waiting.wait.finish(toError(CANCELLED));
+      waiting.wait.finish(toError(reason));
       return;
     }
     if (!isUndoable(job)) {
       this.#waiting.delete(id);
       waiting.wait.finish(
-        new PgError(CANCELLED.sqlstate, CANCELLED.message, {
+        new PgError(reason.sqlstate, reason.message, {
           detail: 'The statement has started on the nodes and cannot be undone, so it runs to completion.',
         }),
       );
       return;
     }
     try {
-      await this.#writer(database).write(jobStatements.lead(id, 'do', 'undo', CANCELLED));
+      await this.#writer(database).write(jobStatements.lead(id, 'do', 'undo', reason));
       this.#queue(database).poll();
     } catch (error) {
       this.#options.log.warn({ err: error, database }, 'could not cancel a job');
@@ -235,11 +259,18 @@ export class JobCenter implements ClusterJobs {
       database,
       jobs.filter(({ ended }) => !ended),
     );
-    for (const { id, ended, outcome } of jobs) {
-      const waiting = this.#waiting.get(id);
-      if (!ended || waiting === undefined) continue;
-      this.#waiting.delete(id);
-      waiting.wait.finish(outcome === undefined ? undefined : toError(outcome));
+    for (const { id, ended, outcome, command, state } of jobs) {
+      const wait = this.#waiting.get(id)?.wait;
+      if (wait === undefined) continue;
+      const finish = (failure: JobFailure | undefined): void => {
+        this.#waiting.delete(id);
+        wait.finish(failure && toError(failure));
+      };
+      // A client must not go on to use a database or tablespace that the cleanup will drop or rename.
+      const mayLeave = command.job.shared === undefined || state.note === undefined;
+      if (ended) finish(outcome);
+      else if (mayLeave && outcome !== undefined && isInterruption(outcome))
+        wait.after(CLEANUP_WAIT, () => finish({ ...outcome, detail: STILL_UNDOING }));
     }
   }
 

@@ -51,6 +51,10 @@ export function listIn(note: JobNote, key: string): readonly string[] {
   return typeof value === 'object' && value !== null ? value : [];
 }
 
+/** Whether the error comes from a cancel request or a timeout. */
+export const isInterruption = ({ sqlstate }: Pick<JobFailure, 'sqlstate'>): boolean =>
+  sqlstate === '57014' || sqlstate === '55P03';
+
 export function toFailure({ sqlstate, message, detail, hint, fields, position }: PgError): JobFailure {
   return { sqlstate, message, detail, hint, fields: { ...fields }, position };
 }

@@ -1,5 +1,6 @@
 import { PgError } from '../runtime/errors.ts';
 import type { Action } from './action.ts';
+import { clusteringNote, restoreClustering } from './clustering.ts';
 import { invalidateAgain, invalidIndexNote } from './invalid-indexes.ts';
 import { impliedTables } from './sweep.ts';
 
@@ -21,7 +22,11 @@ const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => 
  * attempt therefore waits only briefly, and is retried after a random delay.
  */
 export const rewrite: Action = {
-  note: invalidIndexNote,
+  async note(session, { job }) {
+    const note = await invalidIndexNote(session);
+    const target = job.tag === 'CLUSTER' ? job.targets?.at(0) : undefined;
+    return target === undefined ? note : { ...note, ...(await clusteringNote(session, target)) };
+  },
   async run(session, command) {
     const { each = '', targets, sweep } = command.job;
     const lockTimeout = await session.lockTimeout();
@@ -42,5 +47,8 @@ export const rewrite: Action = {
       }
     }
   },
-  undo: (session, _command, note) => invalidateAgain(session, note),
+  async undo(session, _command, note) {
+    await invalidateAgain(session, note);
+    await restoreClustering(session, note);
+  },
 };

@@ -165,6 +165,8 @@ export class WorkSession implements ConflictVictim {
     try {
       await this.run(SET_ALL, [JSON.stringify(ofClient)]);
       await this.run(`${become}; SET lock_timeout = ${literal(lock)}; SET statement_timeout = ${literal(statement)}`);
+      // A cancel request that arrived between two statements had no effect.
+      if (this.isStopped) throw new PgError(CANCELED, 'canceling statement due to user request');
       this.#isClient = true;
       return await this.run<Row>(sql);
     } finally {

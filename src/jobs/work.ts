@@ -6,7 +6,7 @@ import type { VictimRegistry } from '../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import type { InvalidIndex, JobFailure, JobGoal } from './core/next-step.ts';
 import { invalidate, ensureInvalidIndex } from './invalid-indexes.ts';
-import { toFailure, type Job, type JobNote } from './job.ts';
+import { isInterruption, toFailure, type Job, type JobNote } from './job.ts';
 import type { JobTable } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
 import { WorkSession } from './work-session.ts';
@@ -114,6 +114,7 @@ export class Work {
       return asPgError(error);
     }
     this.#session = session;
+    session.isStopped = this.#stopped;
     try {
       if (job.goal !== 'undo') return await this.#do(session, job, isRetry);
       const left = job.outcome?.left ?? [];
@@ -145,6 +146,8 @@ export class Work {
     } catch (error) {
       const failure = asPgError(error);
       if (isConnectionLost(failure)) return failure;
+      // Leave the cleanup to the phase `undo`. Here it would wait for the same blocker, and delay the client's error.
+      if (isInterruption(failure) && command.job.shared === undefined && !session.lostConflict) return failure;
       // Another session took the index's name first. Forget the name, so that `undo` does not drop that session's
       // index.
       if (failure.sqlstate === DUPLICATE) await table.saveNote(id, (this.#note = { ...this.#note, index: null }));

@@ -20,6 +20,12 @@ describe('statements that run outside a transaction', () => {
 
   afterAll(() => cluster.stop());
 
+  const jobsEnded = (): Promise<unknown> =>
+    waitFor(
+      'the jobs to end',
+      async () => (await cluster.on(1, 'SELECT FROM multimaster.job WHERE NOT ended')).rowCount === 0,
+    );
+
   it('make the same index on every node, and drop it on every node', async () => {
     await cluster.on(1, 'CREATE INDEX CONCURRENTLY ON job_t (a)');
     expect(await cluster.rows(INDEXES)).toEqual([
@@ -119,8 +125,9 @@ describe('statements that run outside a transaction', () => {
       const dropping = `SELECT FROM pg_stat_activity WHERE query LIKE 'DROP INDEX CONCURRENTLY%job_late%'`;
       return (await cluster.on(2, dropping)).rowCount === 1;
     });
-    await holder.end();
     expect((await refused)?.code).toBe('55P03');
+    await holder.end();
+    await jobsEnded();
     await cluster.on(1, 'RESET lock_timeout');
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
   });
@@ -144,12 +151,31 @@ describe('statements that run outside a transaction', () => {
       await admin.query(`SELECT pg_cancel_backend(${pid})`);
       return (await admin.query(undone)).rowCount === 1;
     });
-    await holder.query('ROLLBACK');
     await created;
+    await holder.query('ROLLBACK');
+    await jobsEnded();
     expect(ended).toMatchObject({ code: '57014' });
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
     expect(await pidOf(client)).toBe(pid);
     await Promise.all([client.end(), holder.end()]);
+  });
+
+  it('end at statement_timeout while they wait for a transaction or for an earlier job', async () => {
+    const [client, holder] = [await cluster.connect(1), await cluster.connect(2)];
+    await cluster.on(1, 'CREATE INDEX job_dropped ON job_t (a)');
+    await holder.query('BEGIN; LOCK TABLE job_t IN ROW EXCLUSIVE MODE');
+    await client.query(`SET statement_timeout = '1100ms'`);
+    for (const sql of [
+      'CLUSTER job_t USING job_t_pkey',
+      'REINDEX TABLE CONCURRENTLY job_t',
+      'VACUUM FULL job_t',
+      'DROP INDEX CONCURRENTLY job_dropped',
+    ])
+      await expect(client.query(sql)).rejects.toThrow('canceling statement due to statement timeout');
+    await Promise.all([client.end(), holder.end()]);
+    await jobsEnded();
+    expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
+    expect(await cluster.rows('SELECT count(*) FROM pg_index WHERE indisclustered')).toEqual([['0']]);
   });
 
   it('respect the client_min_messages of their client', async () => {
