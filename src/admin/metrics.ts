@@ -116,6 +116,7 @@ export class Metrics {
   readonly leaseWaiting: Gauge;
   readonly leaseWaits: Histogram;
   readonly leaseEvents: Readonly<Record<(typeof LEASE_EVENTS)[number], CounterChild>>;
+  readonly wideScopes: Counter<'scope' | 'reason' | 'shape'>;
   readonly recloneBytes: Gauge;
   readonly catchUpRemaining: Gauge;
   readonly catchUpSeconds: Gauge;
@@ -222,6 +223,11 @@ export class Metrics {
     );
     this.leaseEvents = children(LEASE_EVENTS, (event) => leaseEvents.labels({ event }));
     for (const fresh of Object.values(this.leaseEvents)) fresh.inc(0);
+    this.wideScopes = counter(
+      'lease_wide_scopes_total',
+      'Requests for a whole table or database. The log has the statement of each shape. See docs/how-to/tuning.md.',
+      ['scope', 'reason', 'shape'],
+    );
     this.recloneBytes = gauge('reclone_bytes', "Bytes received of a copy of another node's data.");
     this.catchUpRemaining = gauge('catch_up_entries', 'Entries of the log that a returning node has yet to commit.');
     this.catchUpSeconds = gauge(

@@ -2,6 +2,7 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Scope } from '../sql/core/scopes.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
+import type { WideScope } from '../sql/scopes/wide.ts';
 import type { Migrations } from './migrations.ts';
 
 export interface LeaseRequest {
@@ -66,6 +67,8 @@ export interface Claims {
   readonly checksRemovals?: boolean;
   /** Returns the next changes to the lock schema, or undefined if they cannot be read. Never rejects. */
   schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined>;
+  /** Records a request in the metrics and the log. */
+  reportWide?(scope: WideScope): void;
   /** Opens a transaction's claim. `listener` may be called synchronously from `ClaimHandle.step`. */
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
 }

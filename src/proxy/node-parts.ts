@@ -2,6 +2,7 @@ import { CommitReporter } from '../admin/commit-reporter.ts';
 import type { ConflictLog } from '../admin/conflicts.ts';
 import type { EventLog } from '../admin/events.ts';
 import type { Metrics } from '../admin/metrics.ts';
+import type { WideScopeLog } from '../admin/wide-scopes.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { ClientCommits, type CommitObserver } from '../cluster/clients/client-commits.ts';
 import { Donor } from '../cluster/donor.ts';
@@ -181,6 +182,7 @@ export function createObserver(
   metrics: Metrics,
   conflicts: ConflictLog,
   reporter: CommitReporter,
+  wideScopes: WideScopeLog,
 ): CommitObserver & DataObserver {
   return {
     ended: (course, outcome) => reporter.ended(course, outcome),
@@ -205,6 +207,7 @@ export function createObserver(
         if (!isHeld) metrics.leaseEvents.missed.inc();
       },
       event: (event) => metrics.leaseEvents[event].inc(),
+      wide: (scope) => wideScopes.add(scope, performance.now()),
     },
     decided: (transactions) => metrics.groupSize.observe(transactions),
     replayed: (rows, seconds) => {

@@ -3,6 +3,7 @@ import { ConflictLog } from '../admin/conflicts.ts';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
+import { WideScopeLog } from '../admin/wide-scopes.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { BypassRecord } from '../cluster/bypass-record.ts';
 import type { EarlyWrites } from '../cluster/early-writes.ts';
@@ -228,7 +229,8 @@ export class Proxy {
     const cloneClient = new CloneClient((to, message) => this.#links.send(to, message));
     const conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
     const reporter = createReporter(config, log, this.#raft, this.#databases);
-    const observer = createObserver(this.#metrics, conflicts, reporter);
+    const wideScopes = new WideScopeLog(this.#metrics, log, (database) => this.#databases.nameOf(database));
+    const observer = createObserver(this.#metrics, conflicts, reporter, wideScopes);
     this.#earlyWrites = createEarlyWrites(config, log, { node: () => this.#node, data: () => data });
     const data = this.#createLocalData({ history, cloneClient, observer });
     this.#replica = this.#createReplica(spool, victims, data);

@@ -64,7 +64,7 @@ export class SessionClaim {
    * Returns true if a statement with these scopes may run now. Otherwise requests the missing scopes, and wakes the
    * session when the answer arrives.
    */
-  take(scopes: readonly Scope[]): boolean {
+  take(scopes: readonly Scope[], onAsk?: (missing: readonly Scope[]) => void): boolean {
     while (!this.isWaiting && this.refusedTable === undefined) {
       const missing = missingScopes(this.#held, scopes);
       if (missing.length === 0) {
@@ -73,6 +73,7 @@ export class SessionClaim {
         this.#running = joined(this.#running, scopes);
         return true;
       }
+      onAsk?.(missing);
       this.#ask(this.#withRemovalCheck(missing));
     }
     return false;

@@ -16,6 +16,7 @@ import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { SchemaCursor } from '../sql/scopes/schema.ts';
+import type { WideScope } from '../sql/scopes/wide.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
@@ -156,6 +157,7 @@ export interface CommitCalls
    */
   stepClaim(transaction: LeaseRequest, step: ClaimStep): void;
   endClaim(gid: Gid): void;
+  reportWide(scope: WideScope): void;
   awaitTables(migration: Migration): Promise<MigrationStep>;
   awaitContest(gid: Gid): Promise<void>;
   stopMigration(gid: Gid): void;

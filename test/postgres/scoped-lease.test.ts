@@ -115,6 +115,23 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(await c.rows('SELECT n FROM account WHERE id = 1')).toEqual([['4']]);
   });
 
+  it.each([
+    ['unknown_rows', `DELETE FROM token WHERE name > 'hidden'`, 'DELETE FROM token WHERE name > ?'],
+    ['unknown_keys', `INSERT INTO token SELECT md5('hidden')`, 'INSERT INTO token SELECT md5(?)'],
+    ['dynamic_sql', `DO $$BEGIN EXECUTE lower('DELETE FROM token hidden'); END$$`, 'DO ?'],
+    ['schema_change', `COMMENT ON TABLE token IS 'hidden'`, 'COMMENT ON'],
+  ])('names a statement with a wide scope because of %s', async (reason, sql, shown) => {
+    await begun(3, sql, 'ROLLBACK');
+    const log = (): string => c.cluster.log(3, 'proxy');
+    await expect.poll(log).toContain(shown);
+    expect(log()).not.toContain('hidden');
+    const line = log()
+      .split('\n')
+      .find((one) => one.includes(shown));
+    const shape = /shape\W+(\w{8})/.exec(line ?? '')?.[1];
+    expect(await (await fetch(c.cluster.node(3).metrics)).text()).toContain(`reason="${reason}",shape="${shape}"} 1`);
+  });
+
   it('tells by a lookup whether a name and an ID mean the same row', async () => {
     const lock = (condition: string): string => `SELECT FROM token WHERE ${condition} FOR UPDATE`;
     await c.on(1, `INSERT INTO token VALUES ('é', 1), ('b', 2)`);

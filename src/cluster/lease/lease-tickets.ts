@@ -22,6 +22,7 @@ import type {
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../../sql/scopes/schema.ts';
+import type { WideScope } from '../../sql/scopes/wide.ts';
 import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
 import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
@@ -32,6 +33,7 @@ export interface LeaseObserver {
   /** Records a finished wait for the lease. `isHeld` is false if the transaction runs without the lease. */
   waited(seconds: number, isHeld: boolean): void;
   event(event: 'acquired' | 'revoked' | 'deadlock'): void;
+  wide(scope: WideScope): void;
 }
 
 export interface LeaseTicketsOptions extends MigrationWaitsOptions, WaitSearchOptions {
@@ -132,6 +134,10 @@ export class LeaseTickets implements Lease, Claims {
       this.#options.log.warn({ err: error, database }, 'could not read the keys of tables, so unrelated writes wait');
       return undefined;
     }
+  }
+
+  reportWide(scope: WideScope): void {
+    this.#options.observer.wide(scope);
   }
 
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle {

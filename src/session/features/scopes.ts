@@ -9,6 +9,7 @@ import { findOtherKeys } from './other-keys.ts';
 import { scopeOfRead } from './read-scopes.ts';
 import { awaitRemovals } from './removed-keys.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
+import { reportIfWide } from './wide-scopes.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
 /**
@@ -72,7 +73,7 @@ export function takeScopes(context: Context, demand: Demand): boolean {
   const scopes = scopesOf(context, claims, demand);
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
   const claim = transaction.lease.claim ?? transaction.lease.openClaim(claims, leaseRequest(context), context.wake);
-  return claim.take(scopes);
+  return claim.take(scopes, (asked) => reportIfWide(context, demand, scopes, asked));
 }
 
 /**

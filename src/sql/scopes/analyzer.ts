@@ -19,6 +19,7 @@ import { MAX_SCANNED, shapeOf, type Shape } from './shape.ts';
 import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
 import { parametersOf, Values } from './values.ts';
+import type { WideReason } from './wide.ts';
 
 export interface StatementSource {
   readonly text: Buffer;
@@ -119,6 +120,15 @@ export class ScopeAnalyzer {
       if (error instanceof GrammarFailure || error instanceof RangeError) return true;
       throw error;
     }
+  }
+
+  /** Returns why `scopesOf` has just given a text the whole database. */
+  reasonOf(text: Buffer, reading: LexicalSettings): WideReason {
+    const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
+    if (shape === undefined) return 'too_complex';
+    const key = charsetOf(reading) + shape.text;
+    const plan = this.#plans.get(key) ?? this.#largePlans.get(key);
+    return plan === undefined ? 'too_complex' : (plan.reason ?? 'unknown_object');
   }
 
   hasRelation(name: string): boolean {

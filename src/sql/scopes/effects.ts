@@ -12,6 +12,7 @@ import type { Table, Tables } from './tables.ts';
 import { cast, DEFAULT, hasAlternatives, NULL, oneOf, PERHAPS_DEFAULT, roundedTo, UNKNOWN } from './terms.ts';
 import type { Row, Term, Variable } from './terms.ts';
 import { fieldsOfRow } from './variables.ts';
+import type { WideReason } from './wide.ts';
 
 /** The tables, routines and types of a database, indexed for computing scopes. */
 export interface Database {
@@ -90,7 +91,8 @@ export class Effects {
     this.#run = run;
   }
 
-  lockWholeDatabase({ isDeferred = false }: Manner): void {
+  lockWholeDatabase({ isDeferred = false }: Manner, reason?: WideReason): void {
+    this.plan.reason ??= reason;
     this.plan.isUnbounded = true;
     this.plan.mayChangePath = true;
     this.plan.isDeferred ||= isDeferred;
@@ -99,7 +101,7 @@ export class Effects {
   call(oid: number, manner: Manner, variablesOf?: (body: Body) => Variable[]): void {
     const { routines } = this.#database;
     const [routine, body] = [routines.get(oid), routines.bodyOf(oid, this.budget)];
-    if (routine === undefined || body === undefined) return this.lockWholeDatabase(manner);
+    if (routine === undefined || body === undefined) return this.lockWholeDatabase(manner, 'dynamic_sql');
     const { isDeferred } = manner;
     // The search path may change before a deferred call runs.
     const outer: Manner = { isUncertain: true, isDeferred, path: isDeferred === true ? undefined : manner.path };

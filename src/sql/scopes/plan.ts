@@ -5,6 +5,7 @@ import { MAX_ROWS } from './merged-rows.ts';
 import type { Term } from './terms.ts';
 import { MAX_VALUES } from './values.ts';
 import type { Values } from './values.ts';
+import type { WideReason } from './wide.ts';
 
 export interface StatementScope extends Scope {
   /**
@@ -49,6 +50,8 @@ const NULL_VALUE = 'NULL ';
 export class Plan {
   writes = false;
   isUnbounded = false;
+  /** Why `isUnbounded` is set, unless the cause is an unknown object. */
+  reason: WideReason | undefined;
   isDeferred = false;
   /** True if an unqualified name exists in several schemas. */
   dependsOnPath = false;

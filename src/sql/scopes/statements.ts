@@ -103,7 +103,7 @@ export function planOf(statements: readonly RawStatement[], database: Database, 
       if (!(error instanceof RangeError)) throw error;
       // Without values, a body is walked only once, however often it is called.
       if (effects.hasPassedValues) return walk(false, isPathStable);
-      effects.lockWholeDatabase({});
+      effects.lockWholeDatabase({}, 'too_complex');
     }
     const { plan } = effects;
     return walker.reliesOnStablePath && plan.mayChangePath ? walk(passesValues, false) : plan;
@@ -305,7 +305,7 @@ class Walker {
         // This language marks a dynamic query (dynamic-sql.ts). It needs `use`, so that it waits for migrations.
         if (language === 'sql') this.effects.plan.writes = true;
         const statements = parseBody(language, body, this.effects.budget)?.statements;
-        if (statements === undefined) return this.effects.lockWholeDatabase(context.manner);
+        if (statements === undefined) return this.effects.lockWholeDatabase(context.manner, 'dynamic_sql');
         return this.run(statements, uncertain(context.manner), false);
       }
       case 'CallStmt':
@@ -315,7 +315,7 @@ class Walker {
       default: {
         const isTopLevel = context.source.isShape && node === context.statement;
         if (!addTableStatement(statement, isTopLevel, this.effects, this.#database))
-          this.effects.lockWholeDatabase(context.manner);
+          this.effects.lockWholeDatabase(context.manner, name === 'ExecuteStmt' ? 'dynamic_sql' : 'schema_change');
       }
     }
   }

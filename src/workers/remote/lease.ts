@@ -18,6 +18,7 @@ function remoteClaims(core: ToCore, mirror: Mirror): Claims {
       const json = await core.request('lockSchema', database, after);
       return json === undefined ? undefined : (JSON.parse(json) as LockSchemaChanges);
     },
+    reportWide: (scope) => core.notify('reportWide', scope),
     open: (transaction, listener) => {
       listeners.set(transaction.gid, listener);
       return {

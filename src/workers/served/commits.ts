@@ -46,6 +46,7 @@ export class ServedCommits {
         return changes && JSON.stringify(changes);
       },
       stepClaim: (transaction, step) => (this.#claims.get(transaction.gid) ?? this.#openClaim(transaction)).step(step),
+      reportWide: (scope) => commits.lease.claims?.reportWide?.(scope),
       endClaim: (gid) => {
         this.#claims.get(gid)?.end();
         this.#claims.delete(gid);
