@@ -44,7 +44,7 @@ async function isValid(session: WorkSession, index: string): Promise<boolean> {
 
 /**
  * Distinguishes a job's index from one of the same name that a client has created after cancelling the job. A plain
- * CREATE INDEX writes its rows in pg_class and pg_index in one transaction; a concurrent build validates the index later.
+ * CREATE INDEX writes its rows in pg_class and pg_index in one transaction, and a concurrent build does not.
  */
 async function isBuiltConcurrently(session: WorkSession, index: string): Promise<boolean> {
   const sql = `SELECT t.oid::pg_catalog.regclass::pg_catalog.text AS table, t.relkind = 'r' AS "isTable"
