@@ -5,7 +5,9 @@ import type { Migrations } from '../../../src/ports/migrations.ts';
 import type { ClusterJobs } from '../../../src/ports/schema.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { Activity } from '../../../src/session/activity.ts';
+import { Analysis } from '../../../src/session/analysis.ts';
 import { CANCELLED } from '../../../src/session/context.ts';
+import { RetryState } from '../../../src/session/query/retry-state.ts';
 import { Transaction } from '../../../src/session/transaction.ts';
 import type { WaitReason } from '../../../src/session/wait-reasons.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
@@ -105,6 +107,15 @@ const CASES: Record<WaitReason, Case> = {
     arrange: ({ options }) => {
       const claims = { schema: async () => undefined, open: () => ({ step: nothing, end: nothing }) };
       Object.assign(options.commits.lease, { claims });
+    },
+  },
+  'removal check': {
+    endsBy: ['cancel'],
+    queries: [`${INSERT} ON CONFLICT DO NOTHING`],
+    arrange: ({ options }) => {
+      vi.spyOn(RetryState.prototype, 'isOptimistic', 'get').mockReturnValue(true);
+      vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(false);
+      Object.assign(options.commits.lease, { claims: { checksRemovals: true, schema: never } });
     },
   },
   'table users': {
