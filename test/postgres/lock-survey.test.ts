@@ -461,7 +461,8 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     ])('names the written tables in every list: %s', async (sql, written) => {
       await client.query(sql);
       expect(await open.list(false)).toMatchObject({ written, whole: [] });
-      expect(await open.list(false)).toEqual({ records: undefined, written, whole: [] });
+      const removedFrom = sql.startsWith('DELETE') ? ['bare'] : undefined;
+      expect(await open.list(false)).toEqual({ records: undefined, written, removedFrom, whole: [] });
     });
 
     it('names a materialized view that it has refreshed', async () => {
