@@ -8,16 +8,15 @@ export interface Difference {
   readonly lines: readonly string[];
 }
 
-const same = (a: readonly string[], b: readonly string[]): boolean => JSON.stringify(a) === JSON.stringify(b);
-const only = (a: readonly string[], b: readonly string[]): string => a.filter((line) => !b.includes(line)).join('; ');
+export const same = (a: readonly string[], b: readonly string[]): boolean => JSON.stringify(a) === JSON.stringify(b);
+export const only = (a: readonly string[], b: readonly string[]): string =>
+  a.filter((line) => !b.includes(line)).join('; ');
 
 /** Runs a program on both targets, and returns the first difference that the manual does not allow. */
 export async function compare([plain, cluster]: readonly Target[], program: Program): Promise<Difference | undefined> {
   const [expected, seen] = await Promise.all([run(plain, program), run(cluster, program)]);
-  const [first, ...others] = seen.contents;
-  const diverged = others.find((contents) => !same(contents, first));
-  if (diverged !== undefined)
-    return { kind: 'the nodes differ', lines: [`node 1: ${only(first, diverged)}`, `other: ${only(diverged, first)}`] };
+  const diverged = compareNodes(seen.contents);
+  if (diverged !== undefined) return diverged;
   const at = seen.answers.findIndex(({ lines }, i) => !same(lines, expected.answers[i].lines));
   if (at < 0) return compareEffects(expected, seen);
   const [wanted, { lines, errors }] = [expected.answers[at], seen.answers[at]];
@@ -32,6 +31,12 @@ export async function compare([plain, cluster]: readonly Target[], program: Prog
       `cluster: ${[...lines, ...errors].join(', ')}`,
     ],
   };
+}
+
+export function compareNodes([first, ...others]: Observation['contents']): Difference | undefined {
+  const diverged = others.find((contents) => !same(contents, first));
+  if (diverged === undefined) return undefined;
+  return { kind: 'the nodes differ', lines: [`node 1: ${only(first, diverged)}`, `other: ${only(diverged, first)}`] };
 }
 
 function compareEffects(expected: Observation, seen: Observation): Difference | undefined {

@@ -3,8 +3,8 @@ import { OLD_LARGE_OBJECT } from '../support/lived-in/old-objects.ts';
 /** Messages up to one ReadyForQuery. */
 export type Request =
   | { readonly query: string }
-  /** Parse, Bind and Execute for each statement, and one Sync. */
-  | { readonly pipeline: readonly string[] }
+  /** Parse, Bind and Execute for each statement, and one Sync. Each Bind has the parameters `values`. */
+  | { readonly pipeline: readonly string[]; readonly values?: readonly string[] }
   /** One statement in the extended protocol, whose Execute is sent only after the reply to its Bind. */
   | { readonly stepwise: string }
   | { readonly parse: string; readonly name: string }
@@ -35,7 +35,8 @@ CREATE TABLE x (i int, permanent int)`;
 
 export function describeRequest(request: Request): string {
   if ('query' in request) return request.query;
-  if ('pipeline' in request) return `[extended] ${request.pipeline.join(' | ')}`;
+  if ('pipeline' in request)
+    return `[${['extended', ...(request.values ?? [])].join(' ')}] ${request.pipeline.join(' | ')}`;
   if ('stepwise' in request) return `[stepwise] ${request.stepwise}`;
   return 'parse' in request ? `[parse ${request.name}] ${request.parse}` : `[execute ${request.execute}]`;
 }

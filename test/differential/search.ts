@@ -1,7 +1,7 @@
-import { compare } from './compare.ts';
+import { compare, type Difference } from './compare.ts';
 import type { Action } from './features.ts';
 import { generate } from './generate.ts';
-import { describeProgram, type Program } from './program.ts';
+import { describeProgram, type Step as ProgramStep } from './program.ts';
 import { shrink } from './shrink.ts';
 import type { Target } from './target.ts';
 
@@ -16,25 +16,52 @@ export interface Search {
   readonly report: (finding: string) => void;
 }
 
-/** Runs the programs of consecutive seeds. Returns their number, and the seeds that differ by kind of difference. */
-export async function search(
-  targets: readonly Target[],
-  { firstSeed, continues, without, also, shown, report }: Search,
-): Promise<{ programs: number; seeds: Map<string, number[]> }> {
-  const check = (program: Program) => compare(targets, program);
+/** The program of one seed, with functions that also accept any subset of its steps. */
+export interface Trial<Step> {
+  readonly program: readonly Step[];
+  readonly check: (program: readonly Step[]) => Promise<Difference | undefined>;
+  readonly describe: (program: readonly Step[]) => string[];
+}
+
+export interface SearchResult {
+  readonly programs: number;
+  /** The seeds that differ, by kind of difference. */
+  readonly seeds: Map<string, number[]>;
+}
+
+/** Runs the programs of consecutive seeds, in which one transaction is open at a time. */
+export function search(targets: readonly Target[], options: Search): Promise<SearchResult> {
+  const trialOf = (seed: number): Trial<ProgramStep> => ({
+    program: generate(seed, options.without, options.also),
+    check: (program) => compare(targets, program),
+    describe: describeProgram,
+  });
+  return runTrials([trialOf], options);
+}
+
+/** Runs the trials of consecutive seeds. The `runners` work in parallel, and each takes the next unused seed. */
+export async function runTrials<Step>(
+  runners: readonly ((seed: number) => Trial<Step>)[],
+  { firstSeed, continues, shown, report }: Search,
+): Promise<SearchResult> {
   const seeds = new Map<string, number[]>();
   let programs = 0;
-  for (; continues(programs); programs++) {
-    const seed = firstSeed + programs;
-    const program = generate(seed, without, also);
-    const difference = await check(program);
-    if (difference === undefined) continue;
-    const known = [...(seeds.get(difference.kind) ?? []), seed];
-    seeds.set(difference.kind, known);
-    if (known.length > shown) continue;
-    const least = await shrink({ program, difference }, check);
-    const lines = [...describeProgram(least.program), ...least.difference.lines.map((line) => `=> ${line}`)];
-    report([`seed ${seed}: ${difference.kind}`, ...lines].join('\n  '));
+  async function work(trialOf: (seed: number) => Trial<Step>): Promise<void> {
+    while (continues(programs)) {
+      const seed = firstSeed + programs++;
+      const { program, check, describe } = trialOf(seed);
+      const difference = await check(program).catch((cause: unknown) => {
+        throw new Error(`could not run seed ${seed}`, { cause });
+      });
+      if (difference === undefined) continue;
+      const known = [...(seeds.get(difference.kind) ?? []), seed];
+      seeds.set(difference.kind, known);
+      if (known.length > shown) continue;
+      const least = await shrink({ program, difference }, check);
+      const lines = [...describe(least.program), ...least.difference.lines.map((line) => `=> ${line}`)];
+      report([`seed ${seed}: ${difference.kind}`, ...lines].join('\n  '));
+    }
   }
+  await Promise.all(runners.map(work));
   return { programs, seeds };
 }

@@ -51,8 +51,8 @@ export class Session {
 
   send(request: Request): Promise<Answer> {
     const connection = this.#connection;
-    const execute = (statement: string): void => {
-      connection.bind({ statement }, true);
+    const execute = (statement: string, values: readonly string[] = []): void => {
+      connection.bind({ statement, values: [...values] }, true);
       connection.execute({}, true);
     };
     if ('query' in request) connection.query(request.query);
@@ -63,7 +63,7 @@ export class Session {
       else {
         for (const text of request.pipeline) {
           connection.parse({ name: '', text, types: [] }, true);
-          execute('');
+          execute('', request.values);
         }
       }
       connection.sync();

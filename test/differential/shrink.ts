@@ -1,16 +1,15 @@
 import type { Difference } from './compare.ts';
-import type { Program } from './program.ts';
 
-export interface Finding {
-  readonly program: Program;
+export interface Finding<Step> {
+  readonly program: readonly Step[];
   readonly difference: Difference;
 }
 
 /** Removes ever shorter runs of steps, for as long as the same kind of difference remains. */
-export async function shrink(
-  finding: Finding,
-  compare: (program: Program) => Promise<Difference | undefined>,
-): Promise<Finding> {
+export async function shrink<Step>(
+  finding: Finding<Step>,
+  compare: (program: readonly Step[]) => Promise<Difference | undefined>,
+): Promise<Finding<Step>> {
   let least = finding;
   for (let length = Math.ceil(least.program.length / 2); length > 0; length >>= 1) {
     // Remove steps from the end first, because later steps depend on earlier ones.

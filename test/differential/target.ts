@@ -9,6 +9,8 @@ export interface Target {
   readonly uri: (session: number) => string;
   /** A superuser's URI for each server, bypassing any proxy. */
   readonly servers: readonly string[];
+  /** A superuser's URI for changes that all servers must get. */
+  readonly superuser: string;
 }
 
 /** The results of a program on one target. */
@@ -22,13 +24,27 @@ export interface Observation {
 export const OWNER = 'differential';
 const asOwner = (uri: string): string => Object.assign(new URL(uri), { username: OWNER }).href;
 
-async function inSession<Result>(uri: string, work: (session: Session) => Promise<Result>): Promise<Result> {
+export async function inSession<Result>(uri: string, work: (session: Session) => Promise<Result>): Promise<Result> {
   const session = await Session.open(uri);
   try {
     return await work(session);
   } finally {
     await session.close();
   }
+}
+
+async function createOwner(superuser: string, database: string): Promise<void> {
+  await inSession(superuser, async (session) => {
+    await session.rows(`CREATE ROLE ${OWNER} LOGIN; CREATE ROLE ${OTHER_ROLE} ROLE ${OWNER}`);
+    await session.rows(`ALTER DATABASE ${database} OWNER TO ${OWNER}`);
+  });
+}
+
+/** Gives an existing database of a plain server an ordinary owner. */
+export async function preparePlain(plain: TestPostgres, database = 'postgres'): Promise<Target> {
+  const superuser = plain.uri(database);
+  await createOwner(superuser, database);
+  return { uri: () => asOwner(superuser), servers: [superuser], superuser };
 }
 
 /**
@@ -39,15 +55,14 @@ export async function prepareTargets(plain: TestPostgres, cluster: RunningCluste
   const { database } = cluster;
   const nodes = SESSIONS.map((id) => cluster.node(id));
   if (database !== 'postgres') await inSession(plain.uri(), (session) => session.rows(`CREATE DATABASE ${database}`));
-  for (const uri of [plain.uri(database), nodes[0].uri]) {
-    await inSession(uri, async (session) => {
-      await session.rows(`CREATE ROLE ${OWNER} LOGIN; CREATE ROLE ${OTHER_ROLE} ROLE ${OWNER}`);
-      await session.rows(`ALTER DATABASE ${database} OWNER TO ${OWNER}`);
-    });
-  }
+  await createOwner(nodes[0].uri, database);
   return [
-    { uri: () => asOwner(plain.uri(database)), servers: [plain.uri(database)] },
-    { uri: (session) => asOwner(nodes[session - 1].uri), servers: nodes.map(({ postgresUri }) => postgresUri) },
+    await preparePlain(plain, database),
+    {
+      uri: (session) => asOwner(nodes[session - 1].uri),
+      servers: nodes.map(({ postgresUri }) => postgresUri),
+      superuser: nodes[0].uri,
+    },
   ];
 }
 

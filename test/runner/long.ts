@@ -14,6 +14,7 @@ const SEARCHES: readonly Step[] = [
   vitestStep('simulator', matching(/^test\/sim\/sim/), { SEEDS: '1000' }),
   vitestStep('properties', matching(/^test\/unit\//), { PGMM_FUZZ_RUNS: '5000', SEEDS: '5000' }),
   vitestStep('differential', ['test/postgres/differential.test.ts']),
+  vitestStep('schedules', ['test/postgres/schedules.test.ts'], { PGMM_SCHEDULES: '200' }),
   vitestStep('consistency', matching(/^test\/consistency\//), {
     PGMM_CONSISTENCY_SECONDS: '8',
     PGMM_CONSISTENCY_ROUNDS: '8',
