@@ -1,15 +1,29 @@
 import { Rng } from '../../sim/rng.ts';
 import { SESSIONS, type Request } from '../program.ts';
 import type { Client, Schedule, Statement, Step } from './schedule.ts';
-import { KEYS, SCHEMAS, type Schema } from './schemas.ts';
+import { KEYS, SCHEMAS, type Schema, type Template } from './schemas.ts';
 
 const CLIENTS = ['A', 'B', 'C', 'D', 'E'];
 const IMPORTED_ROWS = 200;
+
+const insertsKey = ({ sql }: Template): boolean => sql.startsWith('INSERT INTO t ');
 
 function inSomeProtocol(rng: Rng, sql: string, value: string): Request {
   const query = sql.replaceAll('$1', /^[\d.]+$/.test(value) ? value : `'${value}'`);
   const bound = { pipeline: [sql], values: [value] };
   return rng.pick<Request>([{ query }, { query }, bound, bound, { stepwise: query }]);
+}
+
+/**
+ * Leaves out either the INSERTs that lock no existing row, or the statements that update a row. Such an INSERT does not
+ * wait for another node's UPDATE that keeps the key: it gives at once the answer that one server gives after the wait.
+ */
+function templatesForKey(rng: Rng, templates: readonly Template[]): readonly Template[] {
+  const updates = templates.filter(({ sql }) => sql.includes(' SET '));
+  const inserts = templates.filter((one) => insertsKey(one) && !updates.includes(one));
+  if (updates.length === 0 || inserts.length === 0) return templates;
+  const omitted = rng.pick([updates, inserts]);
+  return templates.filter((one) => !omitted.includes(one));
 }
 
 /**
@@ -25,14 +39,14 @@ export function generate(seed: number, without: readonly string[] = []): { schem
   const schema = schemas[seed % schemas.length];
   const templates = schema.templates.filter(isWanted);
   const nodes = rng.shuffle([...SESSIONS]);
-  const insertsKeys = templates.some(({ sql }) => sql.startsWith('INSERT INTO t '));
-  const hotKey = rng.pick(KEYS.slice(0, insertsKeys ? 3 : 2));
+  const hotKey = rng.pick(KEYS.slice(0, templates.some(insertsKey) ? 3 : 2));
   // The first sessions are blocks that want the hot key. Three of them give a holder, and waiters on both other nodes.
   const rivals = rng.pick([1, 3, 3]);
   let lastImported = 100;
+  const byKey = new Map(KEYS.map((key) => [key, templatesForKey(rng, templates)]));
 
   function statement(client: Client, key: number): Statement {
-    const { sql, isOpaque = false } = rng.pick(templates);
+    const { sql, isOpaque = false } = rng.pick(byKey.get(key)!);
     const rows = (): string => Array.from({ length: IMPORTED_ROWS }, () => `(${++lastImported})`).join(', ');
     const request = inSomeProtocol(rng, sql.replace('$rows', rows), rng.pick(schema.spellings?.(key) ?? [`${key}`]));
     return { client, request, key: `${client.tenant ?? 'public'} ${key}`, isOpaque };
