@@ -267,8 +267,10 @@ export class Referee {
 
   async #runSetup(connection: RefereeConnection): Promise<void> {
     for (let n = 0; n < MAX_STEPS; n++) {
+      // The answer to a later request can advance `#seen` during the read, which would then appear to have regressed.
+      const seen = this.#seen;
       const found = await this.#readState(connection);
-      const step = nextStep(this.#isKeeper, this.#seen, found);
+      const step = nextStep(this.#isKeeper, seen, found);
       // Stop using the referee before its state is reinitialized. The new state starts from this node's log position.
       // If answers from the old state still counted, they could commit entries beyond that position.
       if (step !== 'ready') this.#active = undefined;
