@@ -34,6 +34,16 @@ export interface LeaseTicket {
   end(): void;
 }
 
+/**
+ * The reasons for running a granted statement under a savepoint, so that it can step back (docs/internals/lease.md).
+ *
+ * - `possible`: an open transaction may block the statement.
+ * - `passed`: the statement overlaps a statement that is running on another node. The two must not wait for the same
+ *   row, so this statement steps back whenever it is blocked.
+ */
+export const CONTENTIONS = ['possible', 'passed'] as const;
+export type Contention = (typeof CONTENTIONS)[number];
+
 /** A session's message to the core about its transaction's claim. */
 export type ClaimStep =
   /** Requests scopes. A transaction numbers its requests from 1, and has at most one pending at a time. */
@@ -41,6 +51,12 @@ export type ClaimStep =
   /** Marks the pending request as urgent, because the waiting statement has a short timeout. */
   | { readonly type: 'hurry' }
   | { readonly type: 'withdraw' }
+  /** Reports that the statement of the pending request is able to step back. */
+  | { readonly type: 'can-step-back' }
+  /** A statement begins to run under a savepoint. A transaction numbers these attempts from 1. */
+  | { readonly type: 'attempt'; readonly serial: number; readonly scopes: readonly Scope[] }
+  /** The attempt can no longer step back. If it has done so, the next request waits for the end of any of `awaited`. */
+  | { readonly type: 'attempt-ended'; readonly awaited?: readonly Gid[] }
   /**
    * Reports the scopes of the running statements. Sent in answer to `recalled`, and again when those statements end.
    * `granted` is the number of the last request whose grant the session has received.
@@ -49,7 +65,9 @@ export type ClaimStep =
 
 export type ClaimNotice =
   /** The statement may run. If `isHeld` is false, it runs without its scopes, because the arbiter is unreachable. */
-  | { readonly type: 'granted'; readonly request: number; readonly isHeld: boolean }
+  | { readonly type: 'granted'; readonly request: number; readonly isHeld: boolean; readonly isContended?: true }
+  /** The attempt should step back. The transactions `awaited` have blocked it for `waited` milliseconds. */
+  | { readonly type: 'step-back'; readonly serial: number; readonly awaited: readonly Gid[]; readonly waited: number }
   /** The statement has NOWAIT and would have to wait, or this is the answer to `Scope.removalCheck`. */
   | { readonly type: 'refused'; readonly request: number; readonly table: string }
   /** Another node waits for this claim. Later statements must request their scopes again, even those granted before. */

@@ -1,5 +1,13 @@
 import type { ClaimHandle, ClaimNotice, Claims, LeaseRequest } from '../ports/lease.ts';
-import { isKnownKey, missingScopes, withScopes, type Equality, type Scope } from '../sql/core/scopes.ts';
+import { covers, isKnownKey, missingScopes, withScopes, type Equality, type Scope } from '../sql/core/scopes.ts';
+
+/**
+ * The maximum number of savepoints that the proxy sets for a transaction's statements. Beyond 64 subtransactions, every
+ * snapshot on the server becomes slower. The limit also keeps a statement from stepping back forever.
+ */
+const MAX_ATTEMPTS = 48;
+
+export type StepBack = Extract<ClaimNotice, { type: 'step-back' }>;
 
 const joined = (scopes: readonly Scope[], added: readonly Scope[]): readonly Scope[] =>
   withScopes(scopes, missingScopes(scopes, added));
@@ -31,6 +39,13 @@ export class SessionClaim {
    * cached, because the next statements often use the same rows.
    */
   #otherKeys: ReadonlyMap<string, readonly Equality[]> | undefined;
+  /** The granted scopes in which the arbiter expects a lock wait. */
+  #contended: readonly Scope[] = [];
+  /** The scopes of the latest statement. */
+  #latest: readonly Scope[] = [];
+  #attempts = 0;
+  /** The running statement, if it can step back. */
+  #attempt: { stepBack?: StepBack } | undefined;
   #requests = 0;
   #granted = 0;
   #isRecalled = false;
@@ -71,6 +86,7 @@ export class SessionClaim {
         const deferred = scopes.filter(({ isDeferred }) => isDeferred === true);
         this.deferred = joined(this.deferred, deferred);
         this.#running = joined(this.#running, scopes);
+        this.#latest = scopes;
         return true;
       }
       onAsk?.(missing);
@@ -126,8 +142,46 @@ export class SessionClaim {
   /** Records that the running statements have finished. A recalled claim reports this to the arbiter. */
   statementsEnded(): void {
     if (this.#running.length === 0) return;
-    this.#running = [];
+    this.#running = this.#latest = [];
     if (this.#isRecalled) this.#report();
+  }
+
+  /** Whether the latest statement should run under a savepoint, so that it can step back. */
+  get isContended(): boolean {
+    if (this.#contended.length === 0 || this.#attempts >= MAX_ATTEMPTS) return false;
+    return this.#latest.some((scope) => scope.mode !== 'use' && this.#contended.some((one) => covers(one, scope)));
+  }
+
+  /** Set once the running attempt should step back. */
+  get stepBack(): StepBack | undefined {
+    return this.#attempt?.stepBack;
+  }
+
+  /** Reports that the waiting statement is able to step back, which lets it pass a blocked statement sooner. */
+  offerStepBack(): void {
+    if (this.isWaiting && this.#attempts < MAX_ATTEMPTS) this.#handle.step({ type: 'can-step-back' });
+  }
+
+  /** Reports that the latest statement runs under a savepoint. */
+  beginAttempt(): void {
+    this.#attempt = {};
+    this.#handle.step({ type: 'attempt', serial: ++this.#attempts, scopes: this.#latest });
+  }
+
+  /** Reports that the statement will not step back. Idempotent. */
+  endAttempt(): void {
+    if (this.#attempt === undefined) return;
+    this.#attempt = undefined;
+    this.#handle.step({ type: 'attempt-ended' });
+  }
+
+  /** Reports that the attempt has been rolled back, and requests its scopes again. */
+  steppedBack({ awaited }: StepBack): void {
+    this.#attempt = undefined;
+    this.#running = [];
+    this.#onRecall();
+    this.#handle.step({ type: 'attempt-ended', awaited });
+    this.#ask(missingScopes([], this.#latest));
   }
 
   hurry(): void {
@@ -144,7 +198,8 @@ export class SessionClaim {
   end(): void {
     // Clear the state that could lead to another call of `#handle.step`, because that call would reopen the claim.
     this.#isRecalled = false;
-    this.#wanted = undefined;
+    this.#wanted = this.#attempt = undefined;
+    this.#contended = [];
     this.#handle.end();
   }
 
@@ -152,14 +207,24 @@ export class SessionClaim {
     this.#handle.step({ type: 'running', granted: this.#granted, scopes: this.#running });
   }
 
+  #onRecall(): void {
+    this.#held = [];
+    this.#isRecalled = true;
+    this.#report();
+  }
+
   #onNotice(notice: ClaimNotice): void {
-    if (notice.type === 'recalled') {
-      this.#held = [];
-      this.#isRecalled = true;
-      return this.#report();
+    if (notice.type === 'recalled') return this.#onRecall();
+    if (notice.type === 'step-back') {
+      if (this.#attempt === undefined || notice.serial !== this.#attempts) return;
+      this.#attempt.stepBack = notice;
+      return this.#wake();
     }
     if (notice.type === 'granted') [this.#granted, this.#isRecalled] = [notice.request, false];
     if (notice.request !== this.#requests || this.#wanted === undefined) return;
+    if (this.#held.length === 0) this.#contended = [];
+    if (notice.type === 'granted' && notice.isContended === true)
+      this.#contended = joined(this.#contended, this.#wanted);
     if (notice.type === 'granted') this.#held = withScopes(this.#held, this.#wanted);
     else {
       this.refusedTable = notice.table;

@@ -11,6 +11,7 @@ import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { reconcileLocks } from './features/advisory-locks/taking.ts';
 import { Context } from './context.ts';
 import type { Coroutine, SessionHooks } from './context.ts';
+import { AttemptSegment } from './backend/attempt-segment.ts';
 import { COPY_FAIL } from './backend/injected.ts';
 import { Dispatcher, type Dispatched } from './query/dispatch.ts';
 import { duplicateUnderLock } from './features/advisory-locks/unforeseen.ts';
@@ -435,6 +436,7 @@ export class Engine implements ConflictVictim {
       return context.phase.isCommitting ? 'drop' : undefined;
     }
     if (segment === undefined) return undefined;
+    if (segment instanceof AttemptSegment && segment.isDiscarded) return 'drop';
     if (segment === context.gate) {
       recordDuplicate(context, sqlstate, message);
       // The code that runs the CALL reports the error later, and may replace it with a more precise cause.

@@ -43,6 +43,7 @@ interface TimedWait {
   readonly style: Style;
   /** False if the proxy may run only SHOW during the wait. A query would make a later SET TRANSACTION fail. */
   readonly mayQuery: boolean;
+  readonly spent?: TimeSpent | undefined;
   /** Marks the lease request as urgent. Called if the session's timeout is short. */
   readonly hurry: () => void;
   /**
@@ -55,6 +56,9 @@ interface TimedWait {
    */
   readonly onIdle?: () => Coroutine<PgError | undefined>;
 }
+
+/** The milliseconds of each timeout that a statement has used up in PostgreSQL, before its wait in the proxy. */
+export type TimeSpent = Readonly<Record<'lock_timeout' | 'statement_timeout', number>>;
 
 /** The options of `keepActive`, which runs statements in the backend during a wait. */
 interface KeepActiveOptions {
@@ -214,11 +218,11 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
   if (isOver()) return undefined;
 
   const idleTimeout = context.injectFixed(style, 'SHOW idle_in_transaction_session_timeout');
-  const timeout = yield* readTimeout(context, style);
+  const timeout = yield* readTimeout(context, style, wait.spent);
   if (context.link.status === 'E') return timeout?.error ?? CANCELLED;
   const limit = timeout?.after ?? Infinity;
   if (limit < LEASE_TIMES.shortTimeout) wait.hurry();
-  const activeAfter = wait.mayQuery ? LEASE_TIMES.backendActiveAfter : Infinity;
+  const activeAfter = wait.mayQuery ? LEASE_TIMES.backendActiveAfter - (wait.spent?.statement_timeout ?? 0) : Infinity;
   const mayIdle = idleTimeout.rows.at(0)?.[0] === '0';
   if (mayIdle) yield* within(context, began + Math.min(limit, activeAfter) - performance.now(), isOver);
 
@@ -258,11 +262,14 @@ export function* within(context: Context, milliseconds: number, isOver: () => bo
 export const endsWait = ({ sqlstate }: PgError): boolean => ['55P03', '57014', '40P01'].includes(sqlstate);
 
 /** Returns the shorter of lock_timeout and statement_timeout, if either is set. Uses SHOW, which takes no snapshot. */
-export function* readTimeout(context: Context, style: Style): Coroutine<Timeout | undefined> {
+export function* readTimeout(context: Context, style: Style, spent?: TimeSpent): Coroutine<Timeout | undefined> {
   const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));
   yield* answeredOrLost(context, ...shown);
-  const timeouts = TIMEOUTS.map(([, error], i) => ({ after: toMilliseconds(shown[i].rows.at(0)?.[0]), error }));
-  return timeouts.filter(({ after }) => after > 0).sort((a, b) => a.after - b.after)[0];
+  const timeouts = TIMEOUTS.flatMap(([name, error], i) => {
+    const limit = toMilliseconds(shown[i].rows.at(0)?.[0]);
+    return limit > 0 ? { after: limit - (spent?.[name] ?? 0), error } : [];
+  });
+  return timeouts.sort((a, b) => a.after - b.after)[0];
 }
 
 /** Returns lock_timeout in milliseconds, or Infinity if it is disabled. */

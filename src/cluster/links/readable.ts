@@ -6,6 +6,7 @@ import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
 import type { TableUser } from '../../ports/migrations.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import { count } from '../../runtime/state-file.ts';
+import { CONTENTIONS } from '../../ports/lease.ts';
 import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';
@@ -70,6 +71,10 @@ const claim = object<Claim>({
   standIns: z.enum(STAND_IN_STATES),
   isLong: flag,
   isUrgent: flag,
+  released: scopes.optional(),
+  blockedIn: scopes.optional(),
+  awaited: z.array(text).optional(),
+  canStepBack: flag.optional(),
 });
 
 const ruling = z.object({
@@ -77,6 +82,7 @@ const ruling = z.object({
   gid: text,
   request: count,
   blockers: z.array(object<Blocker>({ gid: text, backend: count, table: text, mayDeadlock: flag })).optional(),
+  contention: z.enum(CONTENTIONS).optional(),
 } satisfies Record<keyof Ruling, z.ZodType>);
 
 const errorReport = object<ErrorReport>({

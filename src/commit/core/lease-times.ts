@@ -63,6 +63,21 @@ export const LEASE_TIMES = {
    */
   jobCommitPatience: ({ patience }: LeaseSettings): number => 30 * patience,
 
+  // ---- stepping back
+
+  /** How long a statement runs under a savepoint before its node polls PostgreSQL for the statement's blockers. */
+  slowAttemptAfter: ({ patience }: LeaseSettings): number => patience / 20,
+  /**
+   * A transaction that has been open for this long, or has blocked a statement for this long, is worth stepping back
+   * for. Behind quicker transactions, waiting in PostgreSQL costs less than running the statement again.
+   */
+  slowBlockerAfter: ({ patience }: LeaseSettings): number => patience / 8,
+  /**
+   * How long a statement that can step back waits for a blocked statement that cannot. The time allows for the polls
+   * that show whether the blocked statement can step back after all.
+   */
+  blockedPatience: ({ patience }: LeaseSettings): number => 0.6 * patience,
+
   // ---- a waiting session (session/wait.ts)
 
   /**

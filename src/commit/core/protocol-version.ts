@@ -22,6 +22,9 @@ export const SECRET_CHANGES_SINCE = 15;
 /** The first version in which a node rejects changes that have no checksum (commit/checksum.ts). */
 export const CHECKSUMS_SINCE = 12;
 
+/** The first version in which a blocked statement steps back (docs/internals/lease.md). */
+export const STEP_BACK_SINCE = 16;
+
 /** The first version in which transactions claim scopes of the write lease (docs/internals/lease.md). */
 export const SCOPES_SINCE = 11;
 

@@ -75,6 +75,11 @@ export function boundStatement(sql: Buffer, types: Buffer, bind: Buffer): Buffer
   return extended(sql, types, bind.subarray(bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1));
 }
 
+/** Builds the messages that replace a client's portal with a new one from the same `bind` message. */
+export function bindAgain(portal: string, bind: Buffer): Buffer {
+  return Buffer.concat([writerFor(portal).closePortal(Buffer.from(portal, 'latin1')).take(), bind, SYNC]);
+}
+
 /** Requests the columns of a portal, such as a cursor. */
 export const describePortal = (name: Buffer): Buffer => writerFor(name).describePortal(name).sync().take();
 

@@ -5,12 +5,13 @@ import { locksTables } from '../../sql/kinds.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
+import { canStepBack } from '../query/repeatable.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { scopeOfRead } from './read-scopes.ts';
 import { awaitRemovals } from './removed-keys.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
 import { reportIfWide } from './wide-scopes.ts';
-import { isInUsableBlock, waitFor } from '../wait.ts';
+import { isInUsableBlock, waitFor, type TimeSpent } from '../wait.ts';
 
 /**
  * Builds a request for the lease, and assigns the gid if there is none yet. Unless the session has turned the lease
@@ -89,6 +90,7 @@ export function* awaitScopes(
   style: Style,
   demand: Demand,
   awaitReplies?: () => Coroutine<boolean>,
+  spent?: TimeSpent,
 ): Coroutine<PgError | undefined> {
   const { lease, searchPath } = context.transaction;
   let isGranted = false;
@@ -99,8 +101,9 @@ export function* awaitScopes(
       style,
       awaitReplies,
       mayQuery: true,
+      spent,
       hurry: () => lease.claim?.hurry(),
-      onIdle: () => refineClaim(context, style),
+      onIdle: () => refineClaim(context, style, demand),
     },
   });
   const table = lease.claim?.refusedTable;
@@ -122,7 +125,8 @@ export function* awaitScopes(
  * Called while a statement waits for its scopes. Reports to the arbiter that the transaction's earlier statements have
  * ended. Also looks up the other unique keys of the wanted rows, so that the arbiter can compare scopes more precisely.
  */
-function* refineClaim(context: Context, style: Style): Coroutine<PgError | undefined> {
+function* refineClaim(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   context.transaction.lease.claim?.statementsEnded();
+  if (canStepBack(context, demand)) context.transaction.lease.claim?.offerStepBack();
   return isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
 }

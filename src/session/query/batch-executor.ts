@@ -11,7 +11,7 @@ import type { Context, Coroutine } from '../context.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, setDenied } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
-import { boundStatement } from '../backend/injected.ts';
+import { boundStatement, SYNC } from '../backend/injected.ts';
 import { ClientSegment, PassSegment } from '../backend/segments.ts';
 import type { BatchSender } from './batch-sender.ts';
 import type { ClientText, Demand, Prepared } from '../backend/statements.ts';
@@ -41,6 +41,7 @@ import {
 } from './route.ts';
 import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
 import { checkOptimistic } from '../features/removed-keys.ts';
+import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { continuesPipeline, executesOnce } from './look-ahead.ts';
 import { refuseWrite } from '../features/readmission.ts';
@@ -70,7 +71,8 @@ export class BatchExecutor {
     this.#fail = fail;
   }
 
-  *execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Coroutine {
+  /** `isNewPortal` is true if the portal has not run yet, and repeating its Bind would create the same portal. */
+  *execute(prepared: Prepared, bytes: Buffer, start: number, end: number, isNewPortal: boolean): Coroutine {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
     yield* this.ensureBlockAndLease(
@@ -126,6 +128,8 @@ export class BatchExecutor {
         return yield* this.#setReadOnly(kind);
       case 'write':
         if (concernsSession(kind)) yield* recordSessionEffects(this.#context, kind, textOf(prepared).bytes);
+        if (isNewPortal && isContended(this.#context, prepared) && this.#context.commits.refusal() === undefined)
+          return yield* this.#contended(bytes.subarray(start, end));
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
         return yield* this.#block.locking(false, this.#write(kind, forward));
       case 'local':
@@ -353,6 +357,15 @@ export class BatchExecutor {
     else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#inOwnSegment(forward));
     else if (kind.copyIn) yield* this.#copyIn(forward);
     else forward();
+  }
+
+  *#contended(execute: Buffer): Coroutine {
+    if (!(yield* this.#sender.awaitReplies())) return;
+    this.#sender.sendBuffered();
+    const portal = readExecute(execute, 0, execute.length);
+    const demand = this.#context.backend.statements.demandOf(portal);
+    const messages = [execute, SYNC];
+    this.#sender.finished(yield* runContended(this.#context, { style: 'extended', demand, messages, portal }));
   }
 
   /** Runs the statement between two Syncs, so that its replies are separate from those of other statements. */

@@ -37,6 +37,8 @@ export class Batch {
   readonly #sender: BatchSender;
   readonly #executor: BatchExecutor;
   #over = false;
+  /** The portal of the last Bind, until a message runs a portal or may drop a prepared statement. */
+  #newPortal: string | undefined;
   /** True as long as the batch has done nothing but prepare, describe or close statements. */
   #hasOnlyPrepared: boolean;
 
@@ -119,6 +121,8 @@ export class Batch {
     const { statements } = this.#context.backend;
     yield* this.#executor.applyReadLevel();
     if (this.#hasFailed) return;
+    const newPortal = this.#newPortal;
+    if (type !== Frontend.describe && type !== Frontend.flush) this.#newPortal = undefined;
     switch (type) {
       case Frontend.parse:
         return yield* this.#parse(bytes, start, end);
@@ -132,10 +136,13 @@ export class Batch {
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
         this.#context.transaction.willAnalyze(prepared.kind);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
+        if (this.#repetition === undefined) this.#newPortal = names?.portal;
         break;
       }
-      case Frontend.execute:
-        return yield* this.#executor.execute(statements.portal(readExecute(bytes, start, end)), bytes, start, end);
+      case Frontend.execute: {
+        const portal = readExecute(bytes, start, end);
+        return yield* this.#executor.execute(statements.portal(portal), bytes, start, end, portal === newPortal);
+      }
       case Frontend.describe: {
         const name = readStatementName(bytes, start, end);
         if (name !== undefined) this.#context.transaction.willAnalyze(statements.find(name).kind);

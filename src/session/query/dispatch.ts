@@ -19,6 +19,7 @@ import { awaitReadLevel, warnOfOldData } from '../features/reads.ts';
 import { reportBeforeChange, reportBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary-tables.ts';
 import { becomeSerializable } from '../features/serializable.ts';
+import { contendedQuery, isContended } from '../features/step-back.ts';
 import { Script } from './script.ts';
 import { checkOnly, lockingCall, runWrapped } from './wrapped.ts';
 import type { WrappedMessage } from './wrapped.ts';
@@ -278,7 +279,16 @@ export class Dispatcher {
       reportBeforeChange(context, this.#sql);
       recordInBlock(context, query);
     }
+    if (route.type === 'pass' && query.type === 'plain' && context.transaction.lease.claim?.isContended === true) {
+      const demand = this.#demandOf(query);
+      if (isContended(context, demand)) return contendedQuery(context, demand, this.#message);
+    }
     return this.#follow(route);
+  }
+
+  #demandOf(query: Classified): Demand {
+    const { kind, locks } = asParsed(query);
+    return { kind, locks, source: { text: this.#sql } };
   }
 
   /**
@@ -296,12 +306,11 @@ export class Dispatcher {
   #waitInBlock(query: Classified): Wait | undefined {
     const context = this.#context;
     if (query.type === 'several') return undefined;
-    const parsed = asParsed(query);
-    const demand = { kind: parsed.kind, locks: parsed.locks, source: { text: this.#sql } };
+    const demand = this.#demandOf(query);
     if (this.#lacksLease(demand)) return awaitLease(context, 'simple', demand);
     if (query.type !== 'plain') return undefined;
     const { bytes, start, end } = context.stream;
-    const targets = sequenceTargets(parsed.kind, bytes, start + 5, end);
+    const targets = sequenceTargets(demand.kind, bytes, start + 5, end);
     return lacksSequences(context, targets) ? awaitSequences(context) : undefined;
   }
 
@@ -514,7 +523,7 @@ export class Dispatcher {
       case Frontend.bind: {
         const names = readBind(bytes, start, end);
         const prepared = statements.find(names?.statement ?? '');
-        if (this.#lacksLease(boundDemand(prepared, bytes.subarray(start, end))))
+        if (this.#lacksLease(boundDemand(prepared, bytes.subarray(start, end))) || isContended(context, prepared))
           return new Batch(context, context.link.open).run(true);
         context.transaction.willAnalyze(prepared.kind);
         context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);

@@ -1,6 +1,9 @@
-import { locksTables } from '../../sql/kinds.ts';
+import { isPlainWrite, locksTables } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
+import { split } from '../../sql/split.ts';
+import type { Demand } from '../backend/statements.ts';
 import type { Context } from '../context.ts';
+import { mayTakeHiddenLocks } from './route.ts';
 
 /**
  * Matches functions whose effects survive the rollback of a prepared transaction: session-level advisory locks, session
@@ -39,4 +42,26 @@ export function isRepeatable(context: Context, bytes: Buffer, start: number, end
   if (!mayRepeat(context) || end - start > context.retryBytes) return false;
   if (context.statementRetries === 0 && !USES_SEQUENCE.test(bytes.toString('latin1', start, end))) return false;
   return !OUTLIVES_ROLLBACK.test(bytes.toString('latin1', start, end));
+}
+
+/**
+ * Matches functions that use state from earlier statements which ROLLBACK TO SAVEPOINT does not restore, and functions
+ * that PostgreSQL refuses in a subtransaction.
+ */
+const UNFIT_FOR_SAVEPOINT = /currval|lastval|setval|loread|lowrite|lo_lseek|pg_export_snapshot/i;
+
+const QUERY_OR_CALL = /^(?:\(|(?:insert|update|delete|merge|select|with|call|do|execute)\b)/i;
+
+/** Whether a statement may be rolled back to a savepoint and run again (features/step-back.ts). */
+export function canStepBack(context: Context, { kind, source }: Demand): boolean {
+  const { lease, schema } = context.transaction;
+  if (source === undefined || !isPlainWrite(kind) || context.statementRetries === 0) return false;
+  if (lease.ticket !== undefined || schema.any || context.gate !== undefined) return false;
+  if (context.classifier.firesAdvisoryLocks) return false;
+  if (mayTakeHiddenLocks(context) && lease.claim?.runsUnbounded === true) return false;
+  const { text } = source;
+  if (!isRepeatable(context, text, 0, text.length)) return false;
+  const sql = text.toString('latin1');
+  if (UNFIT_FOR_SAVEPOINT.test(sql)) return false;
+  return [...split(text, 0, text.length)].every(({ start }) => QUERY_OR_CALL.test(sql.slice(start)));
 }

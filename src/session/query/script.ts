@@ -25,6 +25,7 @@ import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts'
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
+import type { Demand } from '../backend/statements.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { releasesUnseen } from './classify.ts';
 import { examineCall, runCall } from '../features/call.ts';
@@ -40,6 +41,7 @@ import { recordSkippedChecks, reportBeforeChange, reportBeforeReset } from '../f
 import { recordSessionEffects, openIfNeeded } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
 import { leaseFor, leaseForSerializable, recordReadOnly } from '../features/lease.ts';
+import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
 
@@ -249,12 +251,16 @@ export class Script {
 
   /** Waits for the write lease if the statements in `part` need it. Returns false if that ends in an error. */
   *#lease(part: Part): Coroutine<boolean> {
-    const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
+    const demand = this.#demandOf(part);
     if (routeLease(this.#context, demand, this.#context.retries.isOptimistic) === 'nothing') return true;
     this.#ensureBlock();
     const error = yield* leaseFor(this.#context, 'simple', demand);
     if (error !== undefined) yield* this.#block.refuse(error);
     return error === undefined;
+  }
+
+  #demandOf(part: Part): Demand {
+    return { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
   }
 
   #sql({ start, end }: Part): Buffer {
@@ -288,10 +294,22 @@ export class Script {
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
     if (part.kind.type === 'write') yield* recordSessionEffects(this.#context, part.kind, this.#sql(part));
+    if (isContended(this.#context, this.#demandOf(part))) return yield* this.#contended(part);
     if (part.kind.type === 'local') segment.willForget(part.kind.forgets);
     const run = this.#send(segment, this.#sqlToRun(part));
     yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
     if (part.kind.type === 'local' && part.kind.forgets.what === 'everything') this.#context.advisory.expectRelease();
+  }
+
+  *#contended(part: Part): Coroutine {
+    const segment = yield* runContended(this.#context, {
+      style: 'simple',
+      demand: this.#demandOf(part),
+      messages: queryParts(this.#sql(part)),
+      offset: this.#offsetOf(part),
+    });
+    if (segment.failed !== undefined) this.#failed = true;
+    else this.#last = segment;
   }
 
   *#lock(part: Part, statement: LockStatement): Coroutine {

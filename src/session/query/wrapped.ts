@@ -19,6 +19,7 @@ import { recordSkippedChecks } from '../features/session-state.ts';
 import { openIfNeeded } from '../features/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease.ts';
+import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { refuseWrite } from '../features/readmission.ts';
 
@@ -63,8 +64,9 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   const isQuery = message[0] === Frontend.query;
   const kind = certain ? WRITE : parts.isRead === true ? READ : POSSIBLE_WRITE;
   const source = isQuery ? { text: message.subarray(5, -1) } : undefined;
+  const demand = { kind, locks: parts.locks, source };
   const interrupted =
-    (yield* leaseFor(context, style, { kind, locks: parts.locks, source })) ??
+    (yield* leaseFor(context, style, demand)) ??
     (yield* sequencesFor(context, isQuery ? sequenceTargets(kind, message, 5, message.length) : NO_TARGETS));
   if (interrupted !== undefined) {
     yield* rollBack(context, style);
@@ -76,13 +78,19 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;
   context.willRun(parts.locks, false, words);
   recordCalls(context, kind, source?.text);
-  const statement = context.clientSegment({ after: begin, skip });
-  statement.closed = true;
-  context.link.add(statement, message);
+  const mayStepBack = skip === undefined && isContended(context, demand);
+  if (mayStepBack) yield* answered(begin);
+  let statement: ClientSegment;
+  if (mayStepBack && begin.failed === undefined)
+    statement = yield* runContended(context, { style, demand, messages: [message] });
+  else {
+    statement = context.link.add(context.clientSegment({ after: begin, skip }), message);
+    statement.closed = true;
+  }
   // Send the probe at once to save a round trip, except after COPY FROM STDIN. A server that expects CopyData would
   // treat the probe as a protocol violation.
   const probe = copyIn ? undefined : sendProbeAhead(context, style);
-  yield* withCopyData(context, statement);
+  if (statement.failed === undefined) yield* withCopyData(context, statement);
   yield* concludeImplicit(context, style, { begin, statement, probe });
   if (context.hasLocksToReconcile && !context.backend.isLost) yield* reconcileLocks(context, style);
   context.sendReady();

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { NodeClaims } from '../../../src/cluster/core/lease/node-claims.ts';
 import type { ClaimsMessage, RulingsMessage } from '../../../src/cluster/core/lease/claim.ts';
+import { PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../src/runtime/ids.ts';
 import { covers, missingScopes, Overlap, overlap, withScopes, type Scope } from '../../../src/sql/core/scopes.ts';
 

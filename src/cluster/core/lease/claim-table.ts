@@ -1,4 +1,5 @@
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
+import type { Contention } from '../../../ports/lease.ts';
 import type { Gid, NodeId } from '../../../runtime/ids.ts';
 import { Overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
 import { invariant } from './invariant.ts';
@@ -16,6 +17,7 @@ import {
 } from './verdict.ts';
 import { checkRemovals } from './removals.ts';
 import type { LeaseNodeSettings } from './settings.ts';
+import { StepBacks } from './step-backs.ts';
 import { WaitGraph } from './wait-graph.ts';
 
 const MAX_BLOCKERS = 8;
@@ -73,16 +75,24 @@ export class ClaimTable {
   readonly #requests = new Map<Entry, Request>();
   /** The requests that have arrived since the last call of `decide`. */
   readonly #arrivals: Request[] = [];
+  readonly #stepBacks: StepBacks<Entry>;
+  readonly #hasStepBacks: () => boolean;
   #nextRoundAt = -Infinity;
   #needsTimer = false;
 
-  constructor(settings: LeaseNodeSettings, onRuling: (node: NodeId, ruling: Ruling) => void) {
+  constructor(
+    settings: LeaseNodeSettings,
+    onRuling: (node: NodeId, ruling: Ruling) => void,
+    hasStepBacks = (): boolean => false,
+  ) {
+    this.#stepBacks = new StepBacks(settings, this.#entries);
+    this.#hasStepBacks = hasStepBacks;
     this.#settings = settings;
     this.#onRuling = onRuling;
   }
 
   get hasRequests(): boolean {
-    return this.#requests.size > 0;
+    return this.#requests.size > 0 || this.#stepBacks.any;
   }
 
   /** Whether a timer must call `decide` again, because some request is waiting for a delay of a few milliseconds. */
@@ -99,7 +109,10 @@ export class ClaimTable {
     const known = this.#entries.get(claim.gid);
     const entry = known ?? { node, claim, times, changedAt: now, granted: undefined, orderedAt: -Infinity };
     const holdsSame = known !== undefined && areSame(known.claim.held, claim.held);
-    if (entry.claim.request !== claim.request || claim.wanted === undefined) this.#requests.delete(entry);
+    if (entry.claim.request !== claim.request || claim.wanted === undefined) {
+      this.#requests.delete(entry);
+      this.#stepBacks.forget(entry);
+    }
     this.#entries.set(claim.gid, entry);
     entry.claim = claim;
     entry.changedAt = now;
@@ -109,7 +122,7 @@ export class ClaimTable {
     if (claim.wanted !== undefined && entry.granted === claim.request) return this.#grant(entry, now);
     if (claim.wanted !== undefined && !this.#requests.has(entry)) {
       entry.times.asked = times.asked;
-      this.#enqueue(entry, claim.wanted, now);
+      if (!this.#stepBacks.suspend(entry)) this.#enqueue(entry, claim.wanted, now);
     }
     if (!holdsSame) for (const request of this.#requests.values()) updateConflict(request, entry, now);
   }
@@ -134,6 +147,7 @@ export class ClaimTable {
     const entry = this.#entries.get(gid);
     if (entry === undefined) return;
     this.#entries.delete(gid);
+    this.#stepBacks.forget(entry);
     this.#requests.delete(entry);
     for (const { conflicts } of this.#requests.values()) {
       if (!conflicts.delete(entry)) continue;
@@ -169,6 +183,9 @@ export class ClaimTable {
 
   #runRound(onServers: readonly Wait[], now: number): void {
     this.#nextRoundAt = Math.max(this.#nextRoundAt, now - LEASE_TIMES.roundCredit);
+    this.#stepBacks.markUnblocked(onServers, now);
+    for (const entry of this.#stepBacks.resume(onServers)) this.#enqueue(entry, entry.claim.wanted!, now);
+    for (const [entry, blockers] of this.#stepBacks.reports(now)) this.#sendRuling(entry, 'wait', blockers);
     const requests = [...this.#requests.values()].sort((a, b) => a.entry.times.asked - b.entry.times.asked);
     const round: Round = {
       now,
@@ -188,6 +205,7 @@ export class ClaimTable {
 
   *#waits(onServers: readonly Wait[], withQueues: boolean): Iterable<Wait> {
     yield* onServers;
+    yield* this.#stepBacks.waits();
     for (const { entry, conflicts, queuedBehind } of this.#requests.values()) {
       for (const holder of conflicts.keys()) yield [entry.claim.gid, holder.claim.gid];
       if (withQueues && queuedBehind !== undefined) yield [entry.claim.gid, queuedBehind.entry.claim.gid];
@@ -206,8 +224,17 @@ export class ClaimTable {
     this.#delayNextRound(holders + 1);
     for (const [holder, conflict] of conflicts) {
       const isBlocked = round.blocked.has(holder.claim.gid);
-      const isCycle = (isBlocked || this.#requests.has(holder)) && round.waits.hasPath(holder.claim.gid, gid);
-      const verdict = verdictOn(conflict, holder, { now, slice, patience, holders, isUrgent, isCycle, isBlocked });
+      const isCycle = (isBlocked || holder.claim.wanted !== undefined) && round.waits.hasPath(holder.claim.gid, gid);
+      const verdict = verdictOn(conflict, holder, {
+        now,
+        slice,
+        patience,
+        holders,
+        isUrgent,
+        isCycle,
+        isBlocked,
+        requester: entry.claim,
+      });
       if (verdict !== 'pass') open.set(holder, verdict);
       if (verdict === 'early') this.#needsTimer ||= conflict.locks === Overlap.possible || isNonBlocking(conflict);
       else if (verdict === 'wait') this.#needsTimer ||= now - holder.changedAt < slice;
@@ -243,12 +270,12 @@ export class ClaimTable {
    */
   #recallOrShare(open: ReadonlyMap<Entry, Verdict>, now: number): void {
     const verdicts = new Set(open.values());
-    if (verdicts.has('early')) return;
     const type = verdicts.has('recall') || verdicts.has('wait') ? 'recall' : 'share';
     for (const [holder, verdict] of open) {
-      if (verdict !== type || now - holder.orderedAt < this.#settings.resendAfter) continue;
+      const isDue = verdict === 'step-back' || (verdict === type && !verdicts.has('early'));
+      if (!isDue || now - holder.orderedAt < this.#settings.resendAfter) continue;
       holder.orderedAt = now;
-      this.#sendRuling(holder, type);
+      this.#sendRuling(holder, verdict);
     }
   }
 
@@ -314,19 +341,20 @@ export class ClaimTable {
   }
 
   #grant(entry: Entry, now: number): void {
+    const contention = this.#hasStepBacks() ? this.#stepBacks.contentionOf(entry, now) : undefined;
     grant(entry.claim);
     entry.granted = entry.claim.request;
     entry.times.active = now;
     entry.orderedAt = -Infinity;
     this.#requests.delete(entry);
     for (const request of this.#requests.values()) updateConflict(request, entry, now);
-    this.#sendRuling(entry, 'grant');
+    this.#sendRuling(entry, 'grant', undefined, contention);
   }
 
-  #sendRuling(entry: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
+  #sendRuling(entry: Entry, type: Ruling['type'], blockers?: readonly Blocker[], contention?: Contention): void {
     const { gid, request } = entry.claim;
     invariant(this.#entries.get(gid) === entry, 'an ended claim gets no ruling');
-    this.#onRuling(entry.node, { type, gid, request, blockers });
+    this.#onRuling(entry.node, { type, gid, request, blockers, contention });
   }
 
   #assertOpen(entry: Entry): void {

@@ -1,3 +1,4 @@
+import type { Contention } from '../../../ports/lease.ts';
 import type { Gid, LogIndex } from '../../../runtime/ids.ts';
 import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
 import { invariant } from './invariant.ts';
@@ -30,6 +31,14 @@ export interface Claim {
   isLong: boolean;
   /** Whether the waiting statement has a short timeout. */
   isUrgent: boolean;
+  /** The scopes that the transaction has given up because stand-ins hold its locks in them. */
+  released?: readonly Scope[] | undefined;
+  /** The scopes of the running statement, if a slow transaction blocks it and it can step back. */
+  blockedIn?: readonly Scope[] | undefined;
+  /** Set if the waiting statement has stepped back: its blockers, one of which must end before it runs again. */
+  awaited?: readonly Gid[] | undefined;
+  /** Whether the waiting statement is known to be able to step back. */
+  canStepBack?: boolean | undefined;
 }
 
 /**
@@ -77,6 +86,8 @@ export function grant(claim: Claim): void {
   invariant(claim.wanted !== undefined, 'only a waiting claim is granted');
   claim.held = withScopes(claim.held, claim.wanted);
   claim.wanted = claim.running = undefined;
+  if (claim.awaited !== undefined) claim.awaited = undefined;
+  if (claim.canStepBack === true) claim.canStepBack = undefined;
   claim.standIns = 'none';
 }
 
@@ -98,8 +109,9 @@ export interface Blocker {
  * - `wait`: the request is still blocked by the listed transactions.
  * - `recall`: the transaction must report its running statements, and ask again before later statements.
  * - `share`: the transaction must get stand-ins.
+ * - `step-back`: the transaction must undo its blocked statement, and wait in the proxy.
  */
-export const RULING_TYPES = ['grant', 'refuse', 'wait', 'recall', 'share'] as const;
+export const RULING_TYPES = ['grant', 'refuse', 'wait', 'recall', 'share', 'step-back'] as const;
 
 export interface Ruling {
   readonly type: (typeof RULING_TYPES)[number];
@@ -107,6 +119,8 @@ export interface Ruling {
   readonly request: number;
   /** The transactions that block the request. Set for `wait` and `refuse`. */
   readonly blockers?: readonly Blocker[] | undefined;
+  /** Set for a `grant` whose statement should run under a savepoint. */
+  readonly contention?: Contention | undefined;
 }
 
 /** A node's report to the arbiter of lease term `term`. It lists the changed claims, or all claims if `isComplete`. */

@@ -8,6 +8,7 @@
  *   How do claims reach the arbiter?             node-claims.ts, arbiter.ts
  *   Which request is granted next?               claim-table.ts, wait-graph.ts
  *   When may another node get a held scope?      verdict.ts
+ *   When does a blocked statement step back?     step-backs.ts, attempt.ts
  *   How do stand-ins and deadlocks end?          long-transactions.ts
  *   When does the lease move, and where?         whole-lease.ts, tickets.ts, lease-requests.ts
  *   When do reads need the lease?                migrations.ts
@@ -26,8 +27,9 @@
  *   6. Another node holds the lease, or is about to get it (`Phase` in whole-lease.ts).
  *   7. This node has yet to commit the entries of earlier lease holders (`TenureState` in tenure.ts).
  *
- * After the grant, a statement may wait in PostgreSQL for a stand-in or a prepared transaction. A migration also waits
- * for the users of its tables (cluster/lease/migrations.ts).
+ * After the grant, a statement may wait in PostgreSQL for a stand-in or a prepared transaction. If it steps back, its
+ * next request waits for its blocker's end. A migration also waits for the users of its tables
+ * (cluster/lease/migrations.ts).
  */
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
@@ -179,6 +181,7 @@ export class LeaseAgent {
         return this.#long.onHeld(event.gid, event.isHeld);
       case 'lease-waits':
         this.#whole.onWaits(event.waits, this.#now);
+        this.#claims.onWaits(event.waits, this.#now);
         return this.#long.onWaits([...event.waits, ...this.#claims.waits], this.#now);
     }
   }

@@ -308,7 +308,7 @@ export class LongTransactions {
   }
 }
 
-const isGid = (name: string): name is Gid => parseGid(name) !== undefined;
+export const isGid = (name: string): name is Gid => parseGid(name) !== undefined;
 
 /**
  * Finds a cycle of waits in which `start` is the youngest transaction. A deadlock is thus found only for its youngest

@@ -1,6 +1,7 @@
 import type { LeaseHolder } from '../../../commit/core/lease-holder.ts';
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
+import { STEP_BACK_SINCE } from '../../../commit/core/protocol-version.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Epoch, Gid, NodeId } from '../../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
@@ -16,7 +17,7 @@ export interface NodeClaimsView extends Pick<OwnClaimView, 'shareLocks'> {
   /** This node's epoch, or 0 while it is not a member. */
   readonly epoch: () => Epoch;
   readonly acceptsWrites: () => boolean;
-  readonly logState: () => Pick<LogState, 'leaseHolder' | 'members'>;
+  readonly logState: () => Pick<LogState, 'leaseHolder' | 'members' | 'version'>;
   /** The lock waits on the servers of all members. */
   readonly waits: () => readonly Wait[];
   readonly emit: (effect: ClaimEffect | { type: 'send'; to: NodeId; message: Message }) => void;
@@ -44,7 +45,12 @@ export class NodeClaims {
   constructor(settings: LeaseNodeSettings, view: NodeClaimsView) {
     this.#settings = settings;
     this.#view = view;
-    this.#claimView = { shareLocks: view.shareLocks, emit: view.emit, changed: (gid) => this.#changed.add(gid) };
+    this.#claimView = {
+      shareLocks: view.shareLocks,
+      emit: view.emit,
+      changed: (gid) => this.#changed.add(gid),
+      hasStepBacks: () => view.logState().version >= STEP_BACK_SINCE,
+    };
   }
 
   get arbiter(): Pick<Arbiter, 'needsTimer' | 'soleWriter'> | undefined {
@@ -94,16 +100,25 @@ export class NodeClaims {
   }
 
   /**
-   * Whether a request or a recall has been pending for long. The local server's lock waits must then be polled, because
-   * the arbiter may need to know which transactions block each other.
+   * Whether a request, a recall or an attempt has been pending for long. The local server's lock waits must then be
+   * polled, because the arbiter may need to know which transactions block each other.
    */
   isStalled(now: number): boolean {
     const { lease } = this.#settings;
-    return [...this.#own.values()].some(({ claim, times, isContested }) =>
+    return [...this.#own.values()].some(({ claim, times, isContested, attempt }) =>
       claim.wanted === undefined
-        ? isContested && now - times.active > LEASE_TIMES.shortPatience(lease)
+        ? (isContested && now - times.active > LEASE_TIMES.shortPatience(lease)) || attempt?.isSlow(now, lease) === true
         : now - times.asked > LEASE_TIMES.requestStalledAfter(lease),
     );
+  }
+
+  /** Passes the local server's lock waits to the statements that can step back. */
+  onWaits(waits: readonly Wait[], now: number): void {
+    const holders = new Map<string, string[]>(waits.map(([waiter]) => [waiter, []]));
+    for (const [waiter, holder] of waits) holders.get(waiter)!.push(holder);
+    // A blocker without a local claim is a stand-in.
+    const isLong = (gid: Gid): boolean => this.#own.get(gid)?.claim.isLong ?? true;
+    for (const own of this.#own.values()) own.onWaits({ holders, isLong }, now, this.#settings.lease);
   }
 
   onMessage(from: NodeId, message: Message, now: number): void {
@@ -124,6 +139,7 @@ export class NodeClaims {
     return (this.#arbiter = new Arbiter(term, this.#settings, {
       members: () => this.#view.logState().members,
       waits: this.#view.waits,
+      hasStepBacks: this.#claimView.hasStepBacks,
       send: (to, message) => this.#send(to, message),
       expired: (gid) => this.#view.emit({ type: 'claim-expired', gid, silent: 'proxy' }),
     }));

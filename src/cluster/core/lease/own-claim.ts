@@ -1,6 +1,8 @@
-import type { ClaimNotice, ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
+import type { LeaseSettings } from '../../../commit/core/lease-times.ts';
+import type { ClaimNotice, ClaimStep, Contention, LeaseRequest } from '../../../ports/lease.ts';
 import type { Gid } from '../../../runtime/ids.ts';
-import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
+import { missingScopes, withScopes, type Scope } from '../../../sql/core/scopes.ts';
+import { Attempt, type LockWaits } from './attempt.ts';
 import { invariant } from './invariant.ts';
 import type { UnlistedLocks } from './long-transactions.ts';
 import { grant, stageOf, type Blocker, type Claim, type ClaimTimes, type Ruling } from './claim.ts';
@@ -15,6 +17,8 @@ export interface OwnClaimView {
   readonly shareLocks: (gid: Gid) => void;
   /** Marks the claim for the next report to the arbiter. */
   readonly changed: (gid: Gid) => void;
+  /** Whether the cluster's protocol version lets blocked statements step back. */
+  readonly hasStepBacks: () => boolean;
   readonly emit: (effect: ClaimEffect) => void;
 }
 
@@ -73,6 +77,9 @@ export class OwnClaim {
   #phase: Phase = { name: 'active' };
   #sharing: Sharing = { name: 'idle', since: -Infinity };
   #migration: Migration = 'none';
+  #attempt: Attempt | undefined;
+  /** Whether the last grant has passed a running statement of another node. */
+  #hasPassed = false;
 
   constructor({ gid, database, backend }: LeaseRequest, view: OwnClaimView, now: number) {
     this.claim = {
@@ -99,6 +106,11 @@ export class OwnClaim {
   /** Whether the transaction is neither waiting for scopes nor in the middle of a migration. */
   get isInactive(): boolean {
     return this.#migration === 'none' && this.claim.wanted === undefined;
+  }
+
+  /** The running statement, if it can step back. */
+  get attempt(): Pick<Attempt, 'isSlow'> | undefined {
+    return this.#attempt;
   }
 
   get #isRecalled(): boolean {
@@ -134,7 +146,18 @@ export class OwnClaim {
       case 'hurry':
         return this.#change({ isUrgent: true });
       case 'withdraw':
-        return this.#change({ wanted: undefined });
+        return this.#endRequest();
+      case 'can-step-back':
+        if (this.#view.hasStepBacks() && this.claim.wanted !== undefined) this.#change({ canStepBack: true });
+        return;
+      case 'attempt':
+        this.#attempt = new Attempt(this.claim.gid, step, now);
+        return;
+      case 'attempt-ended':
+        this.#endAttempt();
+        if (step.awaited === undefined) return;
+        this.#phase = { name: 'recalled' };
+        return this.#change({ awaited: step.awaited });
       case 'running':
         // Ignore a report that was sent before the latest grant arrived, because it omits the statement just granted.
         if (step.granted !== this.#granted || this.#phase.name === 'committing') return;
@@ -143,18 +166,41 @@ export class OwnClaim {
     }
   }
 
-  onRuling({ type, request, blockers = [] }: Ruling, now: number): void {
+  #endRequest(): void {
+    this.#change({ wanted: undefined, awaited: undefined, canStepBack: undefined });
+  }
+
+  onWaits(waits: LockWaits, now: number, lease: LeaseSettings): void {
+    const attempt = this.#attempt;
+    if (attempt === undefined || attempt.isSteppingBack) return;
+    const blockedIn = attempt.onWaits(waits, now, lease) ? attempt.scopes : undefined;
+    if (blockedIn !== this.claim.blockedIn) this.#change({ blockedIn });
+    if (this.#hasPassed) this.#stepBack(now);
+  }
+
+  #stepBack(now: number): void {
+    const notice = this.#attempt?.stepBack(now);
+    if (notice !== undefined) this.#notify(notice);
+  }
+
+  #endAttempt(): void {
+    this.#attempt = undefined;
+    if (this.claim.blockedIn !== undefined) this.#change({ blockedIn: undefined });
+  }
+
+  onRuling({ type, request, blockers = [], contention }: Ruling, now: number): void {
+    if (type === 'step-back') return this.#stepBack(now);
     if (type === 'recall' || type === 'share') return this.#onRecallOrShare(type, now);
     if (request !== this.claim.request || this.claim.wanted === undefined) return;
     this.blockers = blockers;
-    if (type === 'grant') this.admit(true, now);
+    if (type === 'grant') this.admit(true, now, contention);
     if (type !== 'refuse') return;
-    this.#change({ wanted: undefined });
+    this.#endRequest();
     this.#notify({ type: 'refused', request, table: blockers.at(0)?.table ?? '' });
   }
 
   /** Lets the waiting statement run. `isHeld` is false if the statement proceeds without a grant from the arbiter. */
-  admit(isHeld: boolean, now: number): void {
+  admit(isHeld: boolean, now: number, contention?: Contention): void {
     const { wanted, request, gid } = this.claim;
     if (wanted === undefined) return;
     if (this.#sharing.name !== 'idle')
@@ -165,7 +211,9 @@ export class OwnClaim {
     this.#phase = this.#phase.name === 'committing' ? { name: 'committing', isRecalled: false } : { name: 'active' };
     this.times.active = now;
     if (!isHeld) this.#view.changed(gid);
-    this.#notify({ type: 'granted', request, isHeld });
+    this.#hasPassed = contention === 'passed';
+    const notice = { type: 'granted', request, isHeld } as const;
+    this.#notify(contention === undefined ? notice : { ...notice, isContended: true });
   }
 
   #onRecallOrShare(order: 'recall' | 'share', now: number): void {
@@ -181,6 +229,10 @@ export class OwnClaim {
       this.#phase = { name: 'recalled' };
       this.#notify({ type: 'recalled' });
     } else if (order === 'share' && running !== undefined && standIns === 'none' && this.#sharing.name === 'idle') {
+      // Stand-ins would keep the locks that a statement releases by stepping back. A statement that has passed another
+      // must step back nevertheless.
+      if (this.#attempt?.isSteppingBack === true) return;
+      if (!this.#hasPassed) this.#endAttempt();
       this.#sharing = { name: 'current', since: now, kept: running };
       this.#migration = 'none';
       this.#view.shareLocks(gid);
@@ -201,6 +253,8 @@ export class OwnClaim {
     this.claim.removedFrom = unlisted.removedFrom;
     const lasts = ({ table, mode }: Scope): boolean =>
       (mode === 'key' ? unlisted.written : unlisted.whole).includes(table);
+    const { released = [] } = this.claim;
+    if (this.#view.hasStepBacks()) this.claim.released = withScopes(released, missingScopes(released, this.claim.held));
     const held = withScopes(this.claim.held.filter(lasts), sharing.kept);
     this.#change({ held, standIns: sharing.name === 'current' ? 'current' : 'none', isLong: true });
   }

@@ -1,5 +1,5 @@
 import { LEASE_TIMES, type LeaseSettings } from '../../../commit/core/lease-times.ts';
-import { Overlap, overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
+import { covers, Overlap, overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
 import { stageOf, type Claim, type ClaimTimes } from './claim.ts';
 
 /** How a request for scopes overlaps the scopes of a _holder_: a transaction of another node. */
@@ -41,6 +41,8 @@ export interface Circumstances extends LeaseSettings {
   readonly isCycle: boolean;
   /** Whether the holder waits for a lock on its own server. */
   readonly isBlocked: boolean;
+  /** The claim of the transaction that makes the request. */
+  readonly requester?: Pick<Claim, 'canStepBack' | 'awaited'>;
 }
 
 /**
@@ -56,6 +58,8 @@ export type Verdict =
   | 'early'
   /** The holder must report its running statements. */
   | 'recall'
+  /** The holder's statement is blocked, and must give up its scopes until its blocker ends. */
+  | 'step-back'
   /** The request waits until the holder's running statement ends, or until the holder's client is briefly idle. */
   | 'wait'
   /** The transaction that holds the scopes must get stand-ins, which normally removes the conflict. */
@@ -89,6 +93,7 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
       ? !isCycle || !held.some(({ isOptional }) => isOptional === true)
       : keys !== Overlap.none && !isCycle && now - holder.times.began < LEASE_TIMES.longPatience(circumstances);
   if (locks === Overlap.none && !awaitsKey) return 'pass';
+  if (mustStepBack(holder.claim, conflict, isCycle)) return 'step-back';
 
   const idle = now - holder.times.active;
   if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isRecallDue(conflict, holder, circumstances))
@@ -112,6 +117,18 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
   return isCycle || locks === Overlap.weak || areLocksCopied ? 'pass' : 'locked';
 }
 
+/** Whether the holder has a blocked statement that can step back, and that may delay the request needlessly. */
+function mustStepBack({ blockedIn }: Claim, { wanted }: Conflict, isCycle: boolean): boolean {
+  if (blockedIn === undefined) return false;
+  // A request for the same rows would queue behind the statement on a single server too.
+  const isWanted = (scope: Scope): boolean =>
+    wanted.some((one) => !neverWaits(one) && overlap(one, scope) === Overlap.certain && covers(one, scope));
+  if (!isCycle && blockedIn.some(isWanted)) return false;
+  // The alternative is to create stand-ins while the statement runs, after which it could no longer step back.
+  if (blockedIn.some(({ isExact }) => !isExact)) return true;
+  return !isCycle && !wanted.every(neverWaits) && overlapOfAll(wanted, blockedIn) !== Overlap.none;
+}
+
 /**
  * Whether either transaction uses NOWAIT or SKIP LOCKED, as the consumers of a job queue do. The transaction that holds
  * the scopes then gets stand-ins much sooner than in other conflicts.
@@ -124,6 +141,9 @@ function isRecallDue(conflict: Conflict, { claim, times }: ScopeHolder, circumst
   const { now, patience, isUrgent } = circumstances;
   const { locks, keys, since } = conflict;
   const idle = now - times.active;
+  if (claim.awaited !== undefined) return true;
+  if (passesBlocked(circumstances) && locks === Overlap.weak && idle >= LEASE_TIMES.blockedPatience(circumstances))
+    return true;
   if (isNonBlocking(conflict)) {
     // Wait longer if more transactions block the request: they take longer to finish, and longer to get stand-ins.
     const workers = isUrgent ? 1 : circumstances.holders;
@@ -148,6 +168,15 @@ function patienceWithStatement(race: Overlap, { wanted }: Conflict, circumstance
   const { patience, isUrgent, isBlocked } = circumstances;
   const queues = !wanted.every(neverWaits);
   if (race === Overlap.none || (isBlocked && !queues)) return -Infinity;
+  if (race !== Overlap.certain && !isUrgent) {
+    // A statement that has stepped back probably wants the same row as the statement that was granted before it.
+    if (circumstances.requester?.awaited !== undefined) return LEASE_TIMES.longPatience(circumstances);
+    if (passesBlocked(circumstances)) return LEASE_TIMES.blockedPatience(circumstances);
+  }
   if (race === Overlap.weak) return isUrgent ? LEASE_TIMES.shortPatience(circumstances) : patience;
   return race === Overlap.certain && queues ? Infinity : LEASE_TIMES.longPatience(circumstances);
 }
+
+/** Whether the holder's statement is blocked, and the request's statement would step back from the same lock. */
+const passesBlocked = ({ isBlocked, requester }: Circumstances): boolean =>
+  isBlocked && requester?.canStepBack === true;
