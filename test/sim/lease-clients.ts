@@ -32,6 +32,7 @@ interface Locker {
   readonly isRepeated: boolean;
   /** Whether the statements hide which rows they lock, so that their scope is the whole table. */
   readonly isVague: boolean;
+  readonly canStepBack: boolean;
   hasLease: boolean;
   isBlocked: boolean;
   /** Whether the transaction is a migration that waits in a lock queue. */
@@ -58,6 +59,8 @@ export class LeaseClients {
   #hasReported = false;
   /** The number of lockers that have ended. */
   ended = 0;
+  /** The number of times that a statement has stepped back. */
+  steppedBack = 0;
   /** False while this node has no connection for a stand-in. */
   canStandIn = true;
 
@@ -146,6 +149,11 @@ export class LeaseClients {
     this.#begin(keys, pause, false, isVague);
   }
 
+  /** Starts a transaction whose only statement has the scope of the whole table, and can step back. */
+  runSteppingBack(key: string): void {
+    this.#begin([key], 30, false, true, true);
+  }
+
   /**
    * Makes the locker of this row a migration. With `isQueued`, the migration waits in a table's lock queue on its own
    * node.
@@ -170,7 +178,7 @@ export class LeaseClients {
     for (const locker of this.#lockers.values()) this.#end(locker);
   }
 
-  #begin(keys: string[], pause: number, isRepeated: boolean, isVague = false): void {
+  #begin(keys: string[], pause: number, isRepeated: boolean, isVague = false, canStepBack = false): void {
     const gid = this.#node.allocate(undefined, true);
     const locker = {
       gid,
@@ -178,6 +186,7 @@ export class LeaseClients {
       pause,
       isRepeated,
       isVague,
+      canStepBack,
       hasLease: false,
       isBlocked: false,
       protectedKeys: new Set<string>(),
@@ -189,10 +198,30 @@ export class LeaseClients {
   #next(locker: Locker): void {
     if (!this.#lockers.has(locker.gid)) return;
     if (locker.keys.length === 0) this.#end(locker);
+    else if (locker.canStepBack) this.#attempt(locker);
     else if (this.hasScopes)
       this.claim(locker.gid, [locker.isVague ? WHOLE_TABLE : scopeOf(locker.keys[0])], () => this.#lock(locker));
     else if (locker.hasLease) this.#lock(locker);
     else this.enter(locker.gid, () => this.#lock(locker));
+  }
+
+  /** Models session/features/step-back.ts. */
+  #attempt(locker: Locker): void {
+    this.claim(locker.gid, [WHOLE_TABLE], () => {
+      const claim = this.#claims.get(locker.gid)!;
+      if (claim.isContended) claim.beginAttempt();
+      this.#lock(locker);
+    });
+    this.#claims.get(locker.gid)?.offerStepBack();
+  }
+
+  #stepBack(locker: Locker): void {
+    const claim = this.#claims.get(locker.gid);
+    if (claim?.stepBack === undefined) return;
+    locker.isBlocked = false;
+    this.steppedBack++;
+    claim.steppedBack(claim.stepBack);
+    this.#attempt(locker);
   }
 
   #lock(locker: Locker): void {
@@ -202,6 +231,7 @@ export class LeaseClients {
     if (locker.hasLease) this.#protect(locker, key);
     this.#rows.set(key, locker.gid);
     locker.keys.shift();
+    this.#claims.get(locker.gid)?.endAttempt();
     this.#claims.get(locker.gid)?.statementsEnded();
     if (locker.pause !== Infinity) this.#later(locker.pause, () => this.#next(locker));
   }
@@ -245,6 +275,7 @@ export class LeaseClients {
       case 'claim-notice':
         if (locker !== undefined && effect.notice.type === 'granted') locker.hasLease = effect.notice.isHeld;
         if (locker?.isQueued === true) throw new Violation('migration', `${gid} is recalled in a lock queue`);
+        if (locker !== undefined && effect.notice.type === 'step-back') this.#later(1, () => this.#stepBack(locker));
         return this.#listeners.get(gid)?.(effect.notice);
       case 'lease-granted':
         if (locker?.isRepeated === true && !effect.isHeld)

@@ -51,6 +51,24 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
     edits: [[`${LEASE}/verdict.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
   },
   {
+    name: 'steps back without waiting for the blocker',
+    edits: [
+      [
+        `${LEASE}/step-backs.ts`,
+        'return this.#suspended.has(entry);',
+        'return this.#suspended.delete(entry) && false;',
+      ],
+    ],
+  },
+  {
+    name: 'steps back only on request after passing a statement',
+    edits: [[`${LEASE}/own-claim.ts`, 'if (this.#hasPassed) this.#stepBack(now);', '']],
+  },
+  {
+    name: 'steps back, and then passes a statement whose blocker has ended',
+    edits: [[`${LEASE}/claim-table.ts`, 'this.#stepBacks.markUnblocked(onServers, now);', '']],
+  },
+  {
     name: 'gives up a new key for stand-ins',
     edits: [[`${LEASE}/own-claim.ts`, "mode === 'key' ? unlisted.written : unlisted.whole", 'unlisted.whole']],
   },

@@ -1,4 +1,4 @@
-import { REMOVAL_CHECKS_SINCE } from '../../src/commit/core/protocol-version.ts';
+import { REMOVAL_CHECKS_SINCE, STEP_BACK_SINCE } from '../../src/commit/core/protocol-version.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
@@ -78,11 +78,32 @@ function* newArbiter(world: World, one: SimNode): Steps {
   one.leases.endAll();
 }
 
+/** Statements with the scope of the whole table wait for one row, without delaying the writer of another row. */
+function* steppingBack(world: World, one: SimNode): Steps {
+  const waiters = world.nodes.filter((node) => node !== one);
+  yield* holding(one, 'a');
+  // On every second seed, the first waiter cannot step back, so that the others pass it.
+  if (world.seed % 2 === 0) {
+    waiters.shift()!.leases.runLong(['a'], 30, true);
+    yield ['a statement is blocked', () => world.nodes.some(({ leases }) => leases.isBlocked)];
+  }
+  for (const { leases } of waiters) leases.runSteppingBack('a');
+  yield* outlastingThePatience(world);
+  if (world.seed % 2 === 1) yield* holding(one, 'b');
+  yield ['the waiters step back', () => waiters.every(({ leases }) => leases.steppedBack > 0)];
+  yield* outlastingThePatience(world);
+  if (waiters.some(({ leases }) => leases.steppedBack > 1 || leases.isBlocked))
+    throw new Violation('scopes', 'a statement has run again before the end of its blocker');
+  one.leases.endAll();
+  yield ['the waiters end', () => world.nodes.every((node) => !node.leases.busy)];
+}
+
 const SCENARIOS: readonly Scenario[] = [unrelatedRows, manyWaiters, newKeys, failedStandIn, wideScopes, newArbiter];
 
 /** Runs the scenario that the seed selects, after the faults have ended. */
 export function* scopeScenario(world: World, one: SimNode, other: SimNode): Steps {
   yield* SCENARIOS[world.seed % SCENARIOS.length](world, one, other);
   yield ['the transactions with scopes end', () => world.nodes.every((node) => !node.leases.busy)];
+  if (world.nodes.every(({ core }) => core.logState.version >= STEP_BACK_SINCE)) yield* steppingBack(world, one);
   if (one.core.logState.version >= REMOVAL_CHECKS_SINCE) yield* removedKeys(one, other);
 }

@@ -1,6 +1,7 @@
 // A statement that waits for a lock keeps its scopes, and so delays other nodes' writers of unrelated rows. Under a
 // savepoint, such a statement can be undone and can wait in the proxy instead. See docs/internals/lease.md.
 
+import { UNREPEATABLE } from '../../sql/unrepeatable.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { AttemptSegment } from '../backend/attempt-segment.ts';
 import { bindAgain, type Style } from '../backend/injected.ts';
@@ -19,6 +20,9 @@ const UNDO = [`ROLLBACK TO ${SAVEPOINT}`, RELEASE];
 /** Counts the client's named portals. A function may fetch from them, and no rollback restores their positions. */
 const CURSORS = `SELECT pg_catalog.count(*) FROM pg_catalog.pg_cursor() c
 WHERE c.name OPERATOR(pg_catalog.<>) ALL ('{"",_pgmm}'::pg_catalog.text[])`;
+/** Finds the prepared statements that must not run twice. The proxy does not know the text behind an EXECUTE. */
+const UNREPEATABLE_PREPARED = `SELECT FROM pg_catalog.pg_prepared_statement() p
+WHERE p.name OPERATOR(pg_catalog.<>) '_pgmm' AND p.statement OPERATOR(pg_catalog.~*) '${UNREPEATABLE.source}'`;
 
 interface ContendedStatement {
   readonly style: Style;
@@ -99,14 +103,16 @@ class Attempts {
   *#attempt(): Coroutine<StepBack | undefined> {
     const context = this.#context;
     const claim = this.#claim;
-    const { style, messages, portal = '' } = this.#statement;
+    const { style, demand, messages, portal = '' } = this.#statement;
     const cursors = context.injectFixed(style, CURSORS);
+    const mayExecute = /\bexecute\b/i.test(demand.source?.text.toString('latin1') ?? '');
+    const unrepeatable = mayExecute ? context.injectFixed(style, UNREPEATABLE_PREPARED).rows : [];
     const segment = context.link.add(this.#segment, ...messages);
     claim.beginAttempt();
     while (!segment.done && claim.stepBack === undefined) yield;
     const { stepBack } = claim;
     const hasCursors = cursors.rows.at(0)?.[0] !== (portal === '' ? '0' : '1');
-    if (segment.hasResult || hasCursors || context.phase.isAborted()) {
+    if (segment.hasResult || hasCursors || unrepeatable.length > 0 || context.phase.isAborted()) {
       claim.endAttempt();
       yield* answered(segment);
       return undefined;

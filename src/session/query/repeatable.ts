@@ -1,6 +1,7 @@
 import { isPlainWrite, locksTables } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { split } from '../../sql/split.ts';
+import { UNREPEATABLE } from '../../sql/unrepeatable.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context } from '../context.ts';
 import { mayTakeHiddenLocks } from './route.ts';
@@ -44,12 +45,6 @@ export function isRepeatable(context: Context, bytes: Buffer, start: number, end
   return !OUTLIVES_ROLLBACK.test(bytes.toString('latin1', start, end));
 }
 
-/**
- * Matches functions that use state from earlier statements which ROLLBACK TO SAVEPOINT does not restore, and functions
- * that PostgreSQL refuses in a subtransaction.
- */
-const UNFIT_FOR_SAVEPOINT = /currval|lastval|setval|loread|lowrite|lo_lseek|pg_export_snapshot/i;
-
 const QUERY_OR_CALL = /^(?:\(|(?:insert|update|delete|merge|select|with|call|do|execute)\b)/i;
 
 /** Whether a statement may be rolled back to a savepoint and run again (features/step-back.ts). */
@@ -62,6 +57,7 @@ export function canStepBack(context: Context, { kind, source }: Demand): boolean
   const { text } = source;
   if (!isRepeatable(context, text, 0, text.length)) return false;
   const sql = text.toString('latin1');
-  if (UNFIT_FOR_SAVEPOINT.test(sql)) return false;
+  if (UNREPEATABLE.test(sql) || lease.analysis?.analyzer?.callsOnlyRepeatable(text, context.link) !== true)
+    return false;
   return [...split(text, 0, text.length)].every(({ start }) => QUERY_OR_CALL.test(sql.slice(start)));
 }

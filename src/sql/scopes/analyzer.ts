@@ -131,6 +131,14 @@ export class ScopeAnalyzer {
     return plan === undefined ? 'too_complex' : (plan.reason ?? 'unknown_object');
   }
 
+  /** Whether all routines that a text may call can run twice. A text that cannot be analyzed may call any routine. */
+  callsOnlyRepeatable(text: Buffer, reading: LexicalSettings): boolean {
+    if (this.#database.routines.unrepeatable.size === 0) return true;
+    if (this.scopesOf({ text }, reading).some(({ mode }) => mode === 'any')) return false;
+    const shape = shapeOf(text, reading);
+    return shape !== undefined && this.#planOf(shape.text, charsetOf(reading))?.isRepeatable === true;
+  }
+
   hasRelation(name: string): boolean {
     return this.#database.tables.named('', name).length > 0;
   }

@@ -100,6 +100,7 @@ export class Effects {
 
   call(oid: number, manner: Manner, variablesOf?: (body: Body) => Variable[]): void {
     const { routines } = this.#database;
+    if (routines.unrepeatable.has(oid)) this.plan.isRepeatable = false;
     const [routine, body] = [routines.get(oid), routines.bodyOf(oid, this.budget)];
     if (routine === undefined || body === undefined) return this.lockWholeDatabase(manner, 'dynamic_sql');
     const { isDeferred } = manner;

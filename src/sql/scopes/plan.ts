@@ -48,6 +48,8 @@ const NULL_VALUE = 'NULL ';
  * each execution.
  */
 export class Plan {
+  /** False if the statement is known to call a routine that must not run twice. */
+  isRepeatable = true;
   writes = false;
   isUnbounded = false;
   /** Why `isUnbounded` is set, unless the cause is an unknown object. */

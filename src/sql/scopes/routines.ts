@@ -3,6 +3,7 @@ import { parse } from '../parser.ts';
 import type { RawStatement } from '../parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
 import { descendants, stringOf } from '../tree.ts';
+import { UNREPEATABLE } from '../unrepeatable.ts';
 import type { Budget } from './budget.ts';
 import { ANY_NAME, withDynamicReads } from './dynamic-sql.ts';
 import { extractSql } from './extract-sql.ts';
@@ -35,10 +36,15 @@ export function parseBody(language: string, text: string, budget: Budget, isRead
   return statements && { ...extract, statements, fields };
 }
 
+/** An untrusted language, such as plpython3u, can have effects outside the database. */
+const isUnrepeatable = ({ schema, language, body }: Routine): boolean =>
+  schema !== 'pg_catalog' && schema !== 'multimaster' && (language.endsWith('u') || UNREPEATABLE.test(body));
+
 /** Finds the functions and procedures of a database, and parses each body when it is first needed. */
 export class Routines {
   readonly #byOid = new Map<number, Routine>();
   readonly #byName = new Multimap<string, Routine>();
+  readonly #unrepeatable = new Set<number>();
   #operators: ReadonlyMap<string, GeneralSchema['operators']> = new Map();
   #harmless: ReadonlySet<string> = new Set();
   readonly #bodies = new Map<string, Body | undefined>();
@@ -53,13 +59,20 @@ export class Routines {
       }
       this.#byOid.delete(oid);
       this.#bodiesByOid.delete(oid);
+      this.#unrepeatable.delete(oid);
       if (now === null) continue;
+      if (isUnrepeatable(now)) this.#unrepeatable.add(oid);
       this.#byOid.set(oid, now);
       this.#byName.add(now.name, now);
     }
     if (general === undefined) return;
     this.#operators = grouped(general.operators, ([name]) => name);
     this.#harmless = new Set(general.harmlessFunctions);
+  }
+
+  /** The OIDs of the routines that must not run twice for one statement. */
+  get unrepeatable(): ReadonlySet<number> {
+    return this.#unrepeatable;
   }
 
   get(oid: number): Routine | undefined {

@@ -85,9 +85,7 @@ export const subtractTimes = (now: number, { began, asked, active }: ClaimTimes)
 export function grant(claim: Claim): void {
   invariant(claim.wanted !== undefined, 'only a waiting claim is granted');
   claim.held = withScopes(claim.held, claim.wanted);
-  claim.wanted = claim.running = undefined;
-  if (claim.awaited !== undefined) claim.awaited = undefined;
-  if (claim.canStepBack === true) claim.canStepBack = undefined;
+  claim.wanted = claim.running = claim.awaited = claim.canStepBack = undefined;
   claim.standIns = 'none';
 }
 

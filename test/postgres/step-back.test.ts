@@ -1,0 +1,160 @@
+import pg from 'pg';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { PATIENT } from '../support/cluster.ts';
+import { endOf } from '../support/lease-cases.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const SCHEMA = `
+  CREATE TABLE post (id int PRIMARY KEY, n int);
+  CREATE TABLE other (id int PRIMARY KEY);
+  INSERT INTO other VALUES (1);
+  CREATE FUNCTION run(command text) RETURNS int LANGUAGE plpgsql AS
+    $$ BEGIN RAISE NOTICE 'running'; EXECUTE command; RETURN 1; EXCEPTION WHEN OTHERS THEN RETURN 0; END $$`;
+
+const byKey = (id: number): string => `UPDATE post SET n = n + 1 WHERE id = ${id}`;
+/** Updates row 1, with the scope of the whole table. */
+const VAGUE = 'UPDATE post SET n = n + 1 WHERE abs(id) = 1';
+const pidOf = (client: pg.Client): number => (client as unknown as { processID: number }).processID;
+
+describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
+  let c: ReplayCluster;
+  let holder: pg.Client;
+  const nodes = new Map<pg.Client, number>();
+
+  async function session(node: number, ...statements: readonly string[]): Promise<pg.Client> {
+    const client = await c.connect(node);
+    nodes.set(client, node);
+    for (const statement of statements) await client.query(statement);
+    return client;
+  }
+
+  const has = async (client: pg.Client, rows: string): Promise<boolean> =>
+    (await c.on(nodes.get(client)!, `SELECT FROM ${rows} AND pid = ${pidOf(client)}`)).rowCount! > 0;
+  const IN_POSTGRES = `pg_stat_activity WHERE wait_event_type = 'Lock'`;
+
+  /** Waits until the client's statement is blocked, and then writes another row on another node. */
+  async function contest(client: pg.Client): Promise<void> {
+    await waitFor('the statement is blocked', () => has(client, IN_POSTGRES));
+    await session((nodes.get(client)! % 3) + 1, 'BEGIN', byKey(2), 'COMMIT');
+  }
+
+  async function stepsBack(client: pg.Client): Promise<void> {
+    await contest(client);
+    expect(await has(client, IN_POSTGRES)).toBe(false);
+  }
+
+  const counter = async (): Promise<number> => Number((await c.rows('SELECT n FROM post WHERE id = 1'))[0][0]);
+
+  beforeAll(async () => {
+    c = await ReplayCluster.start({ settings: { ...PATIENT, session: { workers } } });
+    await c.on(1, SCHEMA);
+  });
+  beforeEach(async () => {
+    await c.on(1, 'INSERT INTO post VALUES (3, 0), (2, 0), (1, 0)');
+    holder = await session(1, 'BEGIN', byKey(1));
+    // Makes the holder a long transaction.
+    await session(2, 'BEGIN', 'SELECT FROM post FOR UPDATE SKIP LOCKED', 'ROLLBACK');
+  });
+  afterEach(async () => {
+    await Promise.all([...nodes.keys()].map((client) => client.end()));
+    nodes.clear();
+    await c.on(1, 'DELETE FROM post');
+  });
+  afterAll(() => c.expectSame().finally(() => c.stop()));
+
+  it.each([
+    ['in a block', ['BEGIN'], { text: VAGUE }],
+    ['prepared, in a block', ['BEGIN'], { name: 'p', text: `${VAGUE} AND n >= $1`, values: [0] }],
+    ['with dynamic SQL', ['BEGIN'], { text: 'SELECT run($1)', values: [byKey(1)] }],
+    ['by EXECUTE', [`PREPARE p AS ${VAGUE}`, 'BEGIN'], { text: 'EXECUTE p' }],
+    ['in an autocommit DO', [], { text: `DO $$ BEGIN ${VAGUE}; END $$` }],
+    ['in autocommit', [], { text: `${VAGUE} AND id IN (SELECT id FROM post WHERE id < 2 FOR UPDATE)` }],
+    [
+      'prepared, in autocommit',
+      [],
+      { text: `${VAGUE} AND id IN (SELECT id FROM post WHERE id < $1 FOR UPDATE)`, values: [2] },
+    ],
+  ])('steps back on every node and commits once: %s', async (_name, before, query) => {
+    const ends: Promise<string>[] = [];
+    for (const node of [1, 2, 3]) {
+      const client = await session(node, ...before);
+      ends.push(endOf(client.query(query).then(() => client.query('COMMIT'))));
+      await stepsBack(client);
+    }
+    await holder.query('COMMIT');
+    expect(await Promise.all(ends)).toEqual(['ok', 'ok', 'ok']);
+    expect(await counter()).toBe(4);
+  });
+
+  it('returns its rows and notices once, and shows its blocker', async () => {
+    const client = await session(2, 'BEGIN');
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    const result = client.query(
+      `SELECT id, n FROM post WHERE id <> 2 AND (SELECT run('')) = 1 ORDER BY id DESC FOR UPDATE`,
+    );
+    await stepsBack(client);
+    await waitFor('the view shows the wait', () =>
+      has(client, `multimaster.table_waits WHERE blocking_pid = ${pidOf(holder)}`),
+    );
+    await holder.query('COMMIT');
+    expect((await result).rows).toEqual([
+      { id: 3, n: 0 },
+      { id: 1, n: 1 },
+    ]);
+    expect(notices).toEqual(['running']);
+  });
+
+  it('ends by a timeout or a cancellation, and keeps the savepoints of the client', async () => {
+    const timed = await session(2, 'BEGIN', byKey(3), 'SAVEPOINT own', `SET LOCAL lock_timeout = '3s'`);
+    const ends = [endOf(timed.query(VAGUE))];
+    await stepsBack(timed);
+    const cancelled = await session(3, 'BEGIN');
+    ends.push(endOf(cancelled.query(VAGUE)));
+    await stepsBack(cancelled);
+    await waitFor('the backend is active', () => has(cancelled, `pg_stat_activity WHERE wait_event = 'PgSleep'`));
+    await c.on(3, `SELECT pg_cancel_backend(${pidOf(cancelled)})`);
+    expect(await Promise.all(ends)).toEqual(['55P03', '57014']);
+    expect(await endOf(cancelled.query('SELECT'))).toBe('25P02');
+    await timed.query('ROLLBACK TO own; COMMIT');
+    expect(await c.rows('SELECT n FROM post WHERE id = 3')).toEqual([['1']]);
+  });
+
+  it('releases the earlier locks of its transaction when it fails', async () => {
+    const client = await session(1, 'BEGIN', 'DELETE FROM other');
+    const end = endOf(client.query('UPDATE post SET n = 1 / (n - 1) WHERE abs(id) = $1', [1]));
+    await stepsBack(client);
+    await holder.query('COMMIT');
+    expect(await end).toBe('22012');
+    expect(await has(client, `pg_locks WHERE locktype = 'transactionid'`)).toBe(false);
+    expect((await client.query('COMMIT')).command).toBe('ROLLBACK');
+  });
+
+  it.each([1, 2])('is found in a deadlock, on node %i', async (node) => {
+    const client = await session(node, 'BEGIN', 'DELETE FROM other');
+    const end = endOf(client.query(VAGUE));
+    await stepsBack(client);
+    expect((await Promise.all([end, endOf(holder.query('DELETE FROM other'))])).sort()).toEqual(['40P01', 'ok']);
+  });
+
+  it.each([
+    ['beside an open cursor', ['DECLARE c CURSOR FOR SELECT 1'], VAGUE],
+    ['with a routine that reads lastval()', [], `${VAGUE} AND last_id(false) IS NULL`],
+  ])('is not repeated %s, and is passed by statements that step back', async (_name, before, sql) => {
+    await c.on(
+      1,
+      `CREATE OR REPLACE FUNCTION last_id(bool) RETURNS bigint LANGUAGE sql AS 'SELECT lastval() WHERE $1'`,
+    );
+    const [first, second] = [await session(2, 'BEGIN', ...before), await session(3, 'BEGIN')];
+    const ends = [endOf(first.query(sql).then(() => first.query('COMMIT')))];
+    await contest(first);
+    expect(await has(first, IN_POSTGRES)).toBe(true);
+    ends.push(endOf(second.query(VAGUE).then(() => second.query('COMMIT'))));
+    await waitFor('the second has stepped back', () => has(second, `pg_stat_activity WHERE wait_event = 'PgSleep'`));
+    await holder.query('COMMIT');
+    expect(await Promise.all(ends)).toEqual(['ok', 'ok']);
+    expect(await counter()).toBe(3);
+    await c.on(1, 'DROP FUNCTION last_id');
+  });
+});
