@@ -25,6 +25,7 @@ export class Attempt {
   /** The transactions for which the statement waits directly. */
   #direct: readonly Gid[] = [];
   #isSteppingBack = false;
+  #isYoung = true;
 
   constructor(gid: Gid, { serial, scopes }: Extract<ClaimStep, { type: 'attempt' }>, now: number) {
     this.#gid = gid;
@@ -37,6 +38,11 @@ export class Attempt {
     return this.#isSteppingBack;
   }
 
+  /** Whether stand-ins must wait, because the statement is stepping back or the next polls may make it do so. */
+  get defersStandIns(): boolean {
+    return this.#isSteppingBack || (this.#isYoung && this.scopes.some(({ isExact }) => !isExact));
+  }
+
   /** Whether the statement has run for so long that it may be blocked. */
   isSlow(now: number, lease: LeaseSettings): boolean {
     return now - this.#beganAt >= LEASE_TIMES.slowAttemptAfter(lease);
@@ -44,6 +50,7 @@ export class Attempt {
 
   /** Records the statement's blockers. Returns true if one of them is unlikely to end soon. */
   onWaits({ holders, isLong }: LockWaits, now: number, lease: LeaseSettings): boolean {
+    this.#isYoung = now - this.#beganAt < LEASE_TIMES.blockedPatience(lease) / 2;
     const reached = new Set(this.isSlow(now, lease) ? holders.get(this.#gid) : []);
     const heads: Gid[] = [];
     for (const holder of reached) {

@@ -245,10 +245,10 @@ export class ClaimTable {
     }
     request.queuedBehind = open.size === 0 ? this.#requestAhead(request, round) : undefined;
     if (open.size === 0 && request.queuedBehind === undefined) return this.#answer(entry, now);
+    const stuckAfter = ({ claim }: Entry): number =>
+      round.blocked.has(claim.gid) ? LEASE_TIMES.blockedPatience(lease) : LEASE_TIMES.longPatience(lease);
     request.stuckAt = [...open].flatMap(([holder, verdict]) =>
-      verdict === 'locked' || now - holder.times.active > LEASE_TIMES.longPatience(lease)
-        ? conflicts.get(holder)!.wanted
-        : [],
+      verdict === 'locked' || now - holder.times.active > stuckAfter(holder) ? conflicts.get(holder)!.wanted : [],
     );
     this.#recallOrShare(open, now);
     this.#reportBlockers(request, open, round);

@@ -231,7 +231,7 @@ export class OwnClaim {
     } else if (order === 'share' && running !== undefined && standIns === 'none' && this.#sharing.name === 'idle') {
       // Stand-ins would keep the locks that a statement releases by stepping back. A statement that has passed another
       // must step back nevertheless.
-      if (this.#attempt?.isSteppingBack === true) return;
+      if (this.#attempt?.defersStandIns === true) return;
       if (!this.#hasPassed) this.#endAttempt();
       this.#sharing = { name: 'current', since: now, kept: running };
       this.#migration = 'none';

@@ -113,6 +113,8 @@ export class StepBacks<Entry extends ScopeHolder & { readonly node: NodeId }> {
       if (contention !== undefined) continue;
       const isYoung = now - other.times.began < LEASE_TIMES.slowBlockerAfter(lease);
       if (mayWaitFor(isYoung ? inexact : wanted, held) || mayWaitFor(wanted, released)) contention = 'possible';
+      // Requests of one node are granted together, so a later request may get the row first.
+      else if (mayWaitFor(inexact, other.claim.wanted)) contention = 'possible';
     }
     return contention;
   }
