@@ -75,7 +75,7 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
       [],
       { text: `${VAGUE} AND id IN (SELECT id FROM post WHERE id < $1 FOR UPDATE)`, values: [2] },
     ],
-  ])('steps back on every node and commits once: %s', async (_name, before, query) => {
+  ])('steps back on every node and commits once: %s', async (_name, before, query: pg.QueryConfig) => {
     const ends: Promise<string>[] = [];
     for (const node of [1, 2, 3]) {
       const client = await session(node, ...before);

@@ -38,6 +38,7 @@ function grantsWhenLosing(
   const epoch = 1 as Epoch;
   const ids = [1, 2, 3] as NodeId[];
   const logState = {
+    version: PROTOCOL_VERSION,
     leaseHolder: { node: ids[0], epoch, term: 1 as LogIndex },
     members: new Map(ids.map((id) => [id, epoch])),
   };
