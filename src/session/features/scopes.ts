@@ -127,6 +127,7 @@ export function* awaitScopes(
  */
 function* refineClaim(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   context.transaction.lease.claim?.statementsEnded();
+  const error = isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
   if (canStepBack(context, demand)) context.transaction.lease.claim?.offerStepBack();
-  return isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
+  return error;
 }

@@ -93,7 +93,7 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
       ? !isCycle || !held.some(({ isOptional }) => isOptional === true)
       : keys !== Overlap.none && !isCycle && now - holder.times.began < LEASE_TIMES.longPatience(circumstances);
   if (locks === Overlap.none && !awaitsKey) return 'pass';
-  if (mustStepBack(holder.claim, conflict, isCycle)) return 'step-back';
+  if (mustStepBack(holder.claim, conflict, circumstances)) return 'step-back';
 
   const idle = now - holder.times.active;
   if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isRecallDue(conflict, holder, circumstances))
@@ -117,15 +117,21 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
   return isCycle || locks === Overlap.weak || areLocksCopied ? 'pass' : 'locked';
 }
 
+const coversByAnyKey = (wider: Scope, scope: Scope): boolean =>
+  covers(wider, scope) || wider.otherKeys?.some((key) => covers({ ...wider, equalities: [key] }, scope)) === true;
+
 /** Whether the holder has a blocked statement that can step back, and that may delay the request needlessly. */
-function mustStepBack({ blockedIn }: Claim, { wanted }: Conflict, isCycle: boolean): boolean {
+function mustStepBack({ blockedIn }: Claim, { wanted, since }: Conflict, circumstances: Circumstances): boolean {
   if (blockedIn === undefined) return false;
+  const { now, isCycle, requester } = circumstances;
   // A request for the same rows would queue behind the statement on a single server too.
   const isWanted = (scope: Scope): boolean =>
-    wanted.some((one) => !neverWaits(one) && overlap(one, scope) === Overlap.certain && covers(one, scope));
+    wanted.some((one) => !neverWaits(one) && overlap(one, scope) === Overlap.certain && coversByAnyKey(one, scope));
   if (!isCycle && blockedIn.some(isWanted)) return false;
   // The alternative is to create stand-ins while the statement runs, after which it could no longer step back.
   if (blockedIn.some(({ isExact }) => !isExact)) return true;
+  // A lookup of other keys may still settle the overlap. The session reports `canStepBack` after that lookup.
+  if (requester?.canStepBack !== true && now - since < LEASE_TIMES.blockedPatience(circumstances)) return false;
   return !isCycle && !wanted.every(neverWaits) && overlapOfAll(wanted, blockedIn) !== Overlap.none;
 }
 
