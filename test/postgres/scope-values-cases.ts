@@ -94,6 +94,8 @@ export const SCHEMA = `
   CREATE TABLE amounts (k numeric(9,1) UNIQUE, at timestamp UNIQUE, day date);
   CREATE TABLE counts (id int PRIMARY KEY, n int); INSERT INTO counts VALUES (1, 0), (2, 0), (3, 0);
   ${['notes', 'moved', 'undone'].map(counted).join('')}
+  CREATE SEQUENCE numbers START 1000; CREATE TABLE numbered (id int DEFAULT nextval('numbers'));
+  ${trigger('register', 'numbered', 'AFTER INSERT', 'INSERT INTO counts VALUES (NEW.id); RETURN NULL')}
   ${trigger('move', 'moved', 'BEFORE INSERT', 'NEW.of := 3; RETURN NEW')}
   ${trigger('undo', 'undone', 'BEFORE UPDATE', 'RETURN OLD')}
   ${sql('plain(a int, k bigint = 3)', touch('k'))} ${sql('hidden(id int)', touch('id'))}
@@ -158,6 +160,8 @@ export const EXAMPLES: Readonly<Record<string, readonly Example[]>> = {
       ),
     ),
     { sql: 'SELECT added(99)', scopes: '~counts key(id) id=99' },
+    { sql: `SELECT added(nextval('numbers')::int)`, scopes: '~counts key(id)' },
+    { sql: 'INSERT INTO numbered DEFAULT VALUES', scopes: '~counts key(id)' },
     ...[3, 152, 302].map((first) => ({
       sql: `INSERT INTO counts VALUES ${many((at) => `(${first + at})`)} ON CONFLICT (id) DO UPDATE SET n = 0`,
       scopes: ['key(id)', 'no key update']

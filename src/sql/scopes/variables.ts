@@ -6,12 +6,15 @@ import type { Body } from './routines.ts';
 import type { Routine, ValueKind } from './schema.ts';
 import type { Table, Tables } from './tables.ts';
 import { cast, NULL, termOf, UNKNOWN } from './terms.ts';
-import type { Row, TermSource, Variable } from './terms.ts';
+import type { Row, Term, TermSource, Variable } from './terms.ts';
 import { ELEMENT_TYPES } from './values.ts';
 
 const SYSTEM_COLUMNS = ['tableoid', 'ctid', 'xmin', 'xmax', 'cmin', 'cmax'];
 /** The fields of a parse tree that introduce columns whose names the schema does not have. */
 const DERIVED_COLUMNS = new Set(['RangeSubselect', 'RangeFunction', 'RangeTableFunc', 'JsonTable', 'ctes', 'colnames']);
+
+/** A generated value counts as unknown, because a body may copy it into a table whose keys have other sources too. */
+const isKnown = ({ type }: Term): boolean => type !== 'unknown' && type !== 'fresh';
 
 /** Returns the variables of a routine that is called with `args`, except those that its body may assign. */
 export function argumentsOf(
@@ -42,7 +45,7 @@ export function argumentsOf(
   return passed.flatMap(({ parameter, term, isArray, isString }): Variable[] => {
     const { name } = parameter;
     const number = numbered.indexOf(parameter) + 1;
-    if (term.type === 'unknown' || (isString && mayCollate)) return [];
+    if (!isKnown(term) || (isString && mayCollate)) return [];
     if (changed.has(name) || changed.has(`$${number}`) || changed.has(routineName)) return [];
     return [
       { number, name },
@@ -56,7 +59,7 @@ export function fieldsOfRow(qualifier: 'new' | 'old', row: Row | undefined, tabl
   return [...table.columns.values()].flatMap(({ name, kind, generatedFrom }): Variable[] => {
     if (body.assigns?.includes(name) !== false || !body.fields.has(name) || generatedFrom !== undefined) return [];
     const term = row === undefined ? NULL : cast(row.get(name) ?? UNKNOWN, kind);
-    return term.type === 'unknown' ? [] : [{ qualifier, name, term, isArray: false }];
+    return isKnown(term) ? [{ qualifier, name, term, isArray: false }] : [];
   });
 }
 
