@@ -194,7 +194,7 @@ export class LockSchemaBuilder {
     const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
     if (body.length > MAX_PARSED) return { ...head, language: '', body: '' };
     const language = routine.support.length > 0 ? 'sql' : routine.language;
-    return { ...head, language, body, isReadOnly: !routine.isVolatile, uses: this.#uses(expressionsOf(routine)) };
+    return { ...head, language, body, uses: this.#uses(expressionsOf(routine)) };
   }
 
   /** Returns the name of a function if it is known to lock no row. The name is empty for the proxy's own functions. */

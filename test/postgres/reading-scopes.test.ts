@@ -53,11 +53,11 @@ const CASES: [sql: string, ...scopes: Scope[]][] = [
   [ANY_TABLE, VIEW_READ],
   [`DO $$ BEGIN FOR r IN EXECUTE 'TABLE t' LOOP NULL; END LOOP; END $$`, TABLE_USE],
   [`DO $$ BEGIN OPEN c FOR EXECUTE 'SELECT bump(n) FROM log'; END $$`, { ...ROWS, isDeferred: true }],
-  [`SELECT search('')`, VIEW_READ],
-  [`SELECT mislabeled('')`, ROWS, VIEW_READ],
   ['SELECT rebinds(1)', ROWS],
   ...[
     `SELECT run('')`,
+    `SELECT search('SELECT bump(1)')`,
+    `SELECT mislabeled('')`,
     'REFRESH MATERIALIZED VIEW missing',
     'DO $$ BEGIN REFRESH MATERIALIZED VIEW m; END $$',
     'CREATE TABLE copied AS EXECUTE p',

@@ -1,6 +1,6 @@
 // Recognizes the EXECUTE statements of PL/pgSQL that only read (docs/internals/scopes.md).
 import type { Node } from '@pgsql/types';
-import { plainLiteral, quote } from '../../runtime/sql-text.ts';
+import { plainLiteral } from '../../runtime/sql-text.ts';
 import { parse, tokens } from '../parser.ts';
 import { findWord } from '../plpgsql.ts';
 import { repeatedWords } from '../repeated-words.ts';
@@ -22,15 +22,9 @@ const WRITING_WORD = /^(?:insert|update|delete|merge|share|into)$/i;
 /**
  * Replaces each EXECUTE that only reads with two statements: a SELECT of its expressions, and its query as a DO block
  * in language `sql`. The block keeps the routine's variables out of the query. Other statements are unchanged.
- *
- * `isReadOnly` is true for a STABLE or IMMUTABLE routine, in which PostgreSQL refuses to execute a write or a locking
- * clause. Throws GrammarFailure or RangeError.
+ * Throws GrammarFailure or RangeError.
  */
-export function withDynamicReads(
-  statements: readonly string[],
-  { body, isReadOnly }: { readonly body: string; readonly isReadOnly: boolean },
-  budget: Budget,
-): string[] {
+export function withDynamicReads(statements: readonly string[], budget: Budget): string[] {
   return statements.flatMap((statement) => {
     const match = /^(DECLARE c CURSOR FOR |)execute (.+)$/s.exec(statement);
     if (match === null || repeatedWords(Buffer.from(statement)) > 0) return statement;
@@ -38,19 +32,11 @@ export function withDynamicReads(
     const words = tokens(operands).map(({ text }) => text);
     const using = findWord(words, ['using']);
     const expressions = `SELECT ${words.map((word, at) => (at === using ? ',' : word)).join(' ')}`;
-    const query = plainRead(expressions, budget) ?? (isReadOnly ? anyRead(body) : undefined);
+    const query = plainRead(expressions, budget);
     if (query === undefined) return statement;
     budget.spend(query.length);
     return [expressions, `DO LANGUAGE sql ${plainLiteral(cursor + query)}`];
   });
-}
-
-/** Returns a query that reads any relation, and calls each routine that the body names, also inside a string. */
-function anyRead(body: string): string {
-  const words = body.match(/[\w$\P{ASCII}]+(?:"?\s*\()?/gu) ?? [];
-  const called = words.filter((word) => word.endsWith('(')).map((word) => word.split(/["\s(]/)[0]);
-  const names = new Set(called.filter((name) => name !== '').flatMap((name) => [name, name.toLowerCase()]));
-  return `SELECT ${Array.from(names, (name) => `${ANY_NAME}.${quote(name)}()`).join(', ')} FROM ${ANY_NAME}`;
 }
 
 /** Returns the text that the first of a SELECT's expressions yields, if that text is always one query without locks. */

@@ -20,16 +20,14 @@ export interface Body extends Omit<ExtractedSql, 'statements'> {
 }
 
 /** Parses a routine's body. Returns undefined if it cannot be analyzed. Throws GrammarFailure or RangeError. */
-export function parseBody(language: string, text: string, budget: Budget, isReadOnly = false): Body | undefined {
+export function parseBody(language: string, text: string, budget: Budget): Body | undefined {
   if (language !== 'sql' && language !== 'plpgsql') return undefined;
   budget.spend(text.length);
   const extract =
     language === 'sql'
       ? { statements: [text], assigns: undefined, changed: new Set<string>(), returnsOld: false }
       : extractSql(text);
-  const sql = (
-    language === 'sql' ? [text] : withDynamicReads(extract.statements, { body: text, isReadOnly }, budget)
-  ).join(';');
+  const sql = (language === 'sql' ? [text] : withDynamicReads(extract.statements, budget)).join(';');
   budget.spend(NODES_PER_WORD * repeatedWords(Buffer.from(sql)));
   const statements = parse(sql);
   const fields = new Set(Array.from(descendants(statements, 'ColumnRef'), (one) => stringOf(one.fields?.at(-1))));
@@ -55,7 +53,7 @@ export class Routines {
       const before = this.#byOid.get(oid);
       if (before !== undefined) {
         this.#byName.delete(before.name, before);
-        this.#bodies.delete(`${before.language} ${before.isReadOnly ?? false} ${before.body}`);
+        this.#bodies.delete(`${before.language} ${before.body}`);
       }
       this.#byOid.delete(oid);
       this.#bodiesByOid.delete(oid);
@@ -82,7 +80,6 @@ export class Routines {
   /** Returns the overloads of a name, except those known to lock no row. Returns undefined if the name is unknown. */
   named(name: string, schema = ''): Routine[] | undefined {
     if (name === ANY_NAME) return [...this.#byOid.values()];
-    if (schema === ANY_NAME) return this.#byName.get(name);
     const found = this.#byName.get(name).filter((routine) => schema === '' || routine.schema === schema);
     const isHarmless = schema === 'multimaster' || (schema !== 'pg_temp' && this.#harmless.has(name));
     return found.length > 0 || isHarmless ? found : undefined;
@@ -98,9 +95,9 @@ export class Routines {
   bodyOf(oid: number, budget: Budget): Body | undefined {
     budget.spend(1);
     if (this.#bodiesByOid.has(oid)) return this.#bodiesByOid.get(oid);
-    const { language = '', body = '', isReadOnly = false } = this.get(oid) ?? {};
-    const name = `${language} ${isReadOnly} ${body}`;
-    if (!this.#bodies.has(name)) this.#bodies.set(name, parseBody(language, body, budget, isReadOnly));
+    const { language = '', body = '' } = this.get(oid) ?? {};
+    const name = `${language} ${body}`;
+    if (!this.#bodies.has(name)) this.#bodies.set(name, parseBody(language, body, budget));
     return this.#bodiesByOid.set(oid, this.#bodies.get(name)).get(oid);
   }
 }

@@ -129,8 +129,6 @@ export interface Routine {
   readonly name: string;
   /** The routine's language. Only bodies in `sql` and `plpgsql` can be analyzed. */
   readonly language: string;
-  /** Whether the routine is STABLE or IMMUTABLE. */
-  readonly isReadOnly?: boolean;
   readonly body: string;
   /** Whether the routine takes a row as its argument, so that `t.f` can mean `f(t)`. */
   readonly takesRow: boolean;
