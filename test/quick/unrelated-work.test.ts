@@ -12,7 +12,7 @@ describe('work that locks no rows', () => {
     c = await ReplayCluster.shared();
     await c.on(
       1,
-      `CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0);
+      `CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0);
       CREATE MATERIALIZED VIEW m AS TABLE t; CREATE UNIQUE INDEX ON m (id);
       CREATE FUNCTION search() RETURNS SETOF t LANGUAGE plpgsql AS $$ BEGIN RETURN QUERY EXECUTE 'TABLE t'; END $$`,
     );
@@ -48,6 +48,22 @@ describe('work that locks no rows', () => {
       expect(await hasDelayed()).toBe(false);
       await holder.query('COMMIT');
     });
+
+    it.each(['', 'CONCURRENTLY'])('a write after REFRESH %s needs only its rows', async (option) => {
+      await begin(holder, `/* nightly */ REFRESH MATERIALIZED VIEW ${option} m`, 'UPDATE t SET n = n + 1 WHERE id = 2');
+      await begin(other, 'UPDATE t SET n = n + 1 WHERE id = 1', 'COMMIT');
+      expect(await hasDelayed()).toBe(false);
+      await holder.query('COMMIT');
+    });
+
+    it.each([`SET LOCAL application_name = 'read only'`, 'SET LOCAL jit = off /* read only */'])(
+      'a row lock after %s still applies on all nodes',
+      async (sql) => {
+        const lock = 'SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT';
+        await begin(holder, sql, lock);
+        await expect(begin(other, lock)).rejects.toMatchObject({ code: '55P03' });
+      },
+    );
 
     it('REFRESH delays a block that reads the view', async () => {
       await begin(holder, 'REFRESH MATERIALIZED VIEW m');

@@ -1,6 +1,7 @@
 import { renamesWithoutLock } from '../../sql/renames.ts';
 
 const EXPLAIN = /^explain\b/i;
+const REFRESH = /^refresh\b/i;
 /** Matches CREATE EXTENSION and ALTER EXTENSION, also with comments. A false positive only sends a verifier again. */
 const RUNS_SCRIPT = /(?:\b(?:create|alter)|\*\/|[\n\r])[ \t\f\v]*extension\b/i;
 
@@ -9,6 +10,7 @@ export class SchemaChanges {
   /** The announced statement that is in progress, and the count of changed rows of roles before it. */
   running: { readonly statement: string; readonly roleRows: string | null | undefined } | undefined;
   #count = 0;
+  #changesDefinitions = false;
   #renames = false;
   #isLastExplained = false;
   #passwordRole: string | null | undefined;
@@ -16,6 +18,11 @@ export class SchemaChanges {
 
   get any(): boolean {
     return this.#count > 0;
+  }
+
+  /** True after any schema statement other than REFRESH MATERIALIZED VIEW, which only replaces rows. */
+  get changesDefinitions(): boolean {
+    return this.#changesDefinitions;
   }
 
   /**
@@ -50,6 +57,7 @@ export class SchemaChanges {
   /** Records a schema statement that is about to run. Returns its number in the transaction, counted from 1. */
   add(statement: string, passwordRole?: string | null): number {
     this.#passwordRole = RUNS_SCRIPT.test(statement) ? null : passwordRole;
+    this.#changesDefinitions ||= !REFRESH.test(statement);
     this.#renames ||= renamesWithoutLock(statement);
     this.#isLastExplained = EXPLAIN.test(statement);
     return ++this.#count;

@@ -1,6 +1,7 @@
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { PgError } from '../../runtime/errors.ts';
+import { Words } from '../../sql/words.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { routeLease, type LeaseNeed } from '../query/route.ts';
 import { checkOptimistic } from './removed-keys.ts';
@@ -11,8 +12,14 @@ import { waitFor } from '../wait.ts';
 const READ_ONLY = /\bread\s+only\b/i;
 
 /** Records whether a BEGIN or SET TRANSACTION specifies READ ONLY. */
-export function recordReadOnly({ transaction }: Context, sql: string): void {
-  if (READ_ONLY.test(sql)) transaction.mark('read only');
+export function recordReadOnly({ transaction, link }: Context, sql: string): void {
+  if (!READ_ONLY.test(sql)) return;
+  // The match may be inside a string or a comment, or be overridden by a later READ WRITE.
+  const words = new Words(Buffer.from(sql, 'latin1'), 0, sql.length, link.standardStrings);
+  let isReadOnly = false;
+  for (let followsRead = false; words.next(); followsRead = words.is('read'))
+    if (followsRead && (words.is('only') || words.is('write'))) isReadOnly = words.is('only');
+  if (isReadOnly) transaction.mark('read only');
 }
 
 /**

@@ -36,7 +36,7 @@ function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Sc
   if (kind.type === 'read' && !locks) return [scopeOfRead(context, claims, demand)];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
   // The analysis reads the catalogs on another connection, so it cannot see this transaction's schema changes.
-  if (source === undefined || transaction.schema.any) return [WHOLE_DATABASE];
+  if (source === undefined || transaction.schema.changesDefinitions) return [WHOLE_DATABASE];
   const analysis = transaction.lease.analyze(classifier, claims, database, context.hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
