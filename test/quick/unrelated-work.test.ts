@@ -50,7 +50,7 @@ describe('work that locks no rows', () => {
     });
 
     it.each(['', 'CONCURRENTLY'])('a write after REFRESH %s needs only its rows', async (option) => {
-      await begin(holder, `/* nightly */ REFRESH MATERIALIZED VIEW ${option} m`, 'UPDATE t SET n = n + 1 WHERE id = 2');
+      await begin(holder, `REFRESH MATERIALIZED VIEW ${option} m`, 'UPDATE t SET n = n + 1 WHERE id = 2');
       await begin(other, 'UPDATE t SET n = n + 1 WHERE id = 1', 'COMMIT');
       expect(await hasDelayed()).toBe(false);
       await holder.query('COMMIT');
@@ -64,6 +64,11 @@ describe('work that locks no rows', () => {
         await expect(begin(other, lock)).rejects.toMatchObject({ code: '55P03' });
       },
     );
+
+    it('a write after CREATE TABLE AS locks its row on all nodes', async () => {
+      await begin(holder, 'CREATE TABLE copied AS TABLE t', 'UPDATE t SET n = n + 1 WHERE id = 2');
+      await expect(begin(other, 'SELECT FROM t WHERE id = 2 FOR UPDATE NOWAIT')).rejects.toThrow('obtain lock');
+    });
 
     it('REFRESH delays a block that reads the view', async () => {
       await begin(holder, 'REFRESH MATERIALIZED VIEW m');

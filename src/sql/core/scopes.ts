@@ -150,6 +150,7 @@ export function overlapOfAll(wanted: readonly Scope[], held: readonly Scope[]): 
 export function covers(held: Scope, wanted: Scope): boolean {
   if (wanted.mode === 'use') return true;
   if (held.mode === 'any') return wanted.mode !== 'key';
+  if (wanted.mode === 'any') return false;
   if (held.table !== wanted.table || held.mode === 'use' || (held.mode === 'key') !== (wanted.mode === 'key'))
     return false;
   if (rank(held) < rank(wanted) || (held.index !== undefined && held.index !== wanted.index)) return false;
