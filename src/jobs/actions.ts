@@ -172,9 +172,9 @@ async function leftovers(session: WorkSession, note: JobNote): Promise<string[]>
 }
 
 const reindex: Action = {
-  async note(session) {
+  async note(session, command) {
     const rows = await session.run<{ oid: string }>(LEFTOVERS);
-    return { before: rows.map(({ oid }) => oid), ...(await invalidIndexNote(session)) };
+    return { before: rows.map(({ oid }) => oid), ...(await invalidIndexNote(session, command)) };
   },
   async run(session, command, note, isRetry) {
     if (isRetry) await reindex.undo(session, command, note, []);

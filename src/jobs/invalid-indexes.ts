@@ -2,7 +2,7 @@ import { PgError } from '../runtime/errors.ts';
 import { literal } from '../runtime/sql-text.ts';
 import type { InvalidIndex } from './core/next-step.ts';
 import { buildDefinition } from './index-build.ts';
-import { listIn, type JobNote } from './job.ts';
+import { listIn, type JobCommand, type JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
@@ -30,11 +30,12 @@ export async function ensureInvalidIndex(session: WorkSession, index: InvalidInd
 }
 
 /**
- * Lists the indexes that are invalid before a job begins. REINDEX makes them valid but may succeed on only some nodes,
- * so undoing the job has to invalidate them again.
+ * Lists the invalid indexes of a job's tables before the job begins. REINDEX makes them valid but may succeed on only
+ * some nodes, so undoing the job has to invalidate them again.
  */
-export async function invalidIndexNote(session: WorkSession): Promise<JobNote> {
-  return { invalid: (await invalidIndexes(session)).map(({ name }) => name) };
+export async function invalidIndexNote(session: WorkSession, command: JobCommand): Promise<JobNote> {
+  const sql = `${INVALID} AND i.indrelid IN (SELECT multimaster.tables_of_job($1))`;
+  return { invalid: (await session.run<InvalidIndex>(sql, [JSON.stringify(command)])).map(({ name }) => name) };
 }
 
 export async function invalidateAgain(session: WorkSession, note: JobNote): Promise<void> {

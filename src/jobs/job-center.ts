@@ -1,5 +1,5 @@
 import type { DdlMessages } from '../catalog/ddl-message.ts';
-import { INVALID_INDEXES_SINCE } from '../commit/core/protocol-version.ts';
+import { GUARDED_CLEANUP_SINCE, INVALID_INDEXES_SINCE } from '../commit/core/protocol-version.ts';
 import { ControlClient } from '../postgres/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
@@ -76,6 +76,7 @@ const SHORTEST_DEADLINE = 1000;
  * take much longer, because it waits for the transaction that blocked the build.
  */
 const CLEANUP_WAIT = 500;
+const STILL_RUNNING = 'The statement has started on the nodes and cannot be undone, so it runs to completion.';
 const STILL_UNDOING = 'The nodes undo the statement in the background, as soon as no transaction or job blocks them.';
 
 /** The handle through which a client's session receives a job's notices and result, or cancels the job. */
@@ -235,17 +236,16 @@ export class JobCenter implements ClusterJobs {
       waiting.wait.finish(toError(reason));
       return;
     }
-    if (!isUndoable(job)) {
-      this.#waiting.delete(id);
-      waiting.wait.finish(
-        new PgError(reason.sqlstate, reason.message, {
-          detail: 'The statement has started on the nodes and cannot be undone, so it runs to completion.',
-        }),
-      );
-      return;
-    }
     try {
-      await this.#writer(database).write(jobStatements.lead(id, 'do', 'undo', reason));
+      if (isUndoable(job)) await this.#writer(database).write(jobStatements.lead(id, 'do', 'undo', reason));
+      else {
+        const outcome = { ...reason, detail: STILL_RUNNING };
+        // The recorded outcome makes the nodes refuse to replace the index, which the job drops by name.
+        if (job.action === 'drop-index')
+          await this.#writer(database).write(jobStatements.lead(id, 'do', 'do', outcome));
+        this.#waiting.delete(id);
+        waiting.wait.finish(toError(outcome));
+      }
       this.#queue(database).poll();
     } catch (error) {
       this.#options.log.warn({ err: error, database }, 'could not cancel a job');
@@ -253,21 +253,25 @@ export class JobCenter implements ClusterJobs {
   }
 
   #onPolled(database: string, jobs: readonly Job[]): void {
-    if (database === SERVER_QUEUE)
-      this.#options.objects.blockClients(databasesBlockedBy(jobs.find(({ ended }) => !ended)));
+    const current = jobs.find(({ ended }) => !ended);
+    if (database === SERVER_QUEUE) this.#options.objects.blockClients(databasesBlockedBy(current));
     this.#known.set(
       database,
       jobs.filter(({ ended }) => !ended),
     );
-    for (const { id, ended, outcome, command, state } of jobs) {
+    // multimaster.refuse_beside_cleanup() runs during replay, so it needs a second member.
+    const isGuarded = (): boolean =>
+      this.#options.version() >= GUARDED_CLEANUP_SINCE && this.#options.members().size > 1;
+    for (const { id, ended, outcome, command, goal } of jobs) {
       const wait = this.#waiting.get(id)?.wait;
       if (wait === undefined) continue;
       const finish = (failure: JobFailure | undefined): void => {
         this.#waiting.delete(id);
         wait.finish(failure && toError(failure));
       };
-      // A client must not go on to use a database or tablespace that the cleanup will drop or rename.
-      const mayLeave = command.job.shared === undefined || state.note === undefined;
+      // A client must not go on to use an object that the cleanup will drop or change. A job that was cancelled behind
+      // an unfinished job has begun on no node, and so has no cleanup.
+      const mayLeave = goal === 'undo' && (id !== current?.id || (command.job.shared === undefined && isGuarded()));
       if (ended) finish(outcome);
       else if (mayLeave && outcome !== undefined && isInterruption(outcome))
         wait.after(CLEANUP_WAIT, () => finish({ ...outcome, detail: STILL_UNDOING }));

@@ -22,8 +22,9 @@ const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => 
  * attempt therefore waits only briefly, and is retried after a random delay.
  */
 export const rewrite: Action = {
-  async note(session, { job }) {
-    const note = await invalidIndexNote(session);
+  async note(session, command) {
+    const { job } = command;
+    const note = await invalidIndexNote(session, command);
     const target = job.tag === 'CLUSTER' ? job.targets?.at(0) : undefined;
     return target === undefined ? note : { ...note, ...(await clusteringNote(session, target)) };
   },

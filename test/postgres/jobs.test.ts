@@ -178,6 +178,39 @@ describe('statements that run outside a transaction', () => {
     expect(await cluster.rows('SELECT count(*) FROM pg_index WHERE indisclustered')).toEqual([['0']]);
   });
 
+  it.each(['REINDEX TABLE CONCURRENTLY t', 'DROP INDEX CONCURRENTLY job_s.i'])(
+    'keep schema changes away from the pending work of %s',
+    async (sql) => {
+      const [client, holder] = [await cluster.connect(1), await cluster.connect(2)];
+      await client.query('CREATE SCHEMA job_s CREATE TABLE t (a int) CREATE INDEX i ON t (a)');
+      await expect(client.query('CREATE UNIQUE INDEX CONCURRENTLY job_bad ON job_t (a)')).rejects.toThrow('unique');
+      await holder.query('BEGIN; LOCK TABLE job_s.t IN ROW EXCLUSIVE MODE');
+      await client.query(`SET statement_timeout = '1100ms'; SET search_path = public, job_s`);
+      await expect(client.query(sql)).rejects.toMatchObject({ code: '57014' });
+      expect((await cluster.refusal(1, 'ALTER SCHEMA job_s RENAME TO job_r'))?.code).toBe('55006');
+      await cluster.on(1, 'DROP INDEX job_bad; CREATE INDEX job_bad ON job_t (a)');
+      await Promise.all([client.end(), holder.end()]);
+      await jobsEnded();
+      expect(await cluster.rows(INDEXES)).toContainEqual(['job_bad', 't']);
+      await cluster.expectSame();
+      await cluster.on(1, 'DROP INDEX job_bad; DROP SCHEMA job_s CASCADE');
+    },
+  );
+
+  it('refuse changes to each table of an interrupted job until it has ended', async () => {
+    const [client, holder] = [await cluster.connect(1), await cluster.connect(2)];
+    await client.query('CREATE TABLE "job U" (a int); CREATE INDEX job_i ON "job U" (a)');
+    await holder.query('BEGIN; LOCK TABLE job_t IN ROW EXCLUSIVE MODE');
+    await client.query(`SET statement_timeout = '1100ms'`);
+    for (const sql of ['REINDEX TABLE CONCURRENTLY job_t', 'CLUSTER "job U" USING job_i'])
+      await expect(client.query(sql)).rejects.toMatchObject({ code: '57014' });
+    for (const sql of ['DROP INDEX job_i', 'ALTER INDEX job_i RENAME TO j', 'ALTER TABLE "job U" CLUSTER ON job_i'])
+      expect((await cluster.refusal(1, sql))?.code).toBe('55006');
+    await Promise.all([client.end(), holder.end()]);
+    await jobsEnded();
+    await cluster.on(1, 'DROP TABLE "job U"');
+  });
+
   it('respect the client_min_messages of their client', async () => {
     const client = await cluster.connect(1);
     const notices: unknown[] = [];

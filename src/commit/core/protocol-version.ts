@@ -85,6 +85,9 @@ export const FORMER_OUTCOMES_SINCE = 15;
 /** The first version in which the arbiter answers `Scope.removalCheck`. */
 export const REMOVAL_CHECKS_SINCE = 16;
 
+/** The first version in which every node refuses schema changes to the tables of an interrupted job. */
+export const GUARDED_CLEANUP_SINCE = 16;
+
 /** The first version in which every node stores the state of subscriptions. */
 export const SUBSCRIPTIONS_SINCE = 5;
 

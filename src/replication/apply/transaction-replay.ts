@@ -45,7 +45,7 @@ import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
 
 const CHECK_NAMES = `SELECT multimaster.check_names(multimaster.from_utf8($1::pg_catalog.bytea)::pg_catalog.jsonb)`;
-const REFUSE_BESIDE_DETACH = 'SELECT multimaster.refuse_beside_detach()';
+const REFUSE_BESIDE_JOBS = 'SELECT multimaster.refuse_beside_detach(), multimaster.refuse_beside_cleanup()';
 const RELOAD_CRON_JOBS = 'SELECT multimaster.reload_cron_jobs()';
 const COMPARE_DIGEST = 'SELECT multimaster.compare_digest($1)';
 const COMPARE_CHECKSUMS = 'SELECT multimaster.compare_checksums($1)';
@@ -471,7 +471,7 @@ export class TransactionReplay {
     // Write the DDL message to the WAL before the statement's changes, for nodes that catch up from this node.
     this.#emitMessage(DDL_PREFIX, content);
     role.runSchemaStatement(statements);
-    if (!this.#isDecided) role.asProxy.once(REFUSE_BESIDE_DETACH);
+    if (!this.#isDecided) role.asProxy.once(REFUSE_BESIDE_JOBS);
     role.asProxy.once(PLAN_BY_KEY);
     if (renamed !== undefined) this.#schemas.rename(renamed);
     this.#scripts.end();

@@ -55,10 +55,86 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   target text := command #>> '{job,target}';
 BEGIN
-  PERFORM set_config('search_path',
-    regexp_replace(command #>> '{settings,search_path}',
-      '"?\$user"?', replace(quote_ident(command ->> 'role'), '\', '\\'), 'g'), true);
+  PERFORM {{set_job_path}};
   RETURN pg_catalog.to_regclass(target);
+END
+$function$;
+
+-- The tables whose indexes an unfinished job may change. The rows are local to this node.
+CREATE TABLE IF NOT EXISTS multimaster.job_relation (
+  job text,
+  relation oid,
+  schema name NOT NULL,
+  name name NOT NULL,
+  PRIMARY KEY (job, relation)
+);
+
+-- Returns the tables whose indexes a job may change, with their partitions. A job without a target may change every
+-- table that its role can maintain. An unqualified name matches in each schema of the client's search_path, because the
+-- client may lack USAGE on the first.
+CREATE OR REPLACE FUNCTION multimaster.tables_of_job(command jsonb) RETURNS SETOF oid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  targets jsonb := coalesce(command #> '{job,targets}', '[]' || (command #> '{job,target}'));
+  client oid := (SELECT r.oid FROM pg_roles r WHERE r.rolname = command ->> 'role');
+  schemas name[];
+BEGIN
+  PERFORM {{set_job_path}};
+  schemas := pg_catalog.current_schemas(true);
+  PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+  RETURN QUERY WITH RECURSIVE named (oid) AS (
+    SELECT coalesce(i.indrelid, c.oid)
+    FROM jsonb_array_elements_text(targets) t CROSS JOIN parse_ident(t, false) parts
+    JOIN pg_class c ON c.relname = parts[cardinality(parts)]::name
+    JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_index i ON i.indexrelid = c.oid
+    WHERE coalesce(n.nspname = parts[cardinality(parts) - 1]::name, n.nspname = ANY (schemas))
+    UNION SELECT i.indrelid FROM pg_index i WHERE targets IS NULL AND i.indrelid >= 16384
+  ), tree (oid) AS (
+    SELECT c.oid FROM named JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind <> 't' AND (
+      pg_has_role(client, c.relowner, 'USAGE') OR pg_has_role(client, n.nspowner, 'USAGE')
+      OR pg_has_role(client, 'pg_database_owner', 'USAGE')
+      OR CASE WHEN current_setting('server_version_num')::integer >= 170000
+        THEN has_table_privilege(client, c.oid, 'MAINTAIN') END)
+    UNION SELECT i.inhrelid FROM tree t JOIN pg_inherits i ON i.inhparent = t.oid
+  ) SELECT t.oid FROM tree t;
+END
+$function$;
+
+-- Adds a job's tables to `job_relation`. Called when the job is queued, while every node still has an index that the
+-- job drops. Called again when its phase changes, because the names may refer to other tables by then.
+CREATE OR REPLACE FUNCTION multimaster.record_job_tables(job_id text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  INSERT INTO multimaster.job_relation
+  SELECT job_id, c.oid, n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+  WHERE c.oid IN (
+    SELECT multimaster.tables_of_job(j.command::jsonb) FROM multimaster.job j
+    WHERE j.id = job_id AND NOT j.ended AND j.command ~ '"action":"(create-index|drop-index|reindex|rewrite)"')
+  ON CONFLICT (job, relation) DO UPDATE SET schema = excluded.schema, name = excluded.name
+$function$;
+
+-- Runs after a replayed schema statement. Raises an error if the statement changed a table of an interrupted job, one
+-- of its indexes, or the name of its schema. The job's client already has its error, but each node cleans up in its own
+-- time. The cleanup would revert the statement, or miss a renamed index, on only some nodes.
+CREATE OR REPLACE FUNCTION multimaster.refuse_beside_cleanup() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  jobs text[] := ARRAY(
+    SELECT j.id FROM multimaster.job j WHERE NOT j.ended AND j.outcome ~ '"sqlstate":"(57014|55P03)"');
+  changed name;
+BEGIN
+  IF jobs = '{}' THEN RETURN; END IF;
+  SELECT r.name INTO changed FROM multimaster.job_relation r
+  LEFT JOIN pg_class c ON c.oid = r.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
+  WHERE r.job = ANY (jobs) AND (n.nspname <> r.schema OR r.relation IN (
+    SELECT coalesce(i.indrelid, l.relation) FROM pg_locks l LEFT JOIN pg_index i ON i.indexrelid = l.relation
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
+      AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')));
+  IF FOUND THEN
+    RAISE object_in_use
+      USING MESSAGE = format('cannot change table "%s" until a canceled statement has ended on all nodes', changed),
+      HINT = 'Run the transaction again when "pgmm status" no longer lists the job.';
+  END IF;
 END
 $function$;
 
@@ -93,6 +169,7 @@ DECLARE
 BEGIN
   UPDATE multimaster.job_count c SET last = c.last + 1 RETURNING c.last INTO place;
   INSERT INTO multimaster.job (id, number, queue, origin, command) VALUES (id, place, queue, origin, command);
+  PERFORM multimaster.record_job_tables(id);
   IF command LIKE '%"action":"detach-partition"%' THEN
     INSERT INTO multimaster.job_parent SELECT id, c.oid, c.relname FROM pg_class c
     WHERE c.oid = (SELECT multimaster.target_of_job(command::jsonb));
@@ -110,7 +187,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.lead_job(job text, before text, next text, outcome text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE multimaster.job j SET goal = next, outcome = coalesce(j.outcome, lead_job.outcome)
-  WHERE j.id = job AND j.goal = before AND NOT j.ended
+  WHERE j.id = job AND j.goal = before AND NOT j.ended;
+  SELECT multimaster.record_job_tables(job)
 $function$;
 
 -- Ends a job that is in phase `last` ('do', 'finish' or 'undo'). Raises an error if this node has not completed that
@@ -130,6 +208,7 @@ BEGIN
   UPDATE multimaster.job j SET ended = true, outcome = coalesce(j.outcome, end_job.outcome) WHERE j.id = job;
   DELETE FROM multimaster.job_report r WHERE r.job = end_job.job;
   DELETE FROM multimaster.job_parent p WHERE p.job = end_job.job;
+  DELETE FROM multimaster.job_relation r WHERE r.job = end_job.job;
 END
 $function$;
 
@@ -167,6 +246,12 @@ $function$;
 -- @grants
 
 GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
+
+-- @define set_job_path
+-- Sets search_path to that of the client of the job in the variable `command`.
+set_config('search_path',
+  regexp_replace(command #>> '{settings,search_path}',
+    '"?\$user"?', replace(quote_ident(command ->> 'role'), '\', '\\'), 'g'), true)
 
 -- @define job_lock_key
 -- The key of the advisory lock that a backend holds while it runs a job of the database. The lock is not replicated.
