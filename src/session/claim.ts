@@ -89,7 +89,7 @@ export class SessionClaim {
         this.#latest = scopes;
         return true;
       }
-      onAsk?.(missing);
+      if (!this.skipsRemovalCheck) onAsk?.(missing);
       this.#ask(this.#withRemovalCheck(missing));
     }
     return false;

@@ -132,6 +132,12 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(await (await fetch(c.cluster.node(3).metrics)).text()).toContain(`reason="${reason}",shape="${shape}"} 1`);
   });
 
+  it('does not count the filling of a new table as a request for the database', async () => {
+    await begun(3, 'CREATE TABLE filled AS SELECT 1 AS a', 'ROLLBACK');
+    const metrics = await (await fetch(c.cluster.node(3).metrics)).text();
+    expect(metrics).not.toMatch(/scope="database",reason="(?:no_privilege|unknown_rows)"/);
+  });
+
   it('tells by a lookup whether a name and an ID mean the same row', async () => {
     const lock = (condition: string): string => `SELECT FROM token WHERE ${condition} FOR UPDATE`;
     await c.on(1, `INSERT INTO token VALUES ('é', 1), ('b', 2)`);

@@ -5,8 +5,8 @@ import { withoutConstants, type WideReason } from '../../sql/scopes/wide.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context } from '../context.ts';
 
-const isWide = ({ mode, equalities }: Scope): boolean =>
-  mode !== 'use' && equalities.every(([column]) => column === SCHEMA_COLUMN);
+const isWide = ({ table, mode, equalities }: Scope): boolean =>
+  table === '' ? mode === 'any' : equalities.every(([column]) => column === SCHEMA_COLUMN);
 
 /**
  * Reports a request to the metrics and the log if it is for a whole table or the database. `needed` are the statement's
