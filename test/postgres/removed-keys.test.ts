@@ -86,6 +86,47 @@ describe.each([0, 2])('an INSERT of a key that another node is removing, with %i
     });
   });
 
+  it('finds a key of many types, in the schema that search_path chooses', async () => {
+    const table = `CREATE TABLE typed (a numeric(5, 1), b date, c timestamptz, d bytea, e inet, f char(4), g varchar,
+      h int, UNIQUE NULLS NOT DISTINCT (a, b, c, d, e, f, g, h))`;
+    const insert = String.raw`INSERT INTO typed
+      VALUES (1.26, '2020-02-03', '2020-02-03 04:05+02', '\x00FF', '::1', 'a', 'é"\,', NULL)`;
+    await c.on(1, `${table}; CREATE SCHEMA tenant ${table}`);
+    await waiter.query(`SET search_path = tenant; SET DateStyle = 'SQL, DMY'`);
+    await waiter.query(insert);
+    await holder.query('DELETE FROM tenant.typed');
+    const { end } = await blocked(insert);
+    await holder.query('COMMIT');
+    expect(await end).toBe('ok');
+  });
+
+  it.each(['SELECT', 'UPDATE'])('does not fail for lack of %s', async (privilege) => {
+    await c.on(1, `REVOKE ${privilege} ON member FROM current_user`);
+    await holder.query('DELETE FROM member');
+    await waiter.query('BEGIN');
+    const ends = [
+      await endOf(waiter.query({ ...BOUND, values: [3, 'c'] })),
+      await endOf(waiter.query(`${INSERT} ON CONFLICT DO NOTHING`)),
+      await endOf(waiter.query('COMMIT')),
+    ];
+    await holder.query('ROLLBACK');
+    await c.on(1, `GRANT ${privilege} ON member TO current_user`);
+    expect(ends).toEqual(['ok', 'ok', 'ok']);
+    expect(await c.rows('SELECT mail FROM member WHERE id = 3')).toEqual([['c']]);
+  });
+
+  it('waits in an index on lower() of one of two tables with a name, but only for the removed row', async () => {
+    const table = 'CREATE TABLE login (mail varchar) CREATE UNIQUE INDEX ON login (lower(mail))';
+    await c.on(1, `CREATE SCHEMA a ${table}; CREATE SCHEMA b ${table}; INSERT INTO b.login VALUES ('Ann'), ('Bob')`);
+    await holder.query(`DELETE FROM b.login WHERE mail < 'B'`);
+    await waiter.query('SET search_path = b');
+    await waiter.query('BEGIN');
+    await waiter.query(`INSERT INTO login VALUES ('BOB') ON CONFLICT DO NOTHING`);
+    const { end } = await blocked(`INSERT INTO login VALUES ('ANN')`);
+    await holder.query('COMMIT');
+    expect(await end).toBe('ok');
+  });
+
   it('ends a deadlock', async () => {
     await holder.query(DELETE);
     await waiter.query('BEGIN; DELETE FROM member WHERE id = 2');

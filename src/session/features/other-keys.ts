@@ -41,6 +41,8 @@ export function* queryAndRollBack(
   style: Style,
   texts: readonly string[],
 ): Coroutine<PgError | InjectedSegment['rows'][]> {
+  // The rollback restores the search path. Reading it again would restart the statement's wait from the beginning.
+  context.transaction.searchPath.keep();
   context.willRun(false, false, []);
   const saved = context.injectFixed(style, SAVEPOINT);
   const queries = texts.map((sql) => context.inject(style, sql));

@@ -41,7 +41,7 @@ type Tuple = readonly (readonly string[] | undefined)[];
 const MAX_SEPARATE_ROWS = 16;
 const LARGEST_PLAN = 512 * 1024;
 /** Represents NULL under NULLS NOT DISTINCT. No real value in a scope equals it, because none ends with a space. */
-const NULL_VALUE = 'NULL ';
+export const NULL_VALUE = 'NULL ';
 
 /**
  * The scopes of a statement, with placeholders for its constants and parameters. `scopesWith` fills in the values for
