@@ -1,5 +1,6 @@
 import { caselessName, FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
 import type { Column, GeneralSchema, Key, Relation, Routine, Trigger, Uses, ValueKind } from '../sql/scopes/schema.ts';
+import { UNREPEATABLE } from '../sql/unrepeatable.ts';
 import type { Expression } from './model/expression.ts';
 import type { Definitions, FunctionDefinition } from './model/objects.ts';
 import { FIRST_USER_OID } from './model/query.ts';
@@ -190,7 +191,11 @@ export class LockSchemaBuilder {
       settings.find((one) => one.startsWith(`${wanted}=`))?.slice(wanted.length + 1);
     const setsRole = (setting('role') ?? setting('session_authorization')) !== undefined;
     const runsAs = setsRole ? 'unknown' : (definer ?? undefined);
-    const head = { oid, schema, name, takesRow, parameters, searchPath: setting('search_path'), runsAs } as const;
+    // An untrusted language, such as plpython3u, can have effects outside the database.
+    const isUnrepeatable =
+      schema !== 'pg_catalog' && (routine.language.endsWith('u') || UNREPEATABLE.test(routine.source));
+    const searchPath = setting('search_path');
+    const head = { oid, schema, name, takesRow, parameters, searchPath, runsAs, isUnrepeatable } as const;
     const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
     if (body.length > MAX_PARSED) return { ...head, language: '', body: '' };
     const language = routine.support.length > 0 ? 'sql' : routine.language;
@@ -266,9 +271,14 @@ export class LockSchemaBuilder {
     const functions = [...new Set(functionsIn(expressions))].filter((oid) => this.#harmlessName(oid) === undefined);
     const relations = [...new Set(expressions.flatMap((one) => one?.relations ?? []))];
     const setsConfig = functionsIn(expressions).includes(SET_CONFIG);
-    if (functions.length + relations.length === 0 && !setsConfig) return undefined;
+    const { builtIns, functions: routines } = this.#definitions;
+    const isUnrepeatable = functionsIn(expressions).some((oid) =>
+      UNREPEATABLE.test((builtIns.functions.get(oid) ?? routines.get(oid))?.name ?? ''),
+    );
+    if (functions.length + relations.length === 0 && !setsConfig && !isUnrepeatable) return undefined;
     return {
       setsConfig,
+      isUnrepeatable,
       functions,
       relations,
       locksRows: expressions.some((one) => one?.locksRows),

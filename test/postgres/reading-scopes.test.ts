@@ -115,6 +115,32 @@ describe.each(BOTH_VERSIONS)('the scopes of fills and dynamic reads, on $name', 
     expect(['t', 'm', 'over_m', 'missing'].filter(mayRead)).toEqual(['m', 'over_m', 'missing']);
   });
 
+  it('finds the calls that must not run twice', async () => {
+    const mayRepeat = (by: ScopeAnalyzer, sql: string, bind = '', hasTemporary = false): boolean =>
+      by.callsOnlyRepeatable({ text: Buffer.from(sql), bind: Buffer.from(bind) }, UTF8, hasTemporary);
+    const dynamic = 'SELECT run($1)';
+    expect(mayRepeat(analyzer, dynamic)).toBe(true);
+    expect(mayRepeat(analyzer, dynamic, 'SELECT lastval()')).toBe(false);
+    expect(mayRepeat(analyzer, 'SELECT pg_temp.f()', '', true)).toBe(false);
+
+    await client.query(`SET session_replication_role = replica;
+      CREATE SEQUENCE s; CREATE TABLE line (parent bigint DEFAULT currval('s'));
+      CREATE TABLE checked (n bigint CHECK (n <= lastval())); CREATE VIEW rewound AS SELECT setval('s', 1)`);
+    expect(mayRepeat(await analyze(), dynamic)).toBe(false);
+    await client.query(`CREATE FUNCTION standard() RETURNS bigint BEGIN ATOMIC SELECT lastval(); END;
+      CREATE FUNCTION defaulted(n bigint = lastval()) RETURNS bigint RETURN n;
+      CREATE FUNCTION long() RETURNS bigint LANGUAGE sql AS 'SELECT lastval() ${' '.repeat(20_000)}';
+      CREATE FUNCTION versions() RETURNS SETOF xid LANGUAGE sql AS 'SELECT xmin FROM public.t'`);
+    const changed = await analyze();
+    const repeatable = ['SELECT bump(1)', 'INSERT INTO line VALUES (1)'];
+    const others = [
+      'INSERT INTO line DEFAULT VALUES',
+      'INSERT INTO checked VALUES (1)',
+      ...['rewound', 'standard()', 'defaulted()', 'long()', 'versions()'].map((from) => `SELECT bump(1) FROM ${from}`),
+    ];
+    expect([...repeatable, ...others].filter((sql) => mayRepeat(changed, sql))).toEqual(repeatable);
+  });
+
   it('includes the locks of event triggers, and of views that an unknown name may mean', async () => {
     await client.query(`SET session_replication_role = replica;
       CREATE VIEW locking AS SELECT bump(n) FROM log;

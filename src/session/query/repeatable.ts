@@ -57,7 +57,8 @@ export function canStepBack(context: Context, { kind, source }: Demand): boolean
   const { text } = source;
   if (!isRepeatable(context, text, 0, text.length)) return false;
   const sql = text.toString('latin1');
-  if (UNREPEATABLE.test(sql) || lease.analysis?.analyzer?.callsOnlyRepeatable(text, context.link) !== true)
+  if (UNREPEATABLE.test(sql)) return false;
+  if (lease.analysis?.analyzer?.callsOnlyRepeatable(source, context.link, context.backend.temporary.any) !== true)
     return false;
   return [...split(text, 0, text.length)].every(({ start }) => QUERY_OR_CALL.test(sql.slice(start)));
 }

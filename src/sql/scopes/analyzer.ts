@@ -7,6 +7,7 @@ import { parseBytes } from '../parser.ts';
 import { charsetOf } from '../reading.ts';
 import type { LexicalSettings } from '../reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
+import { UNREPEATABLE } from '../unrepeatable.ts';
 import type { Database } from './effects.ts';
 import { existingRowsOf, type ExistingRows } from './existing-rows.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
@@ -112,12 +113,17 @@ export class ScopeAnalyzer {
 
   /** Returns false only if a text certainly reads no materialized view. */
   mayReadMaterialized(text: Buffer, reading: LexicalSettings): boolean {
+    const plan = this.#generalPlan(text, reading);
+    return plan === undefined || plan.readsMaterialized || plan.isUnbounded || plan.unknownTables.size > 0;
+  }
+
+  /** Returns the plan that holds for every search path, or undefined if the text cannot be analyzed. */
+  #generalPlan(text: Buffer, reading: LexicalSettings): Plan | undefined {
     try {
       const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
-      const plan = shape && this.#planOf(shape.text, charsetOf(reading));
-      return plan === undefined || plan.readsMaterialized || plan.isUnbounded || plan.unknownTables.size > 0;
+      return shape && this.#planOf(shape.text, charsetOf(reading));
     } catch (error) {
-      if (error instanceof GrammarFailure || error instanceof RangeError) return true;
+      if (error instanceof GrammarFailure || error instanceof RangeError) return undefined;
       throw error;
     }
   }
@@ -131,12 +137,17 @@ export class ScopeAnalyzer {
     return plan === undefined ? 'too_complex' : (plan.reason ?? 'unknown_object');
   }
 
-  /** Whether all routines that a text may call can run twice. A text that cannot be analyzed may call any routine. */
-  callsOnlyRepeatable(text: Buffer, reading: LexicalSettings): boolean {
-    if (this.#database.routines.unrepeatable.size === 0) return true;
-    if (this.scopesOf({ text }, reading).some(({ mode }) => mode === 'any')) return false;
-    const shape = shapeOf(text, reading);
-    return shape !== undefined && this.#planOf(shape.text, charsetOf(reading))?.isRepeatable === true;
+  /**
+   * Whether all functions that a statement may call can run twice. A statement that cannot be analyzed may use any
+   * object, including the session's temporary objects, which the schema lacks. It may also execute its parameters.
+   */
+  callsOnlyRepeatable({ text, bind }: StatementSource, reading: LexicalSettings, hasTemporary: boolean): boolean {
+    const plan = this.#generalPlan(text, reading);
+    if (plan?.isRepeatable === false) return false;
+    if (plan !== undefined && !plan.isUnbounded && plan.unknownTables.size === 0) return true;
+    if (hasTemporary || UNREPEATABLE.test(bind?.toString('latin1') ?? '')) return false;
+    const { routines, tables, typeUses } = this.#database;
+    return routines.unrepeatable.size === 0 && !tables.hasUnrepeatable && typeUses?.isUnrepeatable !== true;
   }
 
   hasRelation(name: string): boolean {

@@ -100,7 +100,8 @@ export class Effects {
 
   call(oid: number, manner: Manner, variablesOf?: (body: Body) => Variable[]): void {
     const { routines } = this.#database;
-    if (routines.unrepeatable.has(oid)) this.plan.isRepeatable = false;
+    // A volatile C function can have effects outside the database, such as an HTTP request.
+    if (routines.unrepeatable.has(oid) || routines.get(oid)?.language === 'c') this.plan.isRepeatable = false;
     const [routine, body] = [routines.get(oid), routines.bodyOf(oid, this.budget)];
     if (routine === undefined || body === undefined) return this.lockWholeDatabase(manner, 'dynamic_sql');
     const { isDeferred } = manner;
@@ -118,6 +119,7 @@ export class Effects {
     const manner = uncertain(outer);
     if (uses === undefined || !this.#isNew(uses, manner)) return;
     this.plan.mayChangePath ||= uses.setsConfig;
+    if (uses.isUnrepeatable) this.plan.isRepeatable = false;
     if (uses.isMaterialized) this.plan.readsMaterialized = true;
     for (const oid of uses.functions) this.call(oid, manner);
     for (const oid of uses.relations) {

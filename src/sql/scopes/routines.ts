@@ -3,7 +3,6 @@ import { parse } from '../parser.ts';
 import type { RawStatement } from '../parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
 import { descendants, stringOf } from '../tree.ts';
-import { UNREPEATABLE } from '../unrepeatable.ts';
 import type { Budget } from './budget.ts';
 import { ANY_NAME, withDynamicReads } from './dynamic-sql.ts';
 import { extractSql } from './extract-sql.ts';
@@ -34,10 +33,6 @@ export function parseBody(language: string, text: string, budget: Budget): Body 
   return statements && { ...extract, statements, fields };
 }
 
-/** An untrusted language, such as plpython3u, can have effects outside the database. */
-const isUnrepeatable = ({ schema, language, body }: Routine): boolean =>
-  schema !== 'pg_catalog' && schema !== 'multimaster' && (language.endsWith('u') || UNREPEATABLE.test(body));
-
 /** Finds the functions and procedures of a database, and parses each body when it is first needed. */
 export class Routines {
   readonly #byOid = new Map<number, Routine>();
@@ -59,7 +54,7 @@ export class Routines {
       this.#bodiesByOid.delete(oid);
       this.#unrepeatable.delete(oid);
       if (now === null) continue;
-      if (isUnrepeatable(now)) this.#unrepeatable.add(oid);
+      if (now.isUnrepeatable === true || now.uses?.isUnrepeatable === true) this.#unrepeatable.add(oid);
       this.#byOid.set(oid, now);
       this.#byName.add(now.name, now);
     }

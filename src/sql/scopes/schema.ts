@@ -34,6 +34,8 @@ export interface Uses {
   readonly writes: boolean;
   /** Whether set_config() is called, which may change search_path. */
   readonly setsConfig: boolean;
+  /** Whether the name of a called function matches `UNREPEATABLE`. */
+  readonly isUnrepeatable?: boolean;
   /** Set in the `readUses` of a materialized view, whose query a read does not run. */
   readonly isMaterialized?: boolean;
 }
@@ -130,6 +132,8 @@ export interface Routine {
   /** The routine's language. Only bodies in `sql` and `plpgsql` can be analyzed. */
   readonly language: string;
   readonly body: string;
+  /** Whether the routine's source or language rules out running it twice for one statement. */
+  readonly isUnrepeatable?: boolean;
   /** Whether the routine takes a row as its argument, so that `t.f` can mean `f(t)`. */
   readonly takesRow: boolean;
   /** Empty for a variadic routine. */

@@ -43,6 +43,7 @@ export class Tables {
   readonly #children = new Multimap<number, Relation>();
   readonly #referencing = new Multimap<number, Relation>();
   readonly #transitionTables = new Multimap<string, Relation>();
+  readonly #unrepeatable = new Set<Relation>();
   readonly #tables = new Map<Relation, Table>();
 
   update(relations: LockSchemaChanges['relations']): void {
@@ -59,6 +60,8 @@ export class Tables {
 
   #index(action: 'add' | 'delete', relation: Relation): void {
     this.#byName[action](relation.name, relation);
+    const uses = [relation.readUses, relation.writeUses, ...relation.columns.map(({ defaultUses }) => defaultUses)];
+    if (uses.some((one) => one?.isUnrepeatable)) this.#unrepeatable[action](relation);
     for (const parent of relation.parents) this.#children[action](parent, relation);
     for (const { parent } of relation.foreignKeys) this.#referencing[action](parent, relation);
     for (const { transitionTables } of relation.triggers)
@@ -79,6 +82,11 @@ export class Tables {
 
   get relations(): Iterable<Relation> {
     return this.#byOid.values();
+  }
+
+  /** Whether some view, default, policy or constraint must not be evaluated twice for one statement. */
+  get hasUnrepeatable(): boolean {
+    return this.#unrepeatable.size > 0;
   }
 
   isTransitionTable(name: string): boolean {
