@@ -53,6 +53,8 @@ export type ClaimStep =
   | { readonly type: 'withdraw' }
   /** Reports that the statement of the pending request is able to step back. */
   | { readonly type: 'can-step-back' }
+  /** The client has run ROLLBACK TO SAVEPOINT, which may have released locks on this node. */
+  | { readonly type: 'rolled-back' }
   /** A statement begins to run under a savepoint. A transaction numbers these attempts from 1. */
   | { readonly type: 'attempt'; readonly serial: number; readonly scopes: readonly Scope[] }
   /** The attempt can no longer step back. If it has done so, the next request waits for the end of any of `awaited`. */

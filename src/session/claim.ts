@@ -50,6 +50,7 @@ export class SessionClaim {
   #granted = 0;
   #isRecalled = false;
   #isAsking = false;
+  #isRollingBack = false;
 
   constructor(claims: Pick<Claims, 'open' | 'checksRemovals'>, transaction: LeaseRequest, wake: () => void) {
     this.#handle = claims.open(transaction, (notice) => this.#onNotice(notice));
@@ -139,8 +140,17 @@ export class SessionClaim {
     if (this.#wanted !== undefined) this.#ask(this.#wanted);
   }
 
+  /** Called before ROLLBACK TO SAVEPOINT is sent. `statementsEnded` reports it, because the locks are then free. */
+  willRollBack(): void {
+    this.#isRollingBack = true;
+  }
+
   /** Records that the running statements have finished. A recalled claim reports this to the arbiter. */
   statementsEnded(): void {
+    if (this.#isRollingBack) {
+      this.#isRollingBack = false;
+      this.#handle.step({ type: 'rolled-back' });
+    }
     if (this.#running.length === 0) return;
     this.#running = this.#latest = [];
     if (this.#isRecalled) this.#report();
@@ -181,7 +191,7 @@ export class SessionClaim {
     this.#running = [];
     this.#onRecall();
     this.#handle.step({ type: 'attempt-ended', awaited });
-    this.#ask(missingScopes([], this.#latest));
+    this.#ask(this.#withRemovalCheck(missingScopes([], this.#latest)));
   }
 
   hurry(): void {
@@ -197,7 +207,7 @@ export class SessionClaim {
 
   end(): void {
     // Clear the state that could lead to another call of `#handle.step`, because that call would reopen the claim.
-    this.#isRecalled = false;
+    this.#isRecalled = this.#isRollingBack = false;
     this.#wanted = this.#attempt = undefined;
     this.#contended = [];
     this.#handle.end();

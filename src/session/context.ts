@@ -312,8 +312,9 @@ export class Context implements ContextParts {
     return isInText || !onlyRows ? { from, onlyRows } : undefined;
   }
 
-  /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. */
-  savepoint(): void {
+  /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. `command` is its name or its text. */
+  savepoint(command: string): void {
+    if (/\brollback\b/i.test(command)) this.transaction.lease.claim?.willRollBack();
     this.transaction.mark('savepoints');
     this.transaction.searchPath.discard();
     this.advisoryIfUsed?.rolledBackToSavepoint();

@@ -1,3 +1,4 @@
+import { connect } from 'node:net';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { PATIENT } from '../support/cluster.ts';
@@ -7,7 +8,13 @@ import { waitFor } from '../support/wait-for.ts';
 
 const SCHEMA = `
   CREATE TABLE post (id int PRIMARY KEY, n int);
-  CREATE TABLE other (id int PRIMARY KEY);
+  CREATE TABLE other (id int PRIMARY KEY, post int);
+  CREATE FUNCTION bump() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'UPDATE post SET n = n + 1 WHERE id = 1';
+  CREATE SCHEMA tenant;
+  CREATE TABLE twin (id int PRIMARY KEY);
+  CREATE TABLE tenant.twin (id int PRIMARY KEY);
+  CREATE FUNCTION enter_tenant() RETURNS bool LANGUAGE sql AS
+    $$ SELECT set_config('search_path', 'tenant, public', true) <> '' $$;
   INSERT INTO other VALUES (1);
   CREATE FUNCTION run(command text) RETURNS int LANGUAGE plpgsql AS
     $$ BEGIN RAISE NOTICE 'running'; EXECUTE command; RETURN 1; EXCEPTION WHEN OTHERS THEN RETURN 0; END $$`;
@@ -129,6 +136,94 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
     expect(await end).toBe('22012');
     expect(await has(client, `pg_locks WHERE locktype = 'transactionid'`)).toBe(false);
     expect((await client.query('COMMIT')).command).toBe('ROLLBACK');
+  });
+
+  it('runs again when its blocker rolls back to a savepoint', async () => {
+    await holder.query(`SAVEPOINT own; ${byKey(3)}`);
+    const client = await session(1, 'BEGIN');
+    const end = endOf(client.query('UPDATE post SET n = n + 1 WHERE abs(id) = 3'));
+    await stepsBack(client);
+    await holder.query('ROLLBACK TO own');
+    expect(await end).toBe('ok');
+    await holder.query('COMMIT');
+    await client.query('COMMIT');
+    expect(await c.rows('SELECT n FROM post WHERE id = 3')).toEqual([['1']]);
+  });
+
+  it('runs again for a role without privileges on the table', async () => {
+    async function login(node: number, role: string): Promise<pg.Client> {
+      const uri = new URL(c.cluster.node(node).uri);
+      uri.username = role;
+      const client = new pg.Client({ connectionString: uri.href, options: '-c synchronous_commit=remote_apply' });
+      nodes.set(client, node);
+      await client.connect();
+      return client;
+    }
+    await holder.query('ROLLBACK');
+    await (await login(1, 'postgres')).query('CREATE ROLE guest LOGIN');
+    await holder.query(`BEGIN; ${byKey(1)}`);
+    const ends: Promise<string>[] = [];
+    for (const node of [2, 3]) {
+      const guest = await login(node, 'guest');
+      await guest.query('BEGIN');
+      ends.push(endOf(guest.query('SELECT bump()').then(() => guest.query('COMMIT'))));
+      await waitFor('the statement is blocked', () => has(guest, 'pg_locks WHERE NOT granted'));
+      await session(1, 'BEGIN', byKey(2), 'COMMIT');
+      expect(await has(guest, 'pg_locks WHERE NOT granted')).toBe(false);
+    }
+    await holder.query('COMMIT');
+    expect(await Promise.all(ends)).toEqual(['ok', 'ok']);
+    expect(await counter()).toBe(3);
+  });
+
+  it('runs again unless a cancel request arrives', async () => {
+    const [cancelled, client] = [await session(2, 'BEGIN'), await session(3, 'BEGIN')];
+    const ends: Promise<string>[] = [];
+    for (const one of [cancelled, client]) {
+      ends.push(endOf(one.query(`${VAGUE} AND n >= $1`, [0]).then(() => one.query('COMMIT'))));
+      await stepsBack(one);
+    }
+    const request = Buffer.alloc(16);
+    const { secretKey } = cancelled as unknown as { secretKey: number };
+    [16, 80877102, pidOf(cancelled), secretKey].forEach((word, i) => request.writeInt32BE(word, 4 * i));
+    connect(cancelled.port, cancelled.host).end(request);
+    expect(await ends[0]).toBe('57014');
+    await holder.query('COMMIT');
+    expect(await ends[1]).toBe('ok');
+    expect(await counter()).toBe(2);
+  });
+
+  it('runs again and waits for a removal of its key that has begun meanwhile', async () => {
+    const client = await session(2, 'BEGIN');
+    const end = endOf(client.query(`WITH done AS (${VAGUE} RETURNING id) INSERT INTO other VALUES (1, (TABLE done))`));
+    await stepsBack(client);
+    const remover = await session(3, 'BEGIN', 'DELETE FROM other WHERE id = 1');
+    await holder.query('COMMIT');
+    await waitFor('the insertion waits or has failed', () =>
+      has(
+        client,
+        `pg_stat_activity WHERE (wait_event_type = 'Lock' AND query NOT LIKE 'WITH%' OR state LIKE '%abort%')`,
+      ),
+    );
+    await remover.query('COMMIT');
+    expect(await end).toBe('ok');
+    await client.query('COMMIT');
+  });
+
+  it('runs again under its scopes after reading the search path', async () => {
+    const client = await session(2, 'BEGIN');
+    const end = endOf(client.query(`${VAGUE} AND (SELECT enter_tenant()) AND NOT EXISTS (TABLE twin)`));
+    await stepsBack(client);
+    const next = await session(2, 'BEGIN');
+    const locked = next.query('SELECT FROM post WHERE id = 1 FOR UPDATE');
+    await waitFor('the next holder is blocked', () => has(next, IN_POSTGRES));
+    await holder.query('COMMIT');
+    await locked;
+    await stepsBack(client);
+    await next.query('COMMIT');
+    expect(await end).toBe('ok');
+    await client.query('COMMIT');
+    expect(await counter()).toBe(2);
   });
 
   it.each([1, 2])('is found in a deadlock, on node %i', async (node) => {

@@ -7,7 +7,7 @@ import { routeLease, type LeaseNeed } from '../query/route.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
-import { waitFor } from '../wait.ts';
+import { waitFor, type TimeSpent } from '../wait.ts';
 
 const READ_ONLY = /\bread\s+only\b/i;
 
@@ -35,6 +35,7 @@ export function* awaitLease(
   style: Style,
   demand: Demand,
   awaitReplies?: () => Coroutine<boolean>,
+  spent?: TimeSpent,
 ): Coroutine<PgError | undefined> {
   if (context.transaction.lease.ticket?.state === 'waiting') {
     if (awaitReplies !== undefined && !(yield* awaitReplies())) return undefined;
@@ -43,7 +44,7 @@ export function* awaitLease(
   }
   const { searchPath } = context.transaction;
   for (;;) {
-    const error = yield* awaitScopes(context, style, demand, awaitReplies);
+    const error = yield* awaitScopes(context, style, demand, awaitReplies, spent);
     if (error !== undefined || !searchPath.isWanted) return error;
     if (awaitReplies !== undefined && !(yield* awaitReplies())) return undefined;
     const failure = yield* readSearchPath(context, style);

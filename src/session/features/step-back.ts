@@ -12,7 +12,7 @@ import { takeAbort } from '../commit/rollback.ts';
 import { answered, awaitOwnCancel, CANCELLED, settled, type Context, type Coroutine } from '../context.ts';
 import { failTransaction } from '../query/fail.ts';
 import { canStepBack } from '../query/repeatable.ts';
-import { awaitScopes } from './scopes.ts';
+import { awaitLease } from './lease.ts';
 
 const SAVEPOINT = 'SAVEPOINT "multimaster statement"';
 const RELEASE = `RELEASE ${SAVEPOINT}`;
@@ -92,6 +92,8 @@ class Attempts {
       if (stepBack === undefined) return yield* this.#finish(saved);
       const error = (yield* this.#inject(UNDO)) ?? (yield* this.#awaitBlockers(stepBack, beganAt));
       if (error !== undefined) return error;
+      // PostgreSQL ignores a cancel request that arrives between two of the proxy's statements.
+      if (context.activity.isCancelledSince(this.#cancelsSince)) return errorResponse(CANCELLED);
       context.hooks.count('repeated');
       this.#segment = this.#segment.next();
     }
@@ -106,13 +108,14 @@ class Attempts {
     const { style, demand, messages, portal = '' } = this.#statement;
     const cursors = context.injectFixed(style, CURSORS);
     const mayExecute = /\bexecute\b/i.test(demand.source?.text.toString('latin1') ?? '');
-    const unrepeatable = mayExecute ? context.injectFixed(style, UNREPEATABLE_PREPARED).rows : [];
+    const prepared = mayExecute ? context.injectFixed(style, UNREPEATABLE_PREPARED) : undefined;
     const segment = context.link.add(this.#segment, ...messages);
     claim.beginAttempt();
     while (!segment.done && claim.stepBack === undefined) yield;
     const { stepBack } = claim;
     const hasCursors = cursors.rows.at(0)?.[0] !== (portal === '' ? '0' : '1');
-    if (segment.hasResult || hasCursors || unrepeatable.length > 0 || context.phase.isAborted()) {
+    const isRepeatable = prepared === undefined || prepared.tag === 'SELECT 0';
+    if (segment.hasResult || hasCursors || !isRepeatable || context.phase.isAborted()) {
       claim.endAttempt();
       yield* answered(segment);
       return undefined;
@@ -139,8 +142,9 @@ class Attempts {
     if (context.activity.isCancelledSince(this.#cancelsSince)) return errorResponse(CANCELLED);
     this.#claim.steppedBack(stepBack);
     const spent = { lock_timeout: stepBack.waited, statement_timeout: performance.now() - beganAt };
-    const error = yield* awaitScopes(context, style, demand, undefined, spent);
+    const error = yield* awaitLease(context, style, demand, undefined, spent);
     if (error !== undefined) return errorResponse(error);
+    context.transaction.searchPath.willRun();
     if (portal === undefined || context.phase.isAborted()) return takeAbort(context);
     const bind = bindAgain(portal, context.backend.statements.bindMessageOf(portal));
     return yield* this.#errorOf([context.link.add(new InjectedSegment(), bind)]);

@@ -75,10 +75,8 @@ export class BatchExecutor {
   *execute(prepared: Prepared, bytes: Buffer, start: number, end: number, isNewPortal: boolean): Coroutine {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
-    yield* this.ensureBlockAndLease(
-      prepared,
-      this.#context.backend.statements.demandOf(readExecute(bytes, start, end)),
-    );
+    const demand = this.#context.backend.statements.demandOf(readExecute(bytes, start, end));
+    yield* this.ensureBlockAndLease(prepared, demand);
     if (this.#sender.failed) return;
     const cancelled = yield* sequencesFor(this.#context, prepared.targets ?? NO_TARGETS);
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
@@ -128,7 +126,7 @@ export class BatchExecutor {
         return yield* this.#setReadOnly(kind);
       case 'write':
         if (concernsSession(kind)) yield* recordSessionEffects(this.#context, kind, textOf(prepared).bytes);
-        if (isNewPortal && isContended(this.#context, prepared) && this.#context.commits.refusal() === undefined)
+        if (isNewPortal && isContended(this.#context, demand) && this.#context.commits.refusal() === undefined)
           return yield* this.#contended(bytes.subarray(start, end));
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
         return yield* this.#block.locking(false, this.#write(kind, forward));
@@ -138,7 +136,7 @@ export class BatchExecutor {
         break;
       case 'savepoint':
         if (this.#block.state === 'implicit') return yield* this.#block.refuse(onlyInBlock(kind.command));
-        this.#context.savepoint();
+        this.#context.savepoint(kind.command);
         break;
       case 'read':
         if (!mayLockUnseen(this.#context, prepared)) break;

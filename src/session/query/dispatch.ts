@@ -354,7 +354,7 @@ export class Dispatcher {
         this.#begin(route.kind);
         return 'passed';
       case 'savepoint':
-        context.savepoint();
+        context.savepoint(this.#sql.toString('latin1'));
         this.#passQuery({});
         return 'passed';
       case 'commit':
@@ -543,7 +543,7 @@ export class Dispatcher {
         if (prepared.setsReads) context.reads.expectChange();
         else if (prepared.kind.type === 'savepoint') {
           context.reads.expectTransactionControl();
-          context.savepoint();
+          context.savepoint(prepared.kind.command);
         }
         break;
       }

@@ -234,7 +234,7 @@ export class Script {
           this.#fail(onlyInBlock(kind.command));
           return;
         }
-        this.#context.savepoint();
+        this.#context.savepoint(kind.command);
         return yield* this.#plain(part);
       case 'lock':
         return yield* this.#lock(part, kind.locks);

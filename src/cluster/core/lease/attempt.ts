@@ -6,6 +6,8 @@ import { isGid } from './long-transactions.ts';
 
 /** Limits the size of a claim, because a statement waits directly for every waiter ahead of it in a lock queue. */
 const MAX_DIRECT = 4;
+/** Limits the memory of a long attempt. A rollback matters only until the next poll shows its effect. */
+const MAX_ROLLBACKS = 1000;
 
 /** The result of one poll for this node's lock waits. */
 export interface LockWaits {
@@ -17,6 +19,8 @@ export interface LockWaits {
 /** One execution of a local statement under a savepoint. Tracks the transactions that block the statement. */
 export class Attempt {
   readonly scopes: readonly Scope[];
+  /** The latest local transactions that have rolled back to a savepoint during the attempt. */
+  readonly #rolledBack = new Set<Gid>();
   readonly #gid: Gid;
   readonly #serial: number;
   readonly #beganAt: number;
@@ -46,6 +50,16 @@ export class Attempt {
   /** Whether the statement has run for so long that it may be blocked. */
   isSlow(now: number, lease: LeaseSettings): boolean {
     return now - this.#beganAt >= LEASE_TIMES.slowAttemptAfter(lease);
+  }
+
+  /** The transactions that a poll may list as blockers although they have released their locks. */
+  get rolledBack(): Iterable<Gid> {
+    return this.#rolledBack;
+  }
+
+  onRollbackOf(gid: Gid): void {
+    const [oldest] = this.#rolledBack.add(gid);
+    if (this.#rolledBack.size > MAX_ROLLBACKS) this.#rolledBack.delete(oldest);
   }
 
   /** Records the statement's blockers. Returns true if one of them is unlikely to end soon. */

@@ -257,7 +257,8 @@ export class ClaimTable {
   /**
    * Whether a round may skip a request's remaining conflicts after this one has had the verdict `early`. That verdict
    * rules out a grant, recalls and stand-ins, and a request with SKIP LOCKED is never refused. The remaining verdicts
-   * are thus needed only for `stuckAt` and the list of blockers, which are updated whenever that list is due.
+   * are thus needed only for `stuckAt`, orders to step back and the list of blockers, which can all wait until that
+   * list is due.
    */
   #mayStopAt(conflict: Conflict, { wanted, blockersReportedAt }: Request, now: number): boolean {
     if (now - blockersReportedAt >= LEASE_TIMES.blockersInterval(this.#settings)) return false;

@@ -74,7 +74,8 @@ export class NodeClaims {
   onStep(transaction: LeaseRequest, step: ClaimStep, now: number): void {
     const { gid } = transaction;
     if (step.type === 'ask' && !this.#own.has(gid)) this.#own.set(gid, new OwnClaim(transaction, this.#claimView, now));
-    this.#own.get(gid)?.onStep(step, now);
+    if (step.type === 'rolled-back') for (const own of this.#own.values()) own.onRollbackOf(gid);
+    else this.#own.get(gid)?.onStep(step, now);
   }
 
   end(gid: Gid, now: number): void {

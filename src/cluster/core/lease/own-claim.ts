@@ -137,7 +137,7 @@ export class OwnClaim {
     this.#view.emit({ type: 'claim-notice', gid: this.claim.gid, notice });
   }
 
-  onStep(step: ClaimStep, now: number): void {
+  onStep(step: Exclude<ClaimStep, { type: 'rolled-back' }>, now: number): void {
     switch (step.type) {
       case 'ask':
         this.times.asked = now;
@@ -154,16 +154,27 @@ export class OwnClaim {
         this.#attempt = new Attempt(this.claim.gid, step, now);
         return;
       case 'attempt-ended':
-        this.#endAttempt();
-        if (step.awaited === undefined) return;
-        this.#phase = { name: 'recalled' };
-        return this.#change({ awaited: step.awaited });
+        return step.awaited === undefined ? this.#endAttempt() : this.#onSteppedBack(step.awaited);
       case 'running':
         // Ignore a report that was sent before the latest grant arrived, because it omits the statement just granted.
         if (step.granted !== this.#granted || this.#phase.name === 'committing') return;
         if (this.#sharing.name === 'current') this.#sharing = { ...this.#sharing, name: 'outdated' };
         return this.#change({ running: step.scopes, standIns: 'none' });
     }
+  }
+
+  #onSteppedBack(awaited: readonly Gid[]): void {
+    const rolledBack = this.#attempt?.rolledBack ?? [];
+    this.#endAttempt();
+    this.#phase = { name: 'recalled' };
+    this.#change({ awaited });
+    for (const gid of rolledBack) this.onRollbackOf(gid);
+  }
+
+  /** Stops waiting for the end of a local transaction that may have released the wanted lock. */
+  onRollbackOf(gid: Gid): void {
+    this.#attempt?.onRollbackOf(gid);
+    if (this.claim.awaited?.includes(gid) === true) this.#change({ awaited: undefined });
   }
 
   #endRequest(): void {
