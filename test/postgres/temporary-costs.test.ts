@@ -222,8 +222,8 @@ describe('the cost of temporary tables', () => {
       await run('BEGIN', ...statements, 'ROLLBACK');
       for (const sql of ['BEGIN', ...statements, 'ROLLBACK']) await client.query(extended(sql));
       expect(await hasStandIn()).toBe(false);
-      // Dynamic SQL does ask for the whole database, which gives the other node's transaction a stand-in.
-      await run('BEGIN', `DO 'BEGIN EXECUTE $$SELECT$$; END'`, 'ROLLBACK');
+      // A computed text does ask for the whole database, which gives the other node's transaction a stand-in.
+      await run('BEGIN', `DO 'BEGIN EXECUTE lower($$SELECT$$); END'`, 'ROLLBACK');
       expect(await hasStandIn()).toBe(true);
     } finally {
       await other.end();
