@@ -51,22 +51,30 @@ async function run(config: Config, options: Options, print: Print): Promise<void
   // Always begin with a dry run, so that a refusal leaves the service running.
   const plan = await adoptLocked(config, lostLog, true);
   await refuseToBreakQuorum(config, options, await isProxyRunning(config));
-  if (dryRun) return print(plan.join('\n'));
+  if (dryRun) {
+    print(plan.join('\n'));
+    return;
+  }
   if (start) await stopService(config);
   if (await isProxyRunning(config))
     throw new Error(
       `the proxy is running, as port ${config.peerListen.port} is in use: stop it first, or use sudo and --start`,
     );
   for (const line of await adopt(config, lostLog)) print(line);
-  if (lostLog && (await hasLostOnlyLog(config)))
-    return print(`no other node has the decision log: begin a new one with "${commandText('force-quorum')}"`);
+  if (lostLog && (await hasLostOnlyLog(config))) {
+    print(`no other node has the decision log: begin a new one with "${commandText('force-quorum')}"`);
+    return;
+  }
   const awaitsVoters = lostLog && !hasVotingRight(config) && (await lacksVoters(config));
   if (awaitsVoters)
     print(
       `node ${config.node} votes again when ${majorityOf(config)} other voters have admitted it, and fewer are ` +
         'running: start them, or see docs/how-to/lost-majority.md',
     );
-  if (!start) return print('start the proxy now');
+  if (!start) {
+    print('start the proxy now');
+    return;
+  }
   if (awaitsVoters || isWitness(config)) return controlService({ action: 'start' });
   await startProxy(config, print, (status) => {
     // A second accident, such as a refused log, would otherwise keep this command waiting forever.

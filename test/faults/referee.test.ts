@@ -161,7 +161,9 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
       await reloadCommand((line) => lines.push(line)).parseAsync(['--config', config], { from: 'user' });
     }
     expect(lines.at(-1)).toBe('Nothing is left to do.');
-    await without(2, async (survivor) => void (await goesOn(survivor)));
+    await without(2, async (survivor) => {
+      await goesOn(survivor);
+    });
   });
 
   it('decides which half goes on when the nodes cannot reach each other', { timeout: 300_000 }, async () => {

@@ -253,7 +253,9 @@ describe('pgmm verify', () => {
   }
 
   it('finds a table that one node drops meanwhile', async () => {
-    const { differences } = await runWith(async () => void (await b.query('DROP TABLE IF EXISTS empty')));
+    const { differences } = await runWith(async () => {
+      await b.query('DROP TABLE IF EXISTS empty');
+    });
     expect(differences).toMatchObject([{ kind: 'schema', object: 'table public.empty' }]);
   });
 

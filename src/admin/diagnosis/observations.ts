@@ -27,7 +27,7 @@ export interface DiskSpace {
   readonly size: number;
 }
 
-export interface Usage {
+interface Usage {
   readonly used: number;
   readonly limit: number;
 }

@@ -44,7 +44,10 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
     const status = await tryAskOwnStatus(config);
     wasRequested ||= isRequested;
     const last = isRequested ? undefined : obstacle?.(status);
-    if (last !== undefined) return print(last);
+    if (last !== undefined) {
+      print(last);
+      return;
+    }
     if (!isRequested && status?.reclone === null) {
       if (wasRequested) await startAfterCopy(config);
       wasRequested = false;

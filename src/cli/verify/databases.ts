@@ -8,7 +8,11 @@ export async function withConfiguredDatabases(all: Targets): Promise<Targets> {
   const answers = await Promise.allSettled(
     all.targets.map(async ({ proxy }) => {
       const service = await proxy?.();
-      return (await service?.call('setting', null).finally(() => service.close())) as string[] | null | undefined;
+      try {
+        return (await service?.call('setting', null)) as string[] | null | undefined;
+      } finally {
+        await service?.close();
+      }
     }),
   );
   const databases = new Set(answers.flatMap((one) => (one.status === 'fulfilled' ? (one.value ?? []) : [])));

@@ -298,6 +298,7 @@ export class NodeCore {
       case 'block-answer':
       case 'want-digests':
       case 'digests':
+      case 'secrets':
       case 'report':
         throw new Error(`"${message.t}" is not for the node core`);
     }

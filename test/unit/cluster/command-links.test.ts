@@ -46,7 +46,12 @@ async function start(tls?: LinkTlsOptions, version = COMMANDS_SINCE) {
   for (const self of [one, two]) {
     const links = new PeerLinks({
       ...nodes[self - 1],
-      ...{ onMessage: ignore, onBulk: ignore, onUp: ignore, onDown: ignore, onStopped: ignore, onWentBack: ignore },
+      onMessage: ignore,
+      onBulk: ignore,
+      onUp: ignore,
+      onDown: ignore,
+      onStopped: ignore,
+      onWentBack: ignore,
       self,
       tls,
       version: () => version,

@@ -52,7 +52,14 @@ async function start(
     log,
   });
   const links = new PeerLinks({
-    ...{ self, cluster, peers, log, onBulk: ignore, onUp: ignore, onDown: ignore, onStopped: ignore },
+    self,
+    cluster,
+    peers,
+    log,
+    onBulk: ignore,
+    onUp: ignore,
+    onDown: ignore,
+    onStopped: ignore,
     supersedes: ['former'],
     secrets: change.links,
     listen: peers.get(self)!,
