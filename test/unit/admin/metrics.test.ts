@@ -40,6 +40,7 @@ describe('metrics', () => {
         'pgmm_lease_held',
         'pgmm_lease_wait_seconds',
         'pgmm_lease_waiting',
+        'pgmm_lease_wide_scopes_total',
         'pgmm_log_index',
       ],
       ...[
