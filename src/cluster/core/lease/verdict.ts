@@ -104,6 +104,8 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
   // transactions would conflict at commit.
   const race = overlapOfAll(wanted, running);
   if (!isCycle && idle < patienceWithStatement(race, conflict, circumstances)) return 'wait';
+  // Stand-ins would keep a blocked statement from stepping back, which it may have to do after a lookup of other keys.
+  if (mustStepBack(holder.claim, conflict, { ...circumstances, requester: { canStepBack: true } })) return 'wait';
   if (stage === 'reported')
     return isCycle || now - holder.changedAt >= LEASE_TIMES.clientPause(circumstances) ? 'share' : 'wait';
 
