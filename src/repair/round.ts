@@ -14,6 +14,23 @@ FROM (SELECT DISTINCT multimaster.repair_tables(n) COLLATE "C" FROM unnest($1::t
  * had committed up to that position, or lists it as running.
  */
 const POSITION = 'SELECT pg_current_wal_insert_lsn()::text AS lsn, pg_current_xact_id()';
+/**
+ * Waits for the commits that are in the WAL, but stay invisible until a synchronous standby confirms them. The list of
+ * running transactions does not suffice, because a table's alarm has only the XID of its last bypass.
+ */
+const AWAIT_STANDBY = `DO $$
+DECLARE
+  waiting integer;
+BEGIN
+  FOR attempt IN 1..100 LOOP
+    SELECT pid INTO waiting FROM pg_stat_activity
+    WHERE datname = current_database() AND wait_event = 'SyncRep' AND coalesce(query_start < now(), true);
+    IF NOT FOUND THEN RETURN; END IF;
+    PERFORM pg_sleep(0.05), pg_stat_clear_snapshot();
+  END LOOP;
+  RAISE object_in_use USING MESSAGE = format(
+    'process %s is waiting for a synchronous standby: run the command again when it has committed', waiting);
+END $$`;
 const RUNNING = 'SELECT x::xid::text AS xid FROM pg_snapshot_xip(pg_current_snapshot()) x';
 
 /** One comparison on this node: its snapshot, its tables, and the differences that the command has found in them. */
@@ -37,7 +54,9 @@ export class Round {
   /** Must be called before the snapshot is taken. */
   static async begin(client: ControlClient): Promise<Round> {
     await client.ask(`SET client_connection_check_interval = '1s'`);
-    return new Round(client, (await client.ask<{ lsn: string }>(POSITION)).rows[0].lsn);
+    const [{ lsn }] = (await client.ask<{ lsn: string }>(POSITION)).rows;
+    await client.ask(AWAIT_STANDBY);
+    return new Round(client, lsn);
   }
 
   /** Imports a snapshot, and describes the named tables in it. Null stands for all tables. */
