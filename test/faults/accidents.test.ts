@@ -66,6 +66,12 @@ describe.runIf(has('postgresql-15', 'curl', 'mount namespaces (root)'))('the adv
 
   async function expectEqualMembers(): Promise<void> {
     await writers.advance();
+    for (const node of nodes) {
+      if ((await askStatus(node.machine.admin)).bypasses.unseen.length === 0) continue;
+      await follow(node, `Node ${nodes.indexOf(node) + 1} cannot rule out`);
+      const { isOk, output } = await node.shell('sudo pgmm repair --all-tables --database postgres --from 1');
+      expect(isOk, output).toBe(true);
+    }
     for (const { machine, dataDir } of nodes) {
       const findings = async (): Promise<unknown> => findingsOf(await askStatus(machine.admin));
       await expect.poll(findings, { timeout: 30_000, interval: 200 }).toEqual([]);

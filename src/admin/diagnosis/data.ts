@@ -27,6 +27,21 @@ export function diagnoseBypasses(status: ClusterStatus): Finding[] {
   ];
 }
 
+export function diagnoseUnscannedWal(status: ClusterStatus): Finding[] {
+  const { node, bypasses } = status;
+  if (bypasses.unseen.length === 0) return [];
+  return [
+    finding(
+      'possibly-bypassed',
+      [node],
+      `Node ${node} cannot rule out that writes bypassed its proxy`,
+      'It lost WAL or its record of such writes, and takes no part in automatic copies. Compare the nodes. If they ' +
+        'are equal, "pgmm repair --all-tables" in each database changes no row and clears this alarm.',
+      [runHere(status, 'verify')],
+    ),
+  ];
+}
+
 export function diagnoseDifferences(status: ClusterStatus): Finding[] {
   const differences = status.comparison?.differences ?? [];
   if (differences.length === 0) return [];

@@ -7,6 +7,7 @@ import {
   diagnoseDrift,
   diagnoseInDoubt,
   diagnoseSecretChange,
+  diagnoseUnscannedWal,
   diagnoseVersions,
 } from './data.ts';
 import { isWitness, runHere, type ProxyDown } from './facts.ts';
@@ -57,6 +58,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...diagnoseVersions(facts),
     ...diagnoseSecretChange(facts),
     ...diagnoseMembers(facts, peers),
+    ...diagnoseUnscannedWal(facts),
   ];
 }
 

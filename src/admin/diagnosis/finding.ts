@@ -1,7 +1,7 @@
 /**
  * - `critical`: writes are refused or data is at risk, and an operator has to act.
  * - `warning`: an operator should act, but not necessarily on this node or at once.
- * - `notice`: the state is intended, or normally ends by itself.
+ * - `notice`: the state is intended, normally ends by itself, or is not known to do harm.
  */
 type Severity = 'critical' | 'warning' | 'notice';
 
@@ -44,6 +44,7 @@ export const SEVERITIES = {
   'clock-skew': 'warning',
   'servers-differ': 'warning',
   'old-proxy': 'warning',
+  'possibly-bypassed': 'notice',
   'secret-change': 'notice',
   starting: 'notice',
   'awaiting-voters': 'notice',
