@@ -64,6 +64,10 @@ const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported u
   hint: 'Upgrade the proxies of all nodes, or run the statement without CONCURRENTLY.',
 });
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
+const NOT_CANCELLED = new PgError('01000', 'could not cancel the statement on all nodes', {
+  severity: 'WARNING',
+  hint: 'Cancel it again when this node accepts writes.',
+});
 const TIMED_OUT: JobFailure = { sqlstate: '57014', message: 'canceling statement due to statement timeout' };
 
 /**
@@ -249,6 +253,7 @@ export class JobCenter implements ClusterJobs {
       this.#queue(database).poll();
     } catch (error) {
       this.#options.log.warn({ err: error, database }, 'could not cancel a job');
+      waiting.wait.notice(NOT_CANCELLED);
     }
   }
 

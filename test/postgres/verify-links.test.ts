@@ -80,6 +80,14 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
     expect(report).toMatchObject({ same: true, databases: [{ name: c.cluster.database }] });
   });
 
+  it('says so if no proxy can replace the default databases', async () => {
+    const notesOf = async (targets: typeof links.targets) =>
+      (await verify({ ...links, targets, hasDefaultDatabases: true })).notes.join();
+    expect(await notesOf(links.targets)).not.toContain('no proxy has reported');
+    const direct = targetsOfConfig(file).targets.map((one) => ({ ...one, proxy: undefined }));
+    expect(await notesOf(direct)).toContain('no proxy has reported');
+  });
+
   it('accepts only its own operations and tables', async () => {
     const service = await links.targets[1].proxy!();
     await service.call('connect', c.cluster.database);

@@ -48,6 +48,10 @@ export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyRep
   pass.progress?.('connecting to the nodes');
   const all = await withConfiguredDatabases(given);
   const { targets, differences, notes } = await findRoutes(all);
+  if (all.hasDefaultDatabases === true)
+    notes.push(
+      'no proxy has reported the setting "databases", so some replicated databases may not have been compared',
+    );
   const { common: databases, differences: missing } =
     targets.length < Math.min(2, all.targets.length)
       ? { common: [], differences: [] }

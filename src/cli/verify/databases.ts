@@ -16,7 +16,7 @@ export async function withConfiguredDatabases(all: Targets): Promise<Targets> {
     }),
   );
   const databases = new Set(answers.flatMap((one) => (one.status === 'fulfilled' ? (one.value ?? []) : [])));
-  return databases.size === 0 ? all : { ...all, databases: [...databases] };
+  return databases.size === 0 ? all : { ...all, databases: [...databases], hasDefaultDatabases: false };
 }
 
 /** Returns the replicated databases that exist on all nodes. Reports a difference if any node lacks a database. */
