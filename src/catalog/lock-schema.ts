@@ -1,6 +1,6 @@
 import { caselessName, FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
 import type { Column, GeneralSchema, Key, Relation, Routine, Trigger, Uses, ValueKind } from '../sql/scopes/schema.ts';
-import { UNREPEATABLE } from '../sql/unrepeatable.ts';
+import { comparesXmin, UNREPEATABLE } from '../sql/unrepeatable.ts';
 import type { Expression } from './model/expression.ts';
 import type { Definitions, FunctionDefinition } from './model/objects.ts';
 import { FIRST_USER_OID } from './model/query.ts';
@@ -195,7 +195,8 @@ export class LockSchemaBuilder {
     const isUnrepeatable =
       schema !== 'pg_catalog' && (routine.language.endsWith('u') || UNREPEATABLE.test(routine.source));
     const searchPath = setting('search_path');
-    const head = { oid, schema, name, takesRow, parameters, searchPath, runsAs, isUnrepeatable } as const;
+    const repetition = { isUnrepeatable, comparesXmin: isUnrepeatable && comparesXmin(routine.source) };
+    const head = { oid, schema, name, takesRow, parameters, searchPath, runsAs, ...repetition } as const;
     const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
     if (body.length > MAX_PARSED) return { ...head, language: '', body: '' };
     const language = routine.support.length > 0 ? 'sql' : routine.language;

@@ -162,6 +162,11 @@ export class SessionClaim {
     return this.#latest.some((scope) => scope.mode !== 'use' && this.#contended.some((one) => covers(one, scope)));
   }
 
+  /** Whether any statement has run under the proxy's savepoint. */
+  get hasUsedSavepoint(): boolean {
+    return this.#attempts > 0;
+  }
+
   /** Set once the running attempt should step back. */
   get stepBack(): StepBack | undefined {
     return this.#attempt?.stepBack;

@@ -12,8 +12,6 @@ import { SequenceFetch } from './features/sequence-state.ts';
 
 /** Facts that stay true until the transaction ends, even after ROLLBACK TO SAVEPOINT. */
 type Mark =
-  /** BEGIN or SET TRANSACTION has specified READ ONLY. */
-  | 'read only'
   /** The transaction has run SET TRANSACTION SNAPSHOT, so the age of its snapshot is unknown. */
   | 'imported snapshot'
   /** The transaction may have savepoints. */
@@ -62,6 +60,8 @@ export class Transaction {
   readonly sequenceFetch = new SequenceFetch();
   readonly fastPath = new FastPath();
   readonly searchPath = new CachedSearchPath();
+  /** The access mode that BEGIN or SET has specified. If in doubt, it is 'read write'. */
+  accessMode: 'read only' | 'read write' | undefined;
   #marks: Set<Mark> | undefined;
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;
@@ -117,7 +117,7 @@ export class Transaction {
       this.lease.isUsed ||
       this.searchPath.isCached ||
       this.isMarked('gid revealed') ||
-      this.isMarked('read only')
+      this.accessMode !== undefined
     );
   }
 

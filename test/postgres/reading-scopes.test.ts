@@ -139,6 +139,11 @@ describe.each(BOTH_VERSIONS)('the scopes of fills and dynamic reads, on $name', 
       ...['rewound', 'standard()', 'defaulted()', 'long()', 'versions()'].map((from) => `SELECT bump(1) FROM ${from}`),
     ];
     expect([...repeatable, ...others].filter((sql) => mayRepeat(changed, sql))).toEqual(repeatable);
+
+    await client.query(`CREATE FUNCTION own_rows() RETURNS SETOF t LANGUAGE sql AS
+      'SELECT * FROM public.t WHERE xmin = pg_current_xact_id()::xid'`);
+    expect(mayRepeat(await analyze(), repeatable[0])).toBe(false);
+    await client.query('DROP FUNCTION own_rows');
   });
 
   it('includes the locks of event triggers, and of views that an unknown name may mean', async () => {

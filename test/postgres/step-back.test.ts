@@ -226,6 +226,16 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
     expect(await counter()).toBe(2);
   });
 
+  it('does not commit after its savepoint has hidden a row from a comparison of xmin', async () => {
+    const own = 'SELECT id FROM post WHERE xmin = pg_current_xact_id()::xid';
+    const third = 'UPDATE post SET n = n + 1 WHERE abs(id) = 3';
+    const client = await session(2, 'BEGIN', third, own);
+    expect(await endOf(client.query('COMMIT'))).toBe('40001');
+    for (const sql of ['BEGIN', third]) await client.query(sql);
+    expect((await client.query(own)).rows).toEqual([{ id: 3 }]);
+    await client.query('COMMIT');
+  });
+
   it.each([1, 2])('is found in a deadlock, on node %i', async (node) => {
     const client = await session(node, 'BEGIN', 'DELETE FROM other');
     const end = endOf(client.query(VAGUE));
@@ -235,6 +245,7 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
 
   it.each([
     ['beside an open cursor', ['DECLARE c CURSOR FOR SELECT 1'], VAGUE],
+    ['after setseed()', ['SELECT setseed(0.5)'], `${VAGUE} AND random() < 2`],
     ['with a routine that reads lastval()', [], `${VAGUE} AND last_id(false) IS NULL`],
   ])('is not repeated %s, and is passed by statements that step back', async (_name, before, sql) => {
     await c.on(

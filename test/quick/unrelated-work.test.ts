@@ -18,7 +18,7 @@ describe('work that locks no rows', () => {
     );
     [holder, other] = [await c.connect(1), await c.connect(2)];
   });
-  afterEach(() => Promise.all([holder, other].map((client) => client.query('ROLLBACK'))));
+  afterEach(() => Promise.all([holder, other].map((client) => client.query('ROLLBACK; RESET ALL'))));
   afterAll(async () => {
     await Promise.all([holder.end(), other.end()]);
     await c.expectSame().finally(() => c.stop());
@@ -64,6 +64,17 @@ describe('work that locks no rows', () => {
         await expect(begin(other, lock)).rejects.toMatchObject({ code: '55P03' });
       },
     );
+
+    it.each([
+      ['BEGIN READ ONLY', 'SET TRANSACTION READ WRITE'],
+      ['BEGIN READ ONLY', 'SET transaction_read_only = off'],
+      ['SET default_transaction_read_only = on', 'BEGIN READ WRITE'],
+      ['BEGIN', 'SAVEPOINT s', 'SET TRANSACTION READ ONLY', 'ROLLBACK TO s'],
+    ])('a row lock applies on all nodes when READ ONLY has ended: %s; %s', async (...statements) => {
+      const lock = 'SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT';
+      for (const query of [...statements, lock].map((text) => ({ text, queryMode }))) await holder.query(query);
+      await expect(begin(other, lock)).rejects.toMatchObject({ code: '55P03' });
+    });
 
     it('a write after CREATE TABLE AS locks its row on all nodes', async () => {
       await begin(holder, 'CREATE TABLE copied AS TABLE t', 'UPDATE t SET n = n + 1 WHERE id = 2');

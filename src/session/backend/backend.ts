@@ -1,3 +1,4 @@
+import { AttemptTraces } from './attempt-traces.ts';
 import type { BackendSocket, CancelKey } from './backend-socket.ts';
 import type { InjectedSegment } from './segments.ts';
 import { Statements } from './statements.ts';
@@ -56,6 +57,7 @@ export class Backend<Socket extends BackendControl = BackendControl> {
    * a prepared statement, which can run again without its text being sent.
    */
   usesLocalTimeouts = false;
+  readonly attemptTraces = new AttemptTraces();
   /** Set if the client has ever run or prepared a statement that declares a cursor WITH HOLD. */
   holdsCursors: HoldableCursors | undefined;
   /** True if LISTEN or UNLISTEN was ever run. */

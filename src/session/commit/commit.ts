@@ -169,6 +169,8 @@ const WITH_HOLDABLE_CURSOR = refused(
 /** Returns the reason, if any, why a transaction that wrote must not commit. */
 function writeRefusal(context: Context, written: Written): PgError | undefined {
   if (written.hasHoldableCursor) return WITH_HOLDABLE_CURSOR;
+  const { refusal } = context.backend.attemptTraces;
+  if (refusal !== undefined && context.transaction.lease.claim?.hasUsedSavepoint === true) return refusal;
   return (written.isSerializable ? admitSerializable(context) : undefined) ?? refuseWrite(context);
 }
 

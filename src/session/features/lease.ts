@@ -3,23 +3,29 @@ import type { Demand } from '../backend/statements.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { Words } from '../../sql/words.ts';
 import type { Context, Coroutine } from '../context.ts';
-import { routeLease, type LeaseNeed } from '../query/route.ts';
+import { isReadOnly, routeLease, type LeaseNeed } from '../query/route.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
 import { waitFor, type TimeSpent } from '../wait.ts';
 
-const READ_ONLY = /\bread\s+only\b/i;
+const ACCESS_MODE = /only|write/i;
 
-/** Records whether a BEGIN or SET TRANSACTION specifies READ ONLY. */
-export function recordReadOnly({ transaction, link }: Context, sql: string): void {
-  if (!READ_ONLY.test(sql)) return;
+/** Whether the next statement may be a SET TRANSACTION READ WRITE, which is not classified as a setting. */
+export const mayEndReadOnly = (context: Context): boolean => isReadOnly(context) && !context.transaction.hasRun;
+
+/** Records the access mode, if any, that a BEGIN or SET gives the transaction. */
+export function recordAccessMode({ transaction, link }: Context, sql: string): void {
+  if (!ACCESS_MODE.test(sql)) return;
   // The match may be inside a string or a comment, or be overridden by a later READ WRITE.
   const words = new Words(Buffer.from(sql, 'latin1'), 0, sql.length, link.standardStrings);
-  let isReadOnly = false;
-  for (let followsRead = false; words.next(); followsRead = words.is('read'))
-    if (followsRead && (words.is('only') || words.is('write'))) isReadOnly = words.is('only');
-  if (isReadOnly) transaction.mark('read only');
+  for (let followsRead = false; words.next(); followsRead = words.is('read')) {
+    // The end of a subtransaction restores the previous mode.
+    if (followsRead && words.is('only'))
+      transaction.accessMode = transaction.isMarked('savepoints') ? transaction.accessMode : 'read only';
+    else if ((followsRead && words.is('write')) || words.is('transaction_read_only'))
+      transaction.accessMode = 'read write';
+  }
 }
 
 /**

@@ -34,7 +34,7 @@ export function countsAsWrite(context: Context, { statements, showsData }: NextR
   if (canRead) return false;
   if (context.hasWritten) return true;
   if (link.clientReadOnly) return false;
-  if (link.status === 'T') return !transaction.isMarked('read only');
+  if (link.status === 'T') return transaction.accessMode !== 'read only';
   const begin = statements.find((kind) => kind.type === 'begin');
   if (begin !== undefined) return !begin.unchanged.includes('READ ONLY');
   return statements.some(({ type }) => type === 'write' || type === 'locking' || type === 'finish-prepared');

@@ -39,7 +39,7 @@ import {
   mayTakeHiddenLocks,
   routeLease,
 } from './route.ts';
-import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
+import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease.ts';
 import { checkOptimistic } from '../features/removed-keys.ts';
 import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
@@ -261,7 +261,7 @@ export class BatchExecutor {
       const error = yield* leaseForSerializable(context);
       if (error !== undefined) return yield* this.#block.refuse(error);
     }
-    recordReadOnly(context, kind.unchanged);
+    recordAccessMode(context, kind.unchanged);
     const segment = this.#sender.open();
     if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
     forward();

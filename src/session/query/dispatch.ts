@@ -37,7 +37,7 @@ import { isRepeatable, mayRepeat } from './repeatable.ts';
 import { routeExecute, routeFunctionCall, routeLease, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
-import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
+import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
 import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
@@ -245,9 +245,10 @@ export class Dispatcher {
   #query(): Dispatched {
     const context = this.#context;
     const { bytes, start, end, taken } = context.stream;
-    const forDump = context.transaction.isMarked('read only')
-      ? sequenceDumpQuery(bytes.subarray(start + 5, end - 1))
-      : undefined;
+    const forDump =
+      context.transaction.accessMode === 'read only'
+        ? sequenceDumpQuery(bytes.subarray(start + 5, end - 1))
+        : undefined;
     if (forDump !== undefined) {
       context.stream.unshift(queryMessage(forDump));
       return 'passed';
@@ -420,7 +421,7 @@ export class Dispatcher {
     const segment = new PassSegment(false);
     segment.closed = true;
     segment.control = true;
-    recordReadOnly(context, unchanged);
+    recordAccessMode(context, unchanged);
     context.link.add(segment, queryMessage(context.link.clientReadOnly ? unchanged : readWrite));
   }
 

@@ -4,19 +4,23 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
-import { recordReadOnly } from '../features/lease.ts';
+import { mayEndReadOnly, recordAccessMode } from '../features/lease.ts';
 import { setsLocalTimeout } from '../features/local-timeouts.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
+const MAX_SET_BYTES = 4096;
 
 /**
- * Records the properties of a Query's or Parse's text that matter at commit: exported snapshots, local timeouts and
- * cursors WITH HOLD.
+ * Records the properties of a Query's or Parse's text that matter to later statements or at commit, such as exported
+ * snapshots, local timeouts and cursors WITH HOLD.
  */
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
     context.transaction.mark('unpreparable');
   context.backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
+  if (context.link.status === 'T' && mayEndReadOnly(context))
+    recordAccessMode(context, bytes.toString('latin1', start, Math.min(end, start + MAX_SET_BYTES)));
+  context.backend.attemptTraces.recordText(bytes, start, end);
   context.backend.recordCursors(query.holdsCursor);
 }
 
@@ -63,7 +67,7 @@ export function recordInBlock(context: Context, query: Classified): void {
     start + 5,
     end - 1,
   );
-  if (sets) recordReadOnly(context, bytes.toString('latin1', start + 5, end - 1));
+  if (sets) recordAccessMode(context, bytes.toString('latin1', start + 5, end - 1));
   context.willRun(mayLock(query), sets, words);
 }
 

@@ -52,7 +52,7 @@ export function canStepBack(context: Context, { kind, source }: Demand): boolean
   const { lease, schema } = context.transaction;
   if (source === undefined || !isPlainWrite(kind) || context.statementRetries === 0) return false;
   if (lease.ticket !== undefined || schema.any || context.gate !== undefined) return false;
-  if (context.classifier.firesAdvisoryLocks) return false;
+  if (context.classifier.firesAdvisoryLocks || context.backend.attemptTraces.areDetectable) return false;
   if (mayTakeHiddenLocks(context) && lease.claim?.runsUnbounded === true) return false;
   const { text } = source;
   if (!isRepeatable(context, text, 0, text.length)) return false;

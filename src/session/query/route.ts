@@ -196,9 +196,13 @@ export function routeLease(
     : 'nothing';
 }
 
-function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): boolean {
+/** Whether the transaction is READ ONLY, by its own access mode or the session's default. */
+export const isReadOnly = ({ transaction: { accessMode }, link }: Context): boolean =>
+  accessMode === undefined ? link.clientReadOnly : accessMode === 'read only';
+
+function mayWrite(context: Context, { kind, locks }: Demand): boolean {
   if (kind.type === 'write' && kind.certain) return kind.temporary === undefined;
-  if (transaction.isMarked('read only') || link.clientReadOnly) return false;
+  if (isReadOnly(context)) return false;
   if (kind.type === 'write') return kind.temporary === undefined && kind.listens === undefined;
   return kind.type === 'locking' || (locks && takesSnapshot(kind) && !isSetting(kind) && kind.type !== 'lock');
 }
@@ -208,9 +212,9 @@ function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): bool
  * Without the wait, the transaction could read a table just before the migration locks it on another node. It would
  * then be unable to write to that table.
  */
-function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
-  if (commits.lease.migrations?.databases.includes(database) !== true) return false;
-  return kind.type === 'read' && !transaction.isMarked('read only') && !link.clientReadOnly;
+function readsBeforeMigration(context: Context, kind: StatementKind): boolean {
+  if (context.commits.lease.migrations?.databases.includes(context.database) !== true) return false;
+  return kind.type === 'read' && !isReadOnly(context);
 }
 
 /** Whether a statement, such as FETCH or SET CONSTRAINTS, may take locks that earlier statements have deferred. */

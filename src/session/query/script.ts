@@ -40,7 +40,7 @@ import { withCopyData } from './wrapped.ts';
 import { recordSkippedChecks, reportBeforeChange, reportBeforeReset } from '../features/session-state.ts';
 import { recordSessionEffects, openIfNeeded } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
-import { leaseFor, leaseForSerializable, recordReadOnly } from '../features/lease.ts';
+import { leaseFor, leaseForSerializable, mayEndReadOnly, recordAccessMode } from '../features/lease.ts';
 import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
@@ -203,7 +203,7 @@ export class Script {
           const error = yield* leaseForSerializable(this.#context);
           if (error !== undefined) return yield* this.#block.refuse(error);
         }
-        recordReadOnly(this.#context, kind.unchanged);
+        recordAccessMode(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
         return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
@@ -287,9 +287,10 @@ export class Script {
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
     recordSnapshotImport(this.#context, part.kind);
+    if (part.onlySets || mayEndReadOnly(this.#context))
+      recordAccessMode(this.#context, this.#sql(part).toString('latin1'));
     this.#context.willRun(part.locks, part.onlySets, this.#words(part));
     recordCalls(this.#context, part.kind, this.#sql(part));
-    if (part.onlySets) recordReadOnly(this.#context, this.#sql(part).toString('latin1'));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);

@@ -143,7 +143,8 @@ export class ScopeAnalyzer {
    */
   callsOnlyRepeatable({ text, bind }: StatementSource, reading: LexicalSettings, hasTemporary: boolean): boolean {
     const plan = this.#generalPlan(text, reading);
-    if (plan?.isRepeatable === false) return false;
+    // A later statement of the transaction may call the routine that compares xmin.
+    if (plan?.isRepeatable === false || this.#database.routines.anyComparesXmin) return false;
     if (plan !== undefined && !plan.isUnbounded && plan.unknownTables.size === 0) return true;
     if (hasTemporary || UNREPEATABLE.test(bind?.toString('latin1') ?? '')) return false;
     const { routines, tables, typeUses } = this.#database;

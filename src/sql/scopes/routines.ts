@@ -38,6 +38,7 @@ export class Routines {
   readonly #byOid = new Map<number, Routine>();
   readonly #byName = new Multimap<string, Routine>();
   readonly #unrepeatable = new Set<number>();
+  readonly #comparingXmin = new Set<number>();
   #operators: ReadonlyMap<string, GeneralSchema['operators']> = new Map();
   #harmless: ReadonlySet<string> = new Set();
   readonly #bodies = new Map<string, Body | undefined>();
@@ -53,7 +54,9 @@ export class Routines {
       this.#byOid.delete(oid);
       this.#bodiesByOid.delete(oid);
       this.#unrepeatable.delete(oid);
+      this.#comparingXmin.delete(oid);
       if (now === null) continue;
+      if (now.comparesXmin === true) this.#comparingXmin.add(oid);
       if (now.isUnrepeatable === true || now.uses?.isUnrepeatable === true) this.#unrepeatable.add(oid);
       this.#byOid.set(oid, now);
       this.#byName.add(now.name, now);
@@ -66,6 +69,10 @@ export class Routines {
   /** The OIDs of the routines that must not run twice for one statement. */
   get unrepeatable(): ReadonlySet<number> {
     return this.#unrepeatable;
+  }
+
+  get anyComparesXmin(): boolean {
+    return this.#comparingXmin.size > 0;
   }
 
   get(oid: number): Routine | undefined {

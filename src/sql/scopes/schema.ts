@@ -134,6 +134,8 @@ export interface Routine {
   readonly body: string;
   /** Whether the routine's source or language rules out running it twice for one statement. */
   readonly isUnrepeatable?: boolean;
+  /** Whether the routine may recognize the rows of its own transaction by their `xmin`. */
+  readonly comparesXmin?: boolean;
   /** Whether the routine takes a row as its argument, so that `t.f` can mean `f(t)`. */
   readonly takesRow: boolean;
   /** Empty for a variadic routine. */
