@@ -154,6 +154,16 @@ export class LeaseClients {
     this.#begin([key], 30, false, true, true);
   }
 
+  /** Releases the locks of the row's owner, as ROLLBACK TO SAVEPOINT does. Its transaction stays open. */
+  rollBackToSavepoint(key: string): void {
+    const gid = this.#rows.get(key)!;
+    const claim = this.#claims.get(gid)!;
+    claim.willRollBack();
+    this.#lockers.get(gid)!.protectedKeys.clear();
+    this.#release(gid);
+    claim.statementsEnded();
+  }
+
   /**
    * Makes the locker of this row a migration. With `isQueued`, the migration waits in a table's lock queue on its own
    * node.

@@ -61,6 +61,10 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
+    name: 'waits for the end of a blocker that has released the row',
+    edits: [[`${LEASE}/node-claims.ts`, 'own.onRollbackOf(gid);', 'void own;']],
+  },
+  {
     name: 'steps back only on request after passing a statement',
     edits: [[`${LEASE}/own-claim.ts`, 'if (this.#hasPassed) this.#stepBack(now);', '']],
   },

@@ -22,6 +22,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['keeps the migration of a dead node pending', 'liveness'],
   ['lets statements on two nodes wait for one stand-in', 'lease', 13],
   ['steps back without waiting for the blocker', 'scopes'],
+  ['waits for the end of a blocker that has released the row', 'liveness'],
   ['gives up a new key for stand-ins', 'lease', 2],
   ['grants a scope between two rounds although another node holds it', 'lease', 2],
   ['hands the lease over while tickets run', 'assertion: lease invariant violated'],

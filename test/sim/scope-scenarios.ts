@@ -98,12 +98,29 @@ function* steppingBack(world: World, one: SimNode): Steps {
   yield ['the waiters end', () => world.nodes.every((node) => !node.leases.busy)];
 }
 
+/** A statement that has stepped back runs again as soon as a blocker on its own node releases the row. */
+function* releasedRow(world: World, one: SimNode, other: SimNode): Steps {
+  const { ended, steppedBack } = one.leases;
+  yield* holding(one, 'a');
+  yield* outlastingThePatience(world);
+  one.leases.runSteppingBack('a');
+  yield ['a statement is blocked', () => one.leases.isBlocked];
+  other.leases.runLong(['b'], 30);
+  yield ['the waiter steps back', () => one.leases.steppedBack > steppedBack && !other.leases.busy];
+  one.leases.rollBackToSavepoint('a');
+  yield ['the waiter gets the released row', () => one.leases.ended > ended];
+  one.leases.endAll();
+}
+
 const SCENARIOS: readonly Scenario[] = [unrelatedRows, manyWaiters, newKeys, failedStandIn, wideScopes, newArbiter];
 
 /** Runs the scenario that the seed selects, after the faults have ended. */
 export function* scopeScenario(world: World, one: SimNode, other: SimNode): Steps {
   yield* SCENARIOS[world.seed % SCENARIOS.length](world, one, other);
   yield ['the transactions with scopes end', () => world.nodes.every((node) => !node.leases.busy)];
-  if (world.nodes.every(({ core }) => core.logState.version >= STEP_BACK_SINCE)) yield* steppingBack(world, one);
+  if (world.nodes.every(({ core }) => core.logState.version >= STEP_BACK_SINCE)) {
+    yield* steppingBack(world, one);
+    if (world.seed % 4 === 1) yield* releasedRow(world, one, other);
+  }
   if (one.core.logState.version >= REMOVAL_CHECKS_SINCE) yield* removedKeys(one, other);
 }
