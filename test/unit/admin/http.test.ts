@@ -5,19 +5,11 @@ import { EventLog } from '../../../src/admin/events.ts';
 import { AdminServer } from '../../../src/admin/http.ts';
 import { Metrics } from '../../../src/admin/metrics.ts';
 import type { ClusterStatus, Lag, StatusAnswer } from '../../../src/admin/status.ts';
+import { HEALTHY } from './statuses.ts';
 
 const STATUS: ClusterStatus = {
-  version: '0.1.0',
-  cluster: 'dev',
-  node: 1,
-  role: 'leader',
-  term: 4,
-  leader: 1,
-  writable: true,
-  reasons: [],
-  log: { last: 10, committed: 9 },
+  ...HEALTHY,
   nodes: [{ id: 1, state: 'member', epoch: 1, reachable: true, committed: 9, lag: 0, client: '10.0.0.1:6432' }],
-  advisoryLocks: [],
   inDoubt: [
     {
       gid: 'pgmm:dev:1:1:1:1' as Gid,
@@ -29,14 +21,6 @@ const STATUS: ClusterStatus = {
     },
   ],
   postgres: { state: 'up', version: '15.18', address: '/var/run/postgresql:5432' },
-  catchUp: null,
-  reclone: null,
-  bypasses: { count: 0, last: null, unseen: [] },
-  clients: 3,
-  referee: null,
-  voiceless: null,
-  voicelessPeers: [],
-  startedAt: '2025-01-01T00:00:00.000Z',
 };
 
 describe('the admin server', () => {

@@ -1,29 +1,13 @@
 import { expect, it } from 'vitest';
 import type { ClusterStatus } from '../../../src/admin/status.ts';
 import { formatStatus } from '../../../src/cli/status/format.ts';
+import { HEALTHY } from '../admin/statuses.ts';
 
 const STATUS: ClusterStatus = {
-  version: '0.1.0',
+  ...HEALTHY,
   cluster: 'app',
-  node: 1,
-  role: 'leader',
-  term: 4,
-  leader: 1,
-  writable: true,
-  reasons: [],
-  log: { last: 10, committed: 9 },
   nodes: [{ id: 1, state: 'member', epoch: 1, reachable: true, committed: 9, lag: 0, client: null }],
-  referee: null,
-  voiceless: null,
-  voicelessPeers: [],
-  inDoubt: [],
-  advisoryLocks: [],
   postgres: { state: 'up', version: null, address: '/run:5432' },
-  bypasses: { count: 0, last: null, unseen: [] },
-  catchUp: null,
-  reclone: null,
-  clients: 3,
-  startedAt: '2025-01-01T00:00:00.000Z',
 };
 
 it('says whether a witness can be reached, which is no member and so not in the table', () => {
