@@ -30,6 +30,20 @@ describe('work that locks no rows', () => {
     return (await c.on(1, `SELECT FROM multimaster.lease WHERE pid = ${processID}`)).rowCount === 1;
   }
 
+  const lockFirst = () => other.query('BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT');
+  const WRITES = `RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = $1 RETURNING n'`;
+
+  it('does not include a prepared read whose function has been replaced by one that writes', async () => {
+    const call = { name: 'replaced', text: 'SELECT replaced($1)', values: [1] };
+    await c.on(1, `CREATE FUNCTION replaced(int) RETURNS int STABLE LANGUAGE sql AS 'SELECT 1'`);
+    await holder.query(call);
+    await c.on(1, `CREATE OR REPLACE FUNCTION replaced(int) ${WRITES}`);
+    // A write waits until the proxy has read the new schema.
+    await holder.query('BEGIN; UPDATE t SET n = 0 WHERE id = 2; ROLLBACK; BEGIN');
+    await holder.query(call);
+    await expect(lockFirst()).rejects.toMatchObject({ code: '55P03' });
+  });
+
   describe.each(['simple', 'extended'])('in the %s protocol', (queryMode) => {
     async function begin(client: pg.Client, ...statements: string[]): Promise<void> {
       for (const query of ['BEGIN', ...statements].map((text) => ({ text, queryMode }))) await client.query(query);
@@ -74,6 +88,12 @@ describe('work that locks no rows', () => {
       const lock = 'SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT';
       for (const query of [...statements, lock].map((text) => ({ text, queryMode }))) await holder.query(query);
       await expect(begin(other, lock)).rejects.toMatchObject({ code: '55P03' });
+    });
+
+    it('the first call of a new function locks its row on all nodes', async () => {
+      await holder.query(`CREATE FUNCTION new_${queryMode}(int) ${WRITES}`);
+      await begin(holder, `SELECT new_${queryMode}(1)`);
+      await expect(lockFirst()).rejects.toMatchObject({ code: '55P03' });
     });
 
     it('a write after CREATE TABLE AS locks its row on all nodes', async () => {

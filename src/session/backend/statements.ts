@@ -25,14 +25,26 @@ export interface Demand {
    * the calls are checked at execution; see session/features/advisory-locks/unchecked-calls.ts.
    */
   readonly readText?: Buffer | undefined;
+  /**
+   * The value of `UnsafeSince.edition` when `kind` was last checked. That number grows whenever another function,
+   * relation or operator becomes able to cause writes, which can turn a read into a write.
+   */
+  edition?: number;
+  /**
+   * The hashes of the words in the text, for side-effect analysis. Set for a query that the lexer understands, empty
+   * for BEGIN and COMMIT, and undefined for all other statements.
+   */
+  readonly words?: WordHashes | undefined;
 }
 
 /** Adds the parameters of a Bind message to a statement's properties, so that its scopes can be computed. */
-export function boundDemand({ kind, locks, source, readText }: Demand, bind: Buffer): Demand {
+export function boundDemand({ kind, locks, source, readText, edition, words }: Demand, bind: Buffer): Demand {
   return {
     kind,
     locks,
     readText,
+    edition,
+    words,
     source: source && { text: source.text, parameterTypes: source.parameterTypes, bind },
   };
 }
@@ -42,20 +54,10 @@ export interface Prepared extends Demand {
   readonly name: string;
   /** Changes from read to write if the statement turns out to write. */
   kind: StatementKind;
-  /**
-   * The value of `UnsafeSince.edition` when `kind` was last checked. That number grows whenever another function,
-   * relation or operator becomes able to cause writes, which can turn a read into a write.
-   */
-  edition?: number;
   /** True if the statement may lock rows or tables. */
   locks: boolean;
   /** The statement's text. Kept only for schema statements, temporary objects, jobs and calls, which need it later. */
   readonly text: ClientText | undefined;
-  /**
-   * The hashes of the words in the text, for side-effect analysis. Set for a query that the lexer understands, empty
-   * for BEGIN and COMMIT, and undefined for all other statements.
-   */
-  readonly words?: WordHashes | undefined;
   /** The tables that the statement inserts into, and the sequences that it names; see sql/sequence-targets.ts. */
   readonly targets?: readonly string[];
   /** True if the statement uses a function or view whose result the proxy supplies; see features/questions.ts. */

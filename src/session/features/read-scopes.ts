@@ -3,6 +3,25 @@ import { TABLE_USE, VIEW_READ, type Scope } from '../../sql/core/scopes.ts';
 import { Analysis } from '../analysis.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context } from '../context.ts';
+import { harmlessNames } from './temporary-names.ts';
+
+/**
+ * Whether a statement that was classified as a read must be analyzed like a write, because the schema has changed.
+ * While the catalogs are being read, only a statement that may lock rows according to the previous schema has to wait
+ * for them. That includes every call of a new function.
+ */
+export function mayHaveBecomeWrite(context: Context, claims: Claims, text: Buffer): boolean {
+  const { classifier, database, hooks, link, transaction } = context;
+  const verdict = classifier.examine(text, 0, text.length);
+  if (verdict !== 'read') return verdict !== 'parse';
+  if (classifier.changingSince === undefined || transaction.schema.any) return false;
+  const { analyzer } = Analysis.of(classifier, claims, database, hooks.log);
+  return (
+    analyzer
+      ?.scopesOf({ text }, link, harmlessNames(context))
+      .some(({ table, mode }) => table !== '' || mode === 'any') ?? true
+  );
+}
 
 /**
  * Returns the scope that a read in a transaction block needs while a migration is pending. The read does not wait for

@@ -6,8 +6,9 @@ import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { canStepBack } from '../query/repeatable.ts';
+import { readsBeforeMigration } from '../query/route.ts';
 import { findOtherKeys } from './other-keys.ts';
-import { scopeOfRead } from './read-scopes.ts';
+import { mayHaveBecomeWrite, scopeOfRead } from './read-scopes.ts';
 import { awaitRemovals } from './removed-keys.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
 import { reportIfWide } from './wide-scopes.ts';
@@ -24,7 +25,8 @@ export function leaseRequest(context: Context): LeaseRequest {
 
 /** Returns the scopes that a statement needs, or undefined while the schema or search path has yet to be read. */
 function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Scope[] | undefined {
-  const { kind, locks, source } = demand;
+  const { kind, locks, readText } = demand;
+  const source = demand.source ?? (readText && { text: readText });
   const { transaction, classifier, database, link } = context;
   if (namesOnlyTemporary(context, kind)) {
     if (!transaction.lease.analyze(classifier, claims, database, context.hooks.log).isReady(context.wake))
@@ -33,7 +35,8 @@ function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Sc
   }
   const isAnalyzed = kind.fills === true && context.commits.lease.hasViewScopes === true;
   if (!isAnalyzed && (kind.tables !== undefined || locksTables(kind))) return [WHOLE_DATABASE];
-  if (kind.type === 'read' && !locks) return [scopeOfRead(context, claims, demand)];
+  if (kind.type === 'read' && !locks && (source === undefined || !mayHaveBecomeWrite(context, claims, source.text)))
+    return readsBeforeMigration(context, kind) ? [scopeOfRead(context, claims, demand)] : [];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
   // The analysis reads the catalogs on another connection, so it cannot see this transaction's schema changes.
   if (source === undefined || transaction.schema.changesDefinitions) return [WHOLE_DATABASE];

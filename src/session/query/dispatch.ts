@@ -271,7 +271,8 @@ export class Dispatcher {
     }
     const wait = context.link.status === 'T' ? this.#waitInBlock(query) : undefined;
     if (wait !== undefined) {
-      this.#classified = { message: taken, query };
+      // A read may wait for a new schema, under which it is a write.
+      if (query.type !== 'read') this.#classified = { message: taken, query };
       return this.#dispatchAfter(wait);
     }
     recordSettings(context, query);

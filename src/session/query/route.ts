@@ -191,9 +191,16 @@ export function routeLease(
   // FOR UPDATE on a queue table, for example, may return many rows.
   const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
   if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
-  return writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind)))
-    ? need
-    : 'nothing';
+  if (writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind)))) return need;
+  return inBlock && need === 'scopes' && mayBeOutdatedRead(context, demand) ? need : 'nothing';
+}
+
+/** Whether a statement was classified as a read before the proxy knew of a schema change that may make it write. */
+function mayBeOutdatedRead(context: Context, { kind, edition, words }: Demand): boolean {
+  if (kind.type !== 'read' || isReadOnly(context)) return false;
+  const { classifier } = context;
+  if (classifier.changingSince !== undefined) return true;
+  return edition !== undefined && classifier.unsafeSince.affects(edition, words);
 }
 
 /** Whether the transaction is READ ONLY, by its own access mode or the session's default. */
@@ -212,7 +219,7 @@ function mayWrite(context: Context, { kind, locks }: Demand): boolean {
  * Without the wait, the transaction could read a table just before the migration locks it on another node. It would
  * then be unable to write to that table.
  */
-function readsBeforeMigration(context: Context, kind: StatementKind): boolean {
+export function readsBeforeMigration(context: Context, kind: StatementKind): boolean {
   if (context.commits.lease.migrations?.databases.includes(context.database) !== true) return false;
   return kind.type === 'read' && !isReadOnly(context);
 }
