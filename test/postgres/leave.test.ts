@@ -45,6 +45,8 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
     await client.query('CREATE TABLE keyless (x int); INSERT INTO keyless VALUES (1)');
     await installCatalog(client, { nodeId: 1, stride: 16 });
     await client.query(`SELECT pg_create_logical_replication_slot('pgmm_live_5', 'pgoutput', false, true)`);
+    const leftover = await server.connect();
+    await leftover.query(`SELECT pg_create_logical_replication_slot('pgmm_history_5', 'pgoutput', temporary => true)`);
     await client.query(`SELECT pg_replication_origin_create('pgmm_commit_5_0')`);
     expect((await client.query(LEFT)).rows).not.toEqual([]);
 

@@ -102,7 +102,17 @@ function refuseInDoubt(prepared: number): void {
   );
 }
 
+/**
+ * Drops the proxy's slots. A backend that is advancing a slot does not notice that its proxy has stopped, so it is
+ * terminated. A WAL sender does notice; its slot is in use only if some proxy is still running.
+ */
 export async function dropOwnSlots(client: pg.Client): Promise<void> {
+  await client.query(
+    `SELECT pg_catalog.pg_terminate_backend(pid, 30000)
+     FROM pg_catalog.pg_replication_slots JOIN pg_catalog.pg_stat_activity ON pid = active_pid
+     WHERE pg_catalog.starts_with(slot_name, $1) AND backend_type = 'client backend'`,
+    [NAME_PREFIX],
+  );
   await client.query(
     `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
      WHERE pg_catalog.starts_with(slot_name, $1)`,
