@@ -21,6 +21,8 @@ const MOVE = 'how-to/move-a-database';
 const TWO_NODES = 'how-to/two-nodes';
 const NODES = 'how-to/nodes';
 const BACKUP = 'how-to/backup';
+const REPAIR = 'how-to/repair';
+const LOST_STATE = 'how-to/lost-state';
 const UPGRADE = 'how-to/upgrade';
 
 const followed = new Set<string>();
@@ -126,6 +128,27 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await expectEqual(one, 'node 1, node 2, node 3');
   });
 
+  it('repairs a table, and gets the replaced row back', async () => {
+    const login = 'export PGHOST=127.0.0.1 PGUSER=app PGPASSWORD=app\n';
+    await one.run(`${login}psql -p 6432 app -c 'CREATE TABLE orders (id int PRIMARY KEY)'`);
+    await three.run(`psql app -c 'INSERT INTO orders VALUES (7)'`, 'postgres');
+    await expect(one.run(block('how-to/verify', 'pgmm verify'))).rejects.toThrow('public.orders');
+    await underLoad([one, two, three], async () => {
+      const file = /on that node in (.*)/.exec(await one.run(block(REPAIR, '--dry-run')))![1];
+      expect(await three.run(login + block(REPAIR, 'COPY saved').replace('FILE', file))).toContain('COPY 1');
+    });
+  });
+
+  it('replaces the log and the data of a node', async () => {
+    await underLoad([one, two], async () => {
+      await three.run('sudo systemctl stop pgmm; rm -r /var/lib/pgmm/raft');
+      await three.run(block(LOST_STATE, '--lost-log'));
+      await three.run(block(LOST_STATE, 'reclone'));
+      await ready([three]);
+    });
+    await expectEqual(one, 'node 1, node 2, node 3');
+  });
+
   it('replaces a machine that has died', async () => {
     await three.switchOff();
     await underLoad([one, two], async () => {
@@ -221,6 +244,11 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
     await one.switchOff();
     const write = `psql -c 'INSERT INTO pgbench_history DEFAULT VALUES' ${appUri([two])}`;
     await expect.poll(() => site.client.run(write), { timeout: 60_000 }).toContain('INSERT 0 1');
+
+    const newSecret = `sed -i -E 's/secret: [^ ,}]+/secret: ${'5e'.repeat(32)}/' ${CONFIG}; sudo pgmm reload`;
+    for (const host of [two, witness]) expect(await host.run(newSecret)).toContain('applied: cluster.secret');
+    await two.run(block('how-to/secrets', '--finish'));
+    expect(await site.client.run(write)).toContain('INSERT 0 1');
   });
 
   it('run the playground', async () => {
