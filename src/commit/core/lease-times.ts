@@ -68,7 +68,7 @@ export const LEASE_TIMES = {
   /** How long a statement runs under a savepoint before its node polls PostgreSQL for the statement's blockers. */
   slowAttemptAfter: ({ patience }: LeaseSettings): number => patience / 20,
   /**
-   * A transaction that has been open for this long, or has blocked a statement for this long, is worth stepping back
+   * A transaction that has been idle for this long, or has blocked a statement for this long, is worth stepping back
    * for. Behind quicker transactions, waiting in PostgreSQL costs less than running the statement again.
    */
   slowBlockerAfter: ({ patience }: LeaseSettings): number => patience / 8,

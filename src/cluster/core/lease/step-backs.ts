@@ -111,7 +111,9 @@ export class StepBacks<Entry extends ScopeHolder & { readonly node: NodeId }> {
       if (other === entry || database !== entry.claim.database) continue;
       if (other.node !== entry.node && mayWaitFor(wanted, running)) return 'passed';
       if (contention !== undefined) continue;
-      const isYoung = now - other.times.began < LEASE_TIMES.slowBlockerAfter(lease);
+      // On a saturated cluster, even a quick transaction spends a long time waiting for its scopes.
+      const { began, active } = other.times;
+      const isYoung = now - active < LEASE_TIMES.slowBlockerAfter(lease) && now - began < lease.patience;
       if (mayWaitFor(isYoung ? inexact : wanted, held) || mayWaitFor(wanted, released)) contention = 'possible';
       // Requests of one node are granted together, so a later request may get the row first.
       else if (mayWaitFor(inexact, other.claim.wanted)) contention = 'possible';
