@@ -148,7 +148,10 @@ export class OwnClaim {
       case 'withdraw':
         return this.#endRequest();
       case 'can-step-back':
-        if (this.#view.hasStepBacks() && this.claim.wanted !== undefined) this.#change({ canStepBack: true });
+        if (!this.#view.hasStepBacks() || this.claim.wanted === undefined) return;
+        this.claim.canStepBack = true;
+        // A report costs a message and a round, and most requests are granted before the arbiter lists any blocker.
+        if (this.blockers.length > 0) this.#view.changed(this.claim.gid);
         return;
       case 'attempt':
         this.#attempt = new Attempt(this.claim.gid, step, now);
@@ -203,6 +206,8 @@ export class OwnClaim {
     if (type === 'step-back') return this.#stepBack(now);
     if (type === 'recall' || type === 'share') return this.#onRecallOrShare(type, now);
     if (request !== this.claim.request || this.claim.wanted === undefined) return;
+    if (type === 'wait' && this.blockers.length === 0 && this.claim.canStepBack === true)
+      this.#view.changed(this.claim.gid);
     this.blockers = blockers;
     if (type === 'grant') this.admit(true, now, contention);
     if (type !== 'refuse') return;
