@@ -5,7 +5,7 @@ import type { LogCommand } from './types.ts';
  * one version. docs/how-to/upgrade.md lists the first Git commit of each version. When you add a kind of entry or
  * message, raise this number and add a constant for the feature below.
  */
-export const PROTOCOL_VERSION = 16;
+export const PROTOCOL_VERSION = 17;
 
 /** The first version in which a group may contain notifications (replication/apply/replayed-notifications.ts). */
 export const GROUPED_NOTIFICATIONS_SINCE = 14;
