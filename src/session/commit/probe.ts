@@ -9,6 +9,7 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { statement } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
+import { SelectList, type NamedRow } from '../backend/select-list.ts';
 import type { Context } from '../context.ts';
 import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
@@ -28,7 +29,25 @@ import type { Modes } from '../modes.ts';
  * Most transactions need only the short probe (catalog/sql/commit/probe.sql). The full probe adds the checks of
  * optional features. Only this file knows the format of the result row.
  */
-export type Probe = Pick<InjectedSegment, 'done' | 'failed' | 'rows'>;
+export interface Probe extends Pick<InjectedSegment, 'done' | 'failed' | 'rows'> {
+  /** The columns of the full probe. The short probe returns a single value. */
+  readonly columns?: SelectList<Column>;
+}
+
+type Column =
+  /** Null if nothing was written. Otherwise the work that must precede the commit, or the LSN of the gid's message. */
+  | 'finding'
+  | 'synchronousCommit'
+  | 'mayNotPrepare'
+  | 'createdTemporaryView'
+  /** The result of multimaster.pending_cursors(). */
+  | 'cursors'
+  | 'isolation'
+  | 'wasReadOnly'
+  | 'deferrable'
+  | 'setReadOnly'
+  | 'advisoryLocks'
+  | 'checkCalls';
 
 /** The probe's result for a transaction that wrote. */
 export interface Written {
@@ -153,16 +172,10 @@ class CallSegment extends InjectedSegment {
   }
 }
 
-/** Values of the full probe's first column; multimaster.unseen_change() returns the first two. */
+/** Values of the full probe's column `finding`; multimaster.unseen_change() returns the first two. */
 const SHARED_OBJECTS = 'shared objects';
 const TEMPORARY_TABLES = 'temporary tables';
 const HOLDABLE_CURSOR = 'holdable cursor';
-/** Appears in the full probe's second column if the transaction has created a temporary view. */
-const VIEW_MARK = 'view ';
-/** Extracts the result of multimaster.pending_cursors() from the full probe's second column. */
-const CURSORS = /cursors=(\S+)/;
-/** The prefix of the full probe's optional last column, which lists the backend's advisory locks. */
-const LOCKS_MARK = 'advisory locks: ';
 
 /**
  * Tests whether the transaction has declared a cursor WITH HOLD. With savepoints, the probe cannot keep the cursor's
@@ -195,21 +208,25 @@ export function sendFullProbe(
     `multimaster.emit_message('pgmm:gid', ${literal(context.ensureGid())})::pg_catalog.text`,
   ].join(', ');
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
-  const unprepared = `multimaster.held_mark(${savepoints})`;
-  const view = `CASE WHEN ${CREATED_TEMPORARY_VIEW} THEN '${VIEW_MARK}' END`;
-  const locks = [literal(LOCKS_MARK), heldExpression(), takeCallCheck(context) ?? []].flat().join(', ');
-  const columns = [
-    `coalesce(${allocations ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
-    `pg_catalog.concat(${unprepared}, ${view}, 'cursors=', cursors, ' ', ${setting('synchronous_commit')})`,
-    setting('transaction_isolation'),
-    ...(chain ? ['was_read_only', setting('transaction_deferrable')] : []),
-    SET_READ_ONLY,
-    ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${locks})`] : []),
-  ];
+  const callCheck = takeCallCheck(context);
+  const listsLocks = mayHoldHiddenLocks(context);
+  const columns = new SelectList<Column>({
+    finding: `coalesce(${allocations ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
+    synchronousCommit: setting('synchronous_commit'),
+    mayNotPrepare: `multimaster.held_mark(${savepoints}) OPERATOR(pg_catalog.<>) ''`,
+    createdTemporaryView: CREATED_TEMPORARY_VIEW,
+    cursors: 'cursors',
+    isolation: setting('transaction_isolation'),
+    wasReadOnly: chain ? 'was_read_only' : undefined,
+    deferrable: chain ? setting('transaction_deferrable') : undefined,
+    setReadOnly: SET_READ_ONLY,
+    advisoryLocks: listsLocks ? `coalesce(${heldExpression()}, '')` : undefined,
+    checkCalls: listsLocks ? callCheck : undefined,
+  });
   // Read transaction_read_only in the FROM clause, before SET_READ_ONLY in the select list changes it.
   const mode = chain ? `, ${setting('transaction_read_only')} AS was_read_only` : '';
   const from = ` FROM multimaster.pending_cursors() AS cursors${mode}`;
-  return context.inject(style, `${PROXY_MARK}SELECT ${columns.join(', ')}${from}`);
+  return Object.assign(context.inject(style, `${PROXY_MARK}SELECT ${columns.sql}${from}`), { columns });
 }
 
 const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };
@@ -223,8 +240,11 @@ export function readProbe(context: Context, probe: Probe): ProbeResult {
       type: 'failed',
       error: beforeProbe?.earlyTriggers?.failed ?? beforeProbe?.onCommit?.failed ?? probe.failed,
     };
-  return row.length === 1 ? readShort(context, row[0]) : readFull(context, row);
+  return probe.columns === undefined ? readShort(context, row[0]) : readFull(context, probe.columns.read(row));
 }
+
+/** What multimaster.held_mark() puts before the value of synchronous_commit in the short probe's result. */
+const MAY_NOT_PREPARE = 'held ';
 
 function readShort(context: Context, commit: string | null): ProbeResult {
   if (commit === '') return READ_ONLY;
@@ -232,43 +252,36 @@ function readShort(context: Context, commit: string | null): ProbeResult {
   // Check again that the fast path applies. A statement may have been blocked by a concurrent CREATE TRIGGER, and then
   // fired the new trigger.
   if (commit === null || (isProbedOnFastPath && !isFastPath(context))) return { type: 'inconclusive' };
+  const mayNotPrepare = commit.startsWith(MAY_NOT_PREPARE);
   return {
     type: 'written',
-    level: levelOf(context, commit),
+    level: commitLevel(mayNotPrepare ? commit.slice(MAY_NOT_PREPARE.length) : commit, context.commits.defaultLevel),
     isFastPath: isProbedOnFastPath,
     isSerializable: false,
-    mayNotPrepare: isMarkedUnprepared(commit),
+    mayNotPrepare,
     hasHoldableCursor: false,
     advisoryLocks: undefined,
   };
 }
 
-function readFull(context: Context, row: readonly (string | null)[]): ProbeResult {
-  const [finding, commit, isolation] = row;
-  if (commit?.includes(VIEW_MARK) === true) context.backend.temporary.hasViews = true;
+function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
+  const { finding } = row;
+  if (row.createdTemporaryView === 't') context.backend.temporary.hasViews = true;
   const allocations = readAllocations(finding);
   if (allocations !== undefined) return { type: 'sequences', allocations };
   if (finding === SHARED_OBJECTS) return { type: 'shared-objects' };
-  const last = row.at(-1) ?? '';
-  const advisoryLocks = last.startsWith(LOCKS_MARK) ? heldLocks(last.slice(LOCKS_MARK.length)) : undefined;
+  const advisoryLocks = row.advisoryLocks === null ? undefined : heldLocks(row.advisoryLocks);
   if (finding === null || finding === TEMPORARY_TABLES) return { type: 'read-only', advisoryLocks };
   return {
     type: 'written',
-    level: levelOf(context, commit),
+    level: commitLevel(row.synchronousCommit ?? undefined, context.commits.defaultLevel),
     isFastPath: false,
-    isSerializable: isolation === 'serializable',
-    mayNotPrepare: isMarkedUnprepared(commit),
+    isSerializable: row.isolation === 'serializable',
+    mayNotPrepare: row.mayNotPrepare === 't',
     hasHoldableCursor: finding === HOLDABLE_CURSOR,
     advisoryLocks,
   };
 }
-
-/**
- * Returns the commit level for the value of synchronous_commit, which is the last word of the probe's column `commit`.
- */
-const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
-  commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.defaultLevel);
-const isMarkedUnprepared = (commit: string | null): boolean => commit?.startsWith('held ') === true;
 
 /**
  * Returns the statements that declared the transaction's cursors WITH HOLD. COMMIT runs the queries of such cursors,
@@ -276,13 +289,16 @@ const isMarkedUnprepared = (commit: string | null): boolean => commit?.startsWit
  * when it may have done so.
  */
 export function readCursors(probe: Probe): Buffer[] | undefined {
-  const commit = probe.rows[0].at(1);
-  const found = typeof commit === 'string' ? CURSORS.exec(commit) : null;
-  return found?.[1].split(',').map((hex) => Buffer.from(hex, 'hex'));
+  const row = probe.columns?.read(probe.rows[0]);
+  return row?.cursors?.split(',').map((hex) => Buffer.from(hex, 'hex'));
 }
 
 /** Returns the transaction's modes from the result of a probe that was sent for COMMIT AND CHAIN. */
 export function readModes(probe: Probe): Modes {
-  const [, , isolation, readOnly, deferrable] = probe.rows[0];
-  return { isolation: isolation ?? 'READ COMMITTED', readOnly: readOnly === 'on', deferrable: deferrable === 'on' };
+  const row = probe.columns?.read(probe.rows[0]);
+  return {
+    isolation: row?.isolation ?? 'READ COMMITTED',
+    readOnly: row?.wasReadOnly === 'on',
+    deferrable: row?.deferrable === 'on',
+  };
 }

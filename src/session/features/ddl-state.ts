@@ -8,7 +8,7 @@ const RUNS_SCRIPT = /(?:\b(?:create|alter)|\*\/|[\n\r])[ \t\f\v]*extension\b/i;
 /** The schema statements of one transaction (ddl.ts). */
 export class SchemaChanges {
   /** The announced statement that is in progress, and the count of changed rows of roles before it. */
-  running: { readonly statement: string; readonly roleRows: string | null | undefined } | undefined;
+  running: { readonly statement: string; readonly roleRows: string | null } | undefined;
   #count = 0;
   #changesDefinitions = false;
   #renames = false;

@@ -14,6 +14,7 @@ import type { Style } from '../backend/injected.ts';
 import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
+import { SelectList } from '../backend/select-list.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
 import { sendSharedObjects } from './shared-objects.ts';
@@ -89,12 +90,36 @@ export function* describeDdl(
   };
 }
 
+/** An error in one of the proxy's own steps around a schema statement. */
+interface DdlFailure {
+  readonly error: Buffer;
+  /** True if the statement has completed. The client must then get the error in place of CommandComplete. */
+  readonly hasRun: boolean;
+}
+
+/**
+ * Announces, runs and ends a schema statement in the open transaction. `run` sends the statement, waits for the reply,
+ * and returns whether it succeeded. The caller reports the statement's own error.
+ */
+export function* runDdl(
+  context: Context,
+  style: Style,
+  text: ClientText,
+  run: () => Coroutine<boolean>,
+): Coroutine<DdlFailure | undefined> {
+  const refusal = yield* announceDdl(context, style, text);
+  if (refusal !== undefined) return { error: refusal, hasRun: false };
+  if (!(yield* run())) return undefined;
+  const error = yield* endDdl(context, style);
+  return error && { error, hasRun: true };
+}
+
 /**
  * Announces a schema statement to the other nodes before it runs: writes its text, roles and settings to the WAL, where
  * they are decoded in order with the row changes. Also sets multimaster.ddl, which shows the event triggers that this
  * has been done. Returns the error, if any.
  */
-export function* announceDdl(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
+function* announceDdl(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   try {
     return yield* announce(context, style, text);
   } catch (error) {
@@ -137,25 +162,32 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
   const setToken = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
   const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
+  const bounds = readyForBounds(ddl.statement).map((call) => `${call}::pg_catalog.text`);
   // Earlier functions and DO blocks may have changed catalogs without the proxy's knowledge. Send or refuse those
   // changes first, because afterwards they could not be distinguished from this statement's.
-  const calls = [WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)];
-  const announced = context.inject(
-    style,
-    `${PROXY_MARK}SELECT ${calls.join(', ')}, multimaster.tell_owners(), ${ROLE_ROWS}, ` +
+  const columns = new SelectList({
+    enableTriggers: WITH_TRIGGERS,
+    refuseCatalogWrites: 'multimaster.refuse_catalog_writes()',
+    noteRoles,
+    readyForBounds: bounds.length === 0 ? undefined : `ARRAY[${bounds.join(', ')}]`,
+    sendOwners: 'multimaster.tell_owners()',
+    roleRows: ROLE_ROWS,
+    awaitsSharedObjects:
       `CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ` +
       `ELSE ${announcement} IS NULL OR ${setToken} IS NULL END`,
-  );
-  yield* answered(announced);
-  if (announced.failed !== undefined) return failureOf(context, announced.failed);
-  if (announced.rows[0].at(-1) === 't') {
+  });
+  const query = context.inject(style, `${PROXY_MARK}SELECT ${columns.sql}`);
+  yield* answered(query);
+  if (query.failed !== undefined) return failureOf(context, query.failed);
+  const announced = columns.read(query.rows[0]);
+  if (announced.awaitsSharedObjects === 't') {
     const error = yield* sendSharedObjects(context, style);
     if (error !== undefined) return failureOf(context, error);
     const late = context.inject(style, `${PROXY_MARK}SELECT ${announcement}, ${setToken}`);
     yield* answered(late);
     if (late.failed !== undefined) return failureOf(context, late.failed);
   }
-  context.transaction.schema.running = { statement: ddl.statement, roleRows: announced.rows[0].at(-2) };
+  context.transaction.schema.running = { statement: ddl.statement, roleRows: announced.roleRows };
   context.takeConflictPriority();
   return undefined;
 }
@@ -180,11 +212,16 @@ const WITH_TRIGGERS =
  * index, but COMMIT PREPARED runs in another backend and cannot. The counts would keep the dropped object's statistics
  * entry alive.
  */
-const END_SQL =
-  'SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), ' +
-  `pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), ` +
-  `CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' ` +
-  `THEN multimaster.switch_triggers('replica') END, ${ROLE_ROWS}`;
+const END = new SelectList({
+  sharedRows: 'multimaster.shared_rows()',
+  flushStatistics: 'pg_catalog.pg_stat_force_next_flush()',
+  clearToken: `pg_catalog.set_config('multimaster.ddl', '', true)`,
+  emitEnd: `multimaster.emit_message('pgmm:end', '')`,
+  restoreTriggers:
+    `CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' ` +
+    `THEN multimaster.switch_triggers('replica') END`,
+  roleRows: ROLE_ROWS,
+});
 
 const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
@@ -199,17 +236,18 @@ const sendVerifiers = (role: string | null): string =>
  * Returns the error, if any. The transaction has then failed, so the client must get the error in place of
  * CommandComplete.
  */
-export function* endDdl(context: Context, style: Style): Coroutine<Buffer | undefined> {
+function* endDdl(context: Context, style: Style): Coroutine<Buffer | undefined> {
   if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;
   const { passwordRole, running } = context.transaction.schema;
   const verifiers = passwordRole === undefined ? undefined : context.inject(style, sendVerifiers(passwordRole));
-  const ended = context.injectFixed(style, END_SQL);
-  yield* answered(ended);
-  context.transaction.schema.sharedObjectsSent(ended.rows.at(0)?.at(0) ?? undefined);
-  let failed = settled?.failed ?? verifiers?.failed ?? ended.failed;
-  const changedRoles = running !== undefined && running.roleRows !== ended.rows.at(0)?.at(5);
+  const query = context.injectFixed(style, `SELECT ${END.sql}`);
+  yield* answered(query);
+  const ended = END.read(query.rows.at(0));
+  context.transaction.schema.sharedObjectsSent(ended.sharedRows ?? undefined);
+  let failed = settled?.failed ?? verifiers?.failed ?? query.failed;
+  const changedRoles = running !== undefined && running.roleRows !== ended.roleRows;
   if (changedRoles && !replaysRoleChanges(running.statement)) failed ??= yield* sendSharedObjects(context, style);
   return failed && failureOf(context, failed);
 }

@@ -10,7 +10,7 @@ import { commitTransaction } from '../commit/commit.ts';
 import { sendProbe } from '../commit/probe.ts';
 import { rollBack, takeAbort } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
-import { announceDdl, endDdl } from './ddl.ts';
+import { runDdl } from './ddl.ts';
 import { leaseFor } from './lease.ts';
 import { awaitTables } from './migrations.ts';
 import { retry } from '../query/retry.ts';
@@ -72,9 +72,6 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   const tableWaitError = yield* awaitTables(context, 'simple', statement);
   if (tableWaitError !== undefined) return yield* fail(context, tableWaitError);
   context.willRun(statement.locks);
-  const error = yield* begin(context, statement);
-  if (context.phase.isAborted()) return yield* lose(context);
-  if (error !== undefined) return yield* fail(context, error);
   const segment = context.clientSegment({
     offset: statement.offset,
     repeatable: true,
@@ -82,12 +79,16 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   });
   segment.closed = true;
   segment.rewrite = rewriteOf(statement.kind);
-  context.link.add(segment, ...queryParts(statement.text));
-  yield* answered(segment);
-  sent.notices += segment.notices;
-  const endError =
-    segment.failed === undefined && statement.kind.type === 'ddl' ? yield* endDdl(context, 'simple') : undefined;
-  if (endError !== undefined) return yield* fail(context, endError);
+  const error = yield* runAsWrite(context, statement, function* () {
+    if (context.phase.isAborted()) return false;
+    context.link.add(segment, ...queryParts(statement.text));
+    yield* answered(segment);
+    sent.notices += segment.notices;
+    return segment.failed === undefined;
+  });
+  if (error !== undefined) return yield* fail(context, error);
+  // The transaction lost a conflict before the statement was sent.
+  if (!segment.done) return yield* lose(context);
   // The statement may have succeeded although the transaction has lost a conflict. The commit detects that.
   if (segment.failed === undefined) return yield* commit(context, segment);
   if (segment.withheld) return yield* lose(context);
@@ -97,11 +98,17 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   return { done: true };
 }
 
-function* begin(context: Context, { text, kind }: ExclusiveStatement): Coroutine<CommitError> {
-  if (kind.type === 'ddl') return yield* announceDdl(context, 'simple', context.clientText(text));
+/** Calls `run` with conflict priority, unless the node refuses writes. Returns the error of the proxy's own steps. */
+function* runAsWrite(
+  context: Context,
+  { text, kind }: ExclusiveStatement,
+  run: () => Coroutine<boolean>,
+): Coroutine<CommitError> {
+  if (kind.type === 'ddl') return (yield* runDdl(context, 'simple', context.clientText(text), run))?.error;
   const refusal: PgError | undefined = refuseWrite(context);
   if (refusal === undefined) {
     context.takeConflictPriority();
+    yield* run();
     return undefined;
   }
   context.hooks.count('refused');

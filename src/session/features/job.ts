@@ -10,7 +10,7 @@ import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { abortWith, failureOf } from '../commit/rollback.ts';
-import { announceDdl, describeDdl, endDdl } from './ddl.ts';
+import { describeDdl, runDdl } from './ddl.ts';
 import { checkEventTriggers } from './job-triggers.ts';
 import { leaseFor } from './lease.ts';
 import { vacuumInParallel } from './parallel-vacuum.ts';
@@ -98,12 +98,14 @@ function* runInTransaction(context: Context, style: Style, { bytes }: ClientText
   const leaseError = yield* leaseFor(context, style, { kind: DDL, locks: false });
   if (leaseError !== undefined) return yield* abortWith(context, style, errorResponse(leaseError));
   context.willRun(false);
-  let error = yield* announceDdl(context, style, context.clientText(sql));
-  if (error === undefined) {
+  let error: Buffer | undefined;
+  const failure = yield* runDdl(context, style, context.clientText(sql), function* () {
     const own = context.inject(style, sql);
     yield* answered(own);
-    error = own.failed === undefined ? yield* endDdl(context, style) : failureOf(context, own.failed);
-  }
+    error = own.failed && failureOf(context, own.failed);
+    return error === undefined;
+  });
+  error ??= failure?.error;
   return yield* error === undefined ? commitImplicit(context, style) : abortWith(context, style, error);
 }
 

@@ -9,7 +9,7 @@ import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText, Demand } from '../backend/statements.ts';
-import { announceDdl, endDdl } from '../features/ddl.ts';
+import { runDdl } from '../features/ddl.ts';
 import { beginChained, commitExplicit, endDoomed, restoreChainedModes } from '../commit/explicit.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { failTransaction, abortBlock } from './fail.ts';
@@ -220,14 +220,14 @@ export class Block {
       return;
     }
     yield* recordDefinition(context, text.bytes, 'transaction');
-    const error = yield* announceDdl(context, protocol.style, text);
-    if (error !== undefined) return yield* this.#fail(error);
-    forward();
-    yield* protocol.awaitReplies();
-    const endError = yield* endDdl(context, protocol.style);
-    if (endError === undefined) return;
+    const failure = yield* runDdl(context, protocol.style, text, () => {
+      forward();
+      return protocol.awaitReplies();
+    });
+    if (failure === undefined) return;
+    if (!failure.hasRun) return yield* this.#fail(failure.error);
     protocol.discard();
-    protocol.fail(endError);
+    protocol.fail(failure.error);
   }
 
   /** Runs a job statement outside a transaction. `offset` is the number of characters that precede it in its Query. */

@@ -72,8 +72,8 @@ END
 $function$;
 
 -- Returns 'held ' if the transaction should be committed unprepared, because it may have used true temporary objects or
--- tables of postgres_fdw. Otherwise returns ''. The trailing space is a separator, because the probe appends other
--- values in the same column.
+-- tables of postgres_fdw. Otherwise returns ''. The trailing space is a separator, because the short probe appends
+-- the value of synchronous_commit.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
