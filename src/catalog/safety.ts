@@ -31,8 +31,6 @@ export interface FunctionSafety {
   readonly hiddenAdvisory: HiddenLocks;
   /** The routines that lock a table against writers, so that a call is treated as a migration. */
   readonly migrating: readonly Routine[];
-  /** Whether the definition of any function, rule or view appears to lock rows or tables. */
-  readonly hidesLocks: boolean;
   /** The session state that expressions such as checks and generated columns may read when a row is written. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers: DefersTriggers;
@@ -79,7 +77,6 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
     taintedRelations: tainted.relation,
     hiddenAdvisory: await findHiddenAdvisory(calls, users),
     migrating: calls.migrating,
-    hidesLocks: hidesLocks(definitions, relations),
     defersTriggers:
       (await DEFERS_TEMPORARY.run(client, deferring)).length > 0 ? 'makes temporary' : deferring.length > 0,
   };
@@ -98,15 +95,6 @@ const isAnalyzed = ({ isInSystemSchema, language }: FunctionDefinition): boolean
 
 const isInUserSchema = ({ schemas }: Definitions, { schema }: { readonly schema: number }): boolean =>
   schemas.get(schema)?.isSystem !== true;
-
-function hidesLocks(definitions: Definitions, relations: Relations): boolean {
-  const locks = (...expressions: (Expression | undefined)[]): boolean => expressions.some((one) => one?.locksRows);
-  return (
-    [...definitions.functions.values()].some(
-      (one) => !one.isInSystemSchema && (one.hasLockingWords || locks(one.body)),
-    ) || relations.some(([, one]) => isInUserSchema(definitions, one) && locks(one.onRead, one.rules))
-  );
-}
 
 /** The calls among user-defined functions, by name. A function counts as called if a body contains its name. */
 interface Calls {

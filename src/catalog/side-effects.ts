@@ -4,7 +4,7 @@ import type { SideEffects } from '../sql/side-effects.ts';
 import { NEXTVAL, type Expression } from './model/expression.ts';
 import type { Definitions } from './model/objects.ts';
 import { FIRST_USER_OID } from './model/query.ts';
-import type { RelationDefinition } from './model/relations.ts';
+import type { RelationDefinition, TriggerDefinition } from './model/relations.ts';
 
 /** Built-in volatile functions that change nothing. */
 const HARMLESS = /^(?:random|random_normal|clock_timestamp|timeofday|gen_random_uuid|uuidv[47]|currval|lastval)$/;
@@ -27,7 +27,11 @@ export async function analyzeSideEffects(definitions: Definitions): Promise<Side
     if (mayWrite(definitions, oid)) unbounded.add(name);
   const writing = await findWritingRelations(definitions);
   const sequences = new Map<string, Set<number>>();
-  await forEachPaced(relations, ([oid, { name, schema }]) => {
+  const keyColumns = new Set<string>();
+  await forEachPaced(relations, ([oid, relation]) => {
+    const { name, schema } = relation;
+    // The key word SET stands for a column that cannot be recognized in a statement.
+    for (const column of keyColumnsOf(relation)) keyColumns.add(HAS_ONE_SPELLING.test(column) ? column : 'set');
     if (writing.has(oid) && schemas.get(schema)?.name !== 'information_schema') unbounded.add(name);
     // A partition uses the sequence of its parent's identity column.
     const lineage = new Set([oid]);
@@ -40,9 +44,24 @@ export async function analyzeSideEffects(definitions: Definitions): Promise<Side
   if (![...unbounded, ...sequences.keys()].every((name) => HAS_ONE_SPELLING.test(name))) return undefined;
   return {
     unbounded: [...unbounded],
+    keyColumns: [...keyColumns].sort(),
     sequences: Array.from(sequences, ([table, oids]) => [table, [...oids].sort((a, b) => a - b)]),
   };
 }
+
+/** Returns the columns of a table's unique indexes. If one of them is generated, any column may change it. */
+function keyColumnsOf({ columns, keys }: RelationDefinition): string[] {
+  const inKeys = columns.filter(({ number }) => keys.some(({ numbers }) => numbers.includes(number)));
+  return (inKeys.some(({ isGenerated }) => isGenerated) ? columns : inKeys).map(({ name }) => name);
+}
+
+/** Bits of pg_trigger.tgtype. */
+const BEFORE_ROW = 0x03;
+const UPDATE_OR_DELETE = 0x18;
+
+/** Whether PostgreSQL locks a row before it fires the trigger, which may then skip the change. */
+const locksRow = ({ type }: TriggerDefinition): boolean =>
+  (type & BEFORE_ROW) === BEFORE_ROW && (type & UPDATE_OR_DELETE) !== 0;
 
 function mayWrite({ functions, builtIns }: Definitions, oid: number): boolean {
   const builtIn = builtIns.functions.get(oid);
@@ -78,12 +97,12 @@ function mayWriteAnywhere(definitions: Definitions): boolean {
   );
 }
 
-/** Returns the relations whose use may run a function that writes, also through inheritance or a foreign key. */
+/** Returns the relations whose use may run code that writes or locks, also through inheritance or a foreign key. */
 async function findWritingRelations(definitions: Definitions): Promise<Set<number>> {
   const writing: number[] = [];
   const reachedFrom = new Multimap<number, number>();
   await forEachPaced(definitions.relations, ([oid, relation]) => {
-    if (runsWriter(definitions, relation)) writing.push(oid);
+    if (runsWriter(definitions, relation) || relation.triggers.some(locksRow)) writing.push(oid);
     for (const parent of relation.parents) {
       reachedFrom.add(oid, parent);
       reachedFrom.add(parent, oid);

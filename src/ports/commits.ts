@@ -120,6 +120,8 @@ export interface PossibleLocks {
   readonly from: Lsn;
   /** True if the transaction has no table locks but those that queries and row changes take. */
   readonly onlyRows: boolean;
+  /** True if only foreign key checks can have locked rows FOR KEY SHARE. A replay repeats those checks. */
+  readonly omitsKeyShare?: boolean;
 }
 
 /** Replicates the locks that a transaction has taken without changing rows, as with SELECT FOR UPDATE. */

@@ -284,16 +284,12 @@ export class Context implements ContextParts {
 
   #recordLocks(mayLock: boolean): void {
     if (mayLock) this.transaction.mark('may have locked');
-    if (this.classifier.hidesLocks) this.transaction.mark('may hide locks');
     if (this.transaction.startLsn === undefined) this.transaction.startsAt(this.locks.position(this.database));
   }
 
   /**
-   * Where to search for the transaction's locks, or undefined if it is not known to have taken any. A fast-path
-   * transaction runs neither LOCK TABLE nor a user's function or view, so only its own locking clauses count.
-   *
-   * The mark 'may hide locks' can be missing: a statement may have called a new function that takes locks, before the
-   * classifier knew of that function. The classifier is therefore consulted again.
+   * Where to search for the transaction's locks, or undefined if the replay of its changes takes them all. Only a
+   * fast-path transaction is spared the search; docs/internals/features.md lists the ways in which it can lock a row.
    *
    * The scan begins at the start of the transaction, not at its first locking statement. Interpreting a lock record can
    * require the records of earlier writes: the first record of its subtransaction, and the UPDATE that shows the row's
@@ -301,15 +297,14 @@ export class Context implements ContextParts {
    */
   get possibleLocks(): PossibleLocks | undefined {
     const { transaction, classifier } = this;
+    const { temporary } = this.backend;
     const from = transaction.startLsn;
+    if (from === undefined) return undefined;
     // Side-effect analysis omits temporary objects, so it cannot rule out their locks.
-    if (from !== undefined && this.backend.temporary.hidesLocks) return { from, onlyRows: false };
-    const isInText = transaction.isMarked('may have locked');
-    const mayBeHidden =
-      transaction.isMarked('may hide locks') || classifier.hidesLocks || classifier.changingSince !== undefined;
-    if (from === undefined || !(isInText || mayBeHidden)) return undefined;
-    const onlyRows = !this.backend.temporary.any && transaction.fastPath.qualifies(classifier.sideEffects);
-    return isInText || !onlyRows ? { from, onlyRows } : undefined;
+    const onlyRows = !temporary.any && !temporary.hidesLocks && transaction.fastPath.qualifies(classifier.sideEffects);
+    if (!onlyRows || transaction.isMarked('may have locked')) return { from, onlyRows };
+    const mayLock = transaction.fastPath.locksBeyondChanges || transaction.isMarked('changed no row');
+    return mayLock ? { from, onlyRows, omitsKeyShare: true } : undefined;
   }
 
   /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. `command` is its name or its text. */

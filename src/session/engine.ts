@@ -122,6 +122,7 @@ export class Engine implements ConflictVictim {
         options.onKey(backend.key);
       },
       segmentDone: (segment) => this.#onSegmentDone(segment),
+      changedNoRow: () => this.#context.transaction.mark('changed no row'),
       temporaryMayLock: () => {
         backend.temporary.names.disable();
         backend.temporary.hidesLocks = true;

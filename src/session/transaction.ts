@@ -18,8 +18,8 @@ type Mark =
   | 'savepoints'
   /** The text of a statement shows that it may have locked rows or tables. */
   | 'may have locked'
-  /** A statement ran while the database had a function or view that locks rows or tables. */
-  | 'may hide locks'
+  /** An UPDATE or DELETE has changed no row. It may have locked a row that failed the recheck of its condition. */
+  | 'changed no row'
   /** A statement may have switched foreign key checks off and on again. */
   | 'may skip checks'
   /**

@@ -201,11 +201,6 @@ export class Classifier {
     }
   }
 
-  /** Whether some function, trigger or view locks rows or tables. Any statement may then lock, whatever its text. */
-  get hidesLocks(): boolean {
-    return this.#safety().hidesLocks;
-  }
-
   /**
    * The session state that other nodes need to replay a write. Undefined if they need none, and `unknown` if the
    * catalogs have not been read since the last schema change.

@@ -30,8 +30,6 @@ export interface SafetyNames {
   readonly hiddenAdvisory?: HiddenLocks;
   /** The routines that lock a table against writers, so that a statement that calls one is a migration. */
   readonly migrating?: readonly Routine[];
-  /** Whether any function, rule or view locks rows or tables. */
-  readonly hidesLocks: boolean;
   /** The session state that CHECK constraints, generated columns, indexes and domains read. Undefined if none. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers?: DefersTriggers;
@@ -48,7 +46,7 @@ export interface SafetyNames {
  * Empty lists, used when the proxy has no connection to PostgreSQL. They can make a write look like a read, which is
  * harmless because nothing can be written then.
  */
-export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
+export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set() };
 
 /** The functions that change large objects. PostgreSQL 15 allows them even in a read-only transaction. */
 const LARGE_OBJECT_FUNCTIONS: readonly string[] = [

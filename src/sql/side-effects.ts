@@ -12,22 +12,27 @@ export interface SideEffects {
   readonly unbounded: readonly string[];
   /** The OIDs of the sequences that each table's defaults use. */
   readonly sequences: readonly (readonly [table: string, sequences: readonly number[]])[];
+  /** The columns whose assignment in ON CONFLICT DO UPDATE may lock a row FOR UPDATE. */
+  readonly keyColumns?: readonly string[];
 }
 
 /** The names and key words of a statement, hashed with `hashName`. */
 export type WordHashes = readonly number[];
 
 const USES_DEFAULTS: ReadonlySet<number> = new Set(['insert', 'default'].map(hashName));
+const [DO, UPDATE, WHERE, RETURNING, MERGE] = ['do', 'update', 'where', 'returning', 'merge'].map(hashName);
 
 /** The side-effect analysis, indexed by hashed name. If two names collide, the hash has the effects of both. */
 export class HashedSideEffects {
   readonly source: SideEffects;
   readonly #unbounded: ReadonlySet<number>;
+  readonly #keyColumns: ReadonlySet<number>;
   readonly #sequences = new Map<number, readonly number[]>();
 
   constructor(source: SideEffects) {
     this.source = source;
     this.#unbounded = new Set(source.unbounded.map(hashName));
+    this.#keyColumns = new Set(source.keyColumns?.map(hashName));
     for (const [table, sequences] of source.sequences) {
       const word = hashName(table);
       this.#sequences.set(word, [...(this.#sequences.get(word) ?? []), ...sequences]);
@@ -36,6 +41,23 @@ export class HashedSideEffects {
 
   allowsFastPath(words: WordHashes): boolean {
     return !words.some((word) => this.#unbounded.has(word));
+  }
+
+  /**
+   * Whether a fast-path statement may lock a row without changing it, or more strongly than its change does. ON
+   * CONFLICT DO UPDATE locks the row before it tests its WHERE clause, and does so FOR UPDATE if it assigns to a key
+   * column, even the same value. MERGE locks a concurrently updated row before it chooses an action.
+   */
+  locksBeyondChanges(words: WordHashes): boolean {
+    let isUpsert = false;
+    let isAssigning = false;
+    for (let i = 0; i < words.length; i++) {
+      const word = words[i];
+      if (word === MERGE || (isUpsert && word === WHERE) || (isAssigning && this.#keyColumns.has(word))) return true;
+      if (word === DO && words.at(i + 1) === UPDATE) isUpsert = isAssigning = true;
+      else if (word === RETURNING) isAssigning = false;
+    }
+    return false;
   }
 
   /** Returns the OIDs of the sequences that a fast-path statement may use. */

@@ -251,6 +251,30 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     expect(await found(['SELECT FROM t WHERE a = 4 FOR KEY SHARE'], moves)).toEqual(['t KEY SHARE 4|k4']);
   });
 
+  it.each([
+    ['before PREPARE', 'COMMIT'],
+    ['after PREPARE', 'COMMIT'],
+    ['before PREPARE', 'ROLLBACK'],
+  ])('finds a row that an older transaction updates %s, after its %s and a VACUUM', async (when, end) => {
+    const update = async (): Promise<void> => {
+      const sql = 'UPDATE parent SET v = v + 1 WHERE id = 3';
+      await migrator.query(sql);
+      for (const next of [sql, sql, end, 'VACUUM parent']) await other.query(next);
+    };
+    await other.query('BEGIN; SELECT pg_current_xact_id()');
+    const from = await position();
+    await client.query('BEGIN; SELECT FROM parent WHERE id = 3 FOR KEY SHARE');
+    const { rows } = await client.query<{ xid: string }>('SELECT pg_current_xact_id()::xid AS xid');
+    if (when === 'before PREPARE') await update();
+    await client.query(`PREPARE TRANSACTION 'pruned'`);
+    const to = await position();
+    if (when === 'after PREPARE') await update();
+    const records = await survey
+      .findLocks({ xid: Number(rows[0].xid), from, to })
+      .finally(() => client.query(`ROLLBACK PREPARED 'pruned'`));
+    expect(records.flatMap((record) => described(decodeLocks(record.subarray(4))))).toEqual(['parent KEY SHARE 3']);
+  });
+
   it('finds table locks that row statements do not take', async () => {
     expect(await found(['LOCK TABLE t IN SHARE ROW EXCLUSIVE MODE'])).toEqual(['table t SHARE ROW EXCLUSIVE']);
     expect(await found(["INSERT INTO t VALUES (99, 'x')", 'LOCK TABLE ONLY parent'])).toEqual([

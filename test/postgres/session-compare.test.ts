@@ -150,7 +150,7 @@ describe('a session answers as PostgreSQL does', () => {
       CREATE FUNCTION notes(i int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'note %', i; RETURN i; END $$;`);
     // Declare writes() as volatile. Unlike PostgreSQL, the proxy fails a write that it detects only after sending later
     // statements, and that difference is not under test.
-    proxy.names.current = { volatileNames: new Set(['writes']), taintedRelations: new Set(), hidesLocks: false };
+    proxy.names.current = { volatileNames: new Set(['writes']), taintedRelations: new Set() };
   });
 
   afterAll(async () => {

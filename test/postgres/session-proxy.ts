@@ -181,7 +181,7 @@ export interface SessionProxy {
   stop(): Promise<void>;
 }
 
-export const NO_NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
+export const NO_NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set() };
 
 /** Starts a PostgreSQL server with only the client-facing part of the proxy in front of it. */
 export async function startSessionProxy(

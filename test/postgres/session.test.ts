@@ -146,7 +146,6 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       proxy.names.current = {
         volatileNames: new Set(['hidden_write']),
         taintedRelations: new Set(['v']),
-        hidesLocks: false,
       };
       const client = await proxy.connect();
       await client.query('SELECT hidden_write(1)');

@@ -68,8 +68,6 @@ export interface FunctionDefinition {
   /** See MAY_WRITE in catalog/compiled-functions.ts. */
   readonly mayWrite: boolean;
   readonly isInHarmlessLibrary: boolean;
-  /** Whether `source` has the key words of a row or table lock. A false match costs only time. */
-  readonly hasLockingWords: boolean;
   readonly returnsTrigger: boolean;
   readonly takesRow: boolean;
   /** Empty for a variadic or compiled function, and for the proxy's own functions. */
@@ -111,7 +109,6 @@ export const FUNCTIONS = objectKind(
       CASE n.nspname WHEN 'multimaster' THEN '' ELSE p.prosrc END AS source,
       ${IS_VOLATILE} AS "isVolatile", ${MAY_WRITE} AS "mayWrite",
       coalesce(p.probin, '') = ANY ('{${HARMLESS_LIBRARIES}}') AS "isInHarmlessLibrary",
-      ${NOT_BUILT_IN} AND p.prosrc ~* '\mfor\s+(update|share|no\s+key|key\s+share)\M|\mlock\M' AS "hasLockingWords",
       p.prorettype = 'pg_catalog.trigger'::regtype AS "returnsTrigger",
       coalesce((SELECT typtype IN ('c', 'p') FROM pg_catalog.pg_type t WHERE t.oid = p.proargtypes[0]), false)
         AS "takesRow",

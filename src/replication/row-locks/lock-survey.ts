@@ -1,3 +1,4 @@
+import type { PossibleLocks } from '../../ports/commits.ts';
 import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { lruCache } from '../../runtime/lru.ts';
@@ -18,12 +19,10 @@ import { WalScanner, type ScanHooks } from './wal-scanner.ts';
  * Identifies a transaction whose locks are needed, and its range of WAL. The transaction is either prepared, so that
  * its WAL is on disk, or unprepared and still open in its session (docs/internals/unprepared.md).
  */
-export interface SurveyTarget {
+export interface SurveyTarget extends Partial<PossibleLocks> {
   readonly xid: number;
   /** True for an unprepared transaction. */
   readonly isUnprepared?: boolean;
-  /** True if the transaction has no table locks but those that queries and row changes take. */
-  readonly onlyRows?: boolean;
   /** An LSN before the transaction's first WAL record, and an LSN after its last. */
   readonly from: Lsn;
   readonly to: Lsn;
@@ -116,12 +115,20 @@ export class LockSurvey {
    * changes takes all of those locks anyway. `progress` is called after each chunk of WAL and after each record.
    */
   async findLocks(target: SurveyTarget, progress: () => void = () => undefined): Promise<Buffer[]> {
-    const { xid, from, to, isUnprepared = false, onlyRows = false } = target;
+    const { xid, from, to, isUnprepared = false, onlyRows = false, omitsKeyShare = false } = target;
     const found = new TransactionLocks(xid);
     const listing = onlyRows ? Promise.resolve([]) : this.#tables.of(xid, isUnprepared);
     const [tables] = await Promise.all([listing, this.read(found, from, to, { progress })]);
     const transferred = isUnprepared ? undefined : (): Promise<void> => this.#tables.transferred(xid);
-    return await this.encode(tables, found, () => BEYOND_CHANGES, { progress, transferred });
+    const choice = { ...BEYOND_CHANGES, omitsKeyShare };
+    // An older transaction can still update a row that is locked FOR KEY SHARE, and the locked version can be pruned
+    // before its key is read. The keys are read again if the later WAL has such an update.
+    for (let scanned = to; ;) {
+      const { followed } = found;
+      const records = await this.encode(tables, found, () => choice, { progress, transferred });
+      if (found.allowsUpdates && !omitsKeyShare) scanned = await this.#wal.scanRest(found, scanned, { progress });
+      if (found.followed === followed) return records;
+    }
   }
 
   /** Describes the transaction that a backend has open, in one round trip. */

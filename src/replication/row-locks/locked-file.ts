@@ -4,6 +4,7 @@ import type { RelationFile } from './wal-record.ts';
 /** The strength of a row lock: 0 is FOR KEY SHARE, 1 FOR SHARE, 2 FOR NO KEY UPDATE, and 3 FOR UPDATE. */
 export type LockStrength = 0 | 1 | 2 | 3;
 export const NO_LOCK = -1;
+const KEY_SHARE = 0;
 /** The weakest lock that two transactions cannot share. */
 const NO_KEY_UPDATE = 2;
 
@@ -41,6 +42,8 @@ export interface RowChoice {
   readonly sinceRound: number;
   /** Lists only the rows that are known to be locked FOR NO KEY UPDATE or FOR UPDATE. */
   readonly onlyExclusive?: boolean;
+  /** Omits the rows that are known to be locked only FOR KEY SHARE. */
+  readonly omitsKeyShare?: boolean;
 }
 
 /** The state that all LockedFile objects of one transaction share. */
@@ -105,6 +108,10 @@ export class LockedFile {
    */
   #latest: RowState | undefined;
   #lasting = 0;
+  /** For each version of a locked row that another transaction has written: the ctid under which it was locked. */
+  readonly #lockedAs = new CtidMap<Ctid>();
+  /** For each locked row that older transactions have updated: the last version that each of them wrote. */
+  readonly #successors = new Map<Ctid, Map<number, Ctid>>();
   /** The subtransactions that have inserted or updated a row. */
   readonly #writing = new Set<number>();
   /** The subtransactions that have deleted a row, or updated a row that they had locked as for a change of key. */
@@ -167,6 +174,20 @@ export class LockedFile {
   }
 
   /**
+   * Records another transaction's UPDATE, which a FOR KEY SHARE lock allows. If that transaction is older, PostgreSQL
+   * may prune the locked version, and its link to the new one. The new version is then listed too, because either can
+   * be the visible one. Returns whether that has changed the list.
+   */
+  follow(xid: number, from: Ctid, to: Ctid): boolean {
+    const locked = this.#rows.get(from) === undefined ? this.#lockedAs.get(from) : from;
+    if (locked === undefined) return false;
+    this.#lockedAs.set(to, locked);
+    if (((xid - this.#transaction.xid) | 0) > 0) return false;
+    this.#successors.set(locked, (this.#successors.get(locked) ?? new Map<number, Ctid>()).set(xid, to));
+    return true;
+  }
+
+  /**
    * Returns the ctid that the row at `at` had before this transaction updated it. An UPDATE that was rolled back is
    * ignored, because another row may since have reused the ctid that it wrote.
    */
@@ -208,7 +229,8 @@ export class LockedFile {
   /**
    * Yields the chosen rows in nonempty batches. The caller must not add WAL records until the iteration has finished.
    */
-  async *batches({ withChanged, sinceRound, onlyExclusive = false }: RowChoice): AsyncIterable<RowLock[]> {
+  async *batches(choice: RowChoice): AsyncIterable<RowLock[]> {
+    const { withChanged, sinceRound, onlyExclusive = false, omitsKeyShare = false } = choice;
     const batch: RowLock[] = [];
     let examined = 0;
     for (const [block, states] of this.#rows.blocks) {
@@ -217,8 +239,11 @@ export class LockedFile {
         const state = this.#surviving(states[offset]);
         const isChosen = state !== undefined && state.round >= sinceRound && (!onlyExclusive || isExclusive(state));
         const lock = isChosen ? rowLock(ctid(block, offset), state, withChanged) : undefined;
-        if (lock !== undefined) batch.push(lock);
-        if (batch.length === BATCH) yield batch.splice(0);
+        if (lock !== undefined && !(omitsKeyShare && lock.strength === KEY_SHARE && lock.multixacts === undefined)) {
+          batch.push(lock);
+          this.#successors.get(lock.ctid)?.forEach((at) => batch.push({ ...lock, ctid: at }));
+        }
+        if (batch.length >= BATCH) yield batch.splice(0);
         if (++examined % ROWS_PER_YIELD === 0) await setImmediate();
       }
     }

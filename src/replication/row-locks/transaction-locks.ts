@@ -1,7 +1,7 @@
-import { LEFT_PARTITION, LockedFile, ctid, type LockStrength } from './locked-file.ts';
+import { LEFT_PARTITION, LockedFile, ctid, type Ctid, type LockStrength } from './locked-file.ts';
 import type { RecordPlace } from './wal-reader.ts';
 import type { Block, WalRecord } from './wal-record.ts';
-import { readWalRecord, readXid } from './wal-record.ts';
+import { fileKey, readWalRecord, readXid } from './wal-record.ts';
 
 /** Constants from PostgreSQL's access/rmgrlist.h, heapam_xlog.h and xact.h. */
 const XACT = 1;
@@ -43,6 +43,13 @@ export const isPlainInsert = ({ bytes, at, length }: RecordPlace): boolean =>
   (bytes[at + 16] & OPERATION) === HEAP_INSERT &&
   (bytes[at + length - 1] & INSERT_IS_SPECULATIVE) === 0;
 
+/** Whether a record updates a row that another transaction may have locked, so that its xmax became a multixact. */
+export function updatesSharedRow({ bytes, at, length }: RecordPlace): boolean {
+  const operation = bytes[at + 16] & OPERATION;
+  if (bytes[at + 17] !== HEAP || (operation !== HEAP_UPDATE && operation !== HEAP_HOT_UPDATE)) return false;
+  return (readWalRecord(bytes.subarray(at, at + length)).data[6] & IS_MULTI) !== 0;
+}
+
 /** Yields the transaction or subtransaction that an abort record rolls back, and its children. */
 export function* abortedBy({ xid, info, data }: WalRecord): Iterable<number> {
   yield xid;
@@ -65,6 +72,8 @@ export class TransactionLocks {
   readonly #files = new Map<string, LockedFile>();
   /** Caches the file of the previous record, because the next record usually has the same file. */
   #latest: LockedFile | undefined;
+  #allowsUpdates = false;
+  #followed = 0;
 
   constructor(xid: number) {
     this.xid = xid;
@@ -75,6 +84,16 @@ export class TransactionLocks {
   /** True for the transaction, and for its subtransactions that were not rolled back. */
   includes(xid: number): boolean {
     return this.#xids.has(xid) && !this.#state.aborted.has(xid);
+  }
+
+  /** True if other transactions may be able to update a locked row, because its lock may be FOR KEY SHARE. */
+  get allowsUpdates(): boolean {
+    return this.#allowsUpdates;
+  }
+
+  /** The number of times that `follow` has added a row version to the locks. */
+  get followed(): number {
+    return this.#followed;
   }
 
   get files(): LockedFile[] {
@@ -101,6 +120,15 @@ export class TransactionLocks {
     else if (record.resourceManager === HEAP) this.#onHeap(record, operation);
   }
 
+  /** Adds a record for which `updatesSharedRow` is true. It may belong to any transaction and database. */
+  follow(bytes: Buffer): void {
+    const record = readWalRecord(bytes);
+    const update = readUpdate(record);
+    if (update === undefined || this.#xids.has(record.xid)) return;
+    const file = this.#files.get(fileKey(update.block.file));
+    if (file?.follow(record.xid, update.from, update.to) === true) this.#followed += 1;
+  }
+
   #onHeap(record: WalRecord, operation: number): void {
     switch (operation) {
       case HEAP_LOCK:
@@ -125,6 +153,7 @@ export class TransactionLocks {
     if (block === undefined) return;
     const bits = data[6];
     const at = ctid(block.number, data.readUInt16LE(4));
+    this.#allowsUpdates ||= (bits & IS_MULTI) !== 0 || strength(bits) === 0;
     if ((bits & IS_MULTI) !== 0) this.#of(block).lockInMultixact(xid, at, data.readUInt32LE(0));
     else this.#of(block).lock(xid, at, strength(bits));
   }
@@ -143,15 +172,13 @@ export class TransactionLocks {
     else file.change(xid, ctid(block.number, data.readUInt16LE(4)), data[7] & IS_PARTITION_MOVE ? LEFT_PARTITION : 3);
   }
 
-  /** xl_heap_update: the fields of xl_heap_delete for the old row, then xmax and offset of the new row. */
-  #onUpdate({ xid, data, blocks }: WalRecord): void {
-    // Block 0 has the new row version. Block 1 has the old version, and is present only if that is on another page.
-    const [to, from] = [blocks.get(0), blocks.get(1) ?? blocks.get(0)];
-    if (to === undefined || from === undefined) return;
+  #onUpdate(record: WalRecord): void {
+    const update = readUpdate(record);
+    if (update === undefined) return;
+    const file = this.#of(update.block);
     // KEYS_UPDATED does not prove that the UPDATE changed a key, because an earlier FOR UPDATE lock sets it too.
-    const old = ctid(from.number, data.readUInt16LE(4));
-    this.#of(from).change(xid, old, 2, (data[6] & KEYS_UPDATED) === 0 ? 2 : 3);
-    this.#of(to).move(xid, old, ctid(to.number, data.readUInt16LE(12)));
+    file.change(record.xid, update.from, 2, (record.data[6] & KEYS_UPDATED) === 0 ? 2 : 3);
+    file.move(record.xid, update.from, update.to);
   }
 
   /**
@@ -162,14 +189,22 @@ export class TransactionLocks {
     for (const xid of abortedBy(record)) if (this.#xids.has(xid)) this.#state.aborted.add(xid);
   }
 
-  /** Returns the block's LockedFile. The key omits the database, because a transaction writes to only one. */
   #of({ file }: Block): LockedFile {
     if (this.#latest?.file.node === file.node && this.#latest.file.tablespace === file.tablespace) return this.#latest;
-    const key = `${file.tablespace}/${file.node}`;
+    const key = fileKey(file);
     this.#latest = this.#files.get(key) ?? new LockedFile(file, this.#state);
     this.#files.set(key, this.#latest);
     return this.#latest;
   }
+}
+
+/** xl_heap_update: the fields of xl_heap_delete for the old row, then xmax and offset of the new row. */
+function readUpdate({ data, blocks }: WalRecord): { block: Block; from: Ctid; to: Ctid } | undefined {
+  // Block 0 has the new row version. Block 1 has the old version, and is present only if that is on another page.
+  const block = blocks.get(0);
+  if (block === undefined) return undefined;
+  const from = ctid((blocks.get(1) ?? block).number, data.readUInt16LE(4));
+  return { block, from, to: ctid(block.number, data.readUInt16LE(12)) };
 }
 
 /** Converts a WAL record's infobits to a lock strength; see compute_infobits in heapam.c, and htup_details.h. */

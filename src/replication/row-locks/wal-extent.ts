@@ -1,5 +1,5 @@
 import { Copier } from '../../runtime/bytes.ts';
-import { abortedBy, isAbort, isPlainInsert, isRowRecord } from './transaction-locks.ts';
+import { abortedBy, isAbort, isPlainInsert, isRowRecord, updatesSharedRow } from './transaction-locks.ts';
 import { WAL_PAGE, type RecordPlace } from './wal-reader.ts';
 import { haveSameFile, readWalRecord } from './wal-record.ts';
 
@@ -20,6 +20,8 @@ const OWNER = 4;
 const RECORD = 8;
 /** The owner of an abort record, which can affect several subtransactions. */
 const ANY_OWNER = 0;
+/** The owner of a second copy of each UPDATE that carries others' locks to a new row version. No client has this ID. */
+export const LOCKERS = 1;
 
 const lowHalf = (position: bigint): number => Number(BigInt.asUintN(32, position));
 const entryEnd = (entries: Buffer, at: number): number => at + RECORD + entries.readUInt32LE(at + RECORD);
@@ -38,10 +40,14 @@ export function entriesBetween({ start, end, entries }: LoadedExtent, from: bigi
 }
 
 /** Calls `add` for each abort record, and for each record whose owner `isWanted` accepts. */
-export function forRecordsOf(entries: Buffer, isWanted: (xid: number) => boolean, add: (record: Buffer) => void): void {
+export function forRecordsOf(
+  entries: Buffer,
+  isWanted: (xid: number) => boolean,
+  add: (record: Buffer, owner: number) => void,
+): void {
   for (let at = 0; at < entries.length; at = entryEnd(entries, at)) {
     const owner = entries.readUInt32LE(at + OWNER);
-    if (owner === ANY_OWNER || isWanted(owner)) add(entries.subarray(at + RECORD, entryEnd(entries, at)));
+    if (owner === ANY_OWNER || isWanted(owner)) add(entries.subarray(at + RECORD, entryEnd(entries, at)), owner);
   }
 }
 
@@ -87,6 +93,9 @@ export class ExtentBuilder {
       this.#identified.add(xid);
       this.#xids.add(topXid ?? xid);
       this.#append(place, topXid ?? xid);
+      if (!updatesSharedRow(place)) return;
+      this.#xids.add(LOCKERS);
+      this.#append(place, LOCKERS);
     }
   }
 

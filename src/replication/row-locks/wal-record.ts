@@ -7,6 +7,8 @@ export interface RelationFile {
   readonly node: number;
 }
 
+export const fileKey = ({ tablespace, database, node }: RelationFile): string => `${tablespace}/${database}/${node}`;
+
 export interface Block {
   readonly file: RelationFile;
   readonly number: number;

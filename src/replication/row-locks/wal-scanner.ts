@@ -5,7 +5,7 @@ import { formatLsn, lsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { byteRows } from './byte-rows.ts';
 import type { TransactionLocks } from './transaction-locks.ts';
-import { entriesBetween, ExtentBuilder, forRecordsOf, type LoadedExtent } from './wal-extent.ts';
+import { entriesBetween, ExtentBuilder, forRecordsOf, LOCKERS, type LoadedExtent } from './wal-extent.ts';
 import type { SharedWalIndex, WalIndex } from './wal-index.ts';
 import { WAL_PAGE, WalReader } from './wal-reader.ts';
 
@@ -29,6 +29,8 @@ SELECT pg_catalog.pg_read_binary_file('pg_wal/' || pg_catalog.pg_walfile_name($1
 
 PREPARE kept (name) AS
 SELECT restart_lsn FROM pg_catalog.pg_get_replication_slots() WHERE slot_name = $1;
+
+PREPARE flushed AS SELECT pg_catalog.pg_current_wal_flush_lsn();
 
 SELECT pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')),
   pg_catalog.current_setting('wal_block_size'), pg_catalog.pg_postmaster_start_time()`;
@@ -67,25 +69,43 @@ export class WalScanner {
    * Adds a transaction's records between `from` and `to` to `found`. The WAL must be flushed up to `to`. Returns false
    * if `isEnough` stopped the scan early.
    */
-  async scan(found: TransactionLocks, from: Lsn, to: Lsn, { progress, isEnough }: ScanHooks): Promise<boolean> {
-    const isOwn = (xid: number): boolean => found.includes(xid);
+  async scan(found: TransactionLocks, from: Lsn, to: Lsn, hooks: ScanHooks): Promise<boolean> {
+    const start = roundDown(await this.#firstRetained(from, to), PAGE);
+    return (await this.#scanFrom(found, start, to, hooks)) !== undefined;
+  }
+
+  /** Continues a scan that ended at `from` up to the end of the flushed WAL. Returns where to continue next. */
+  async scanRest(found: TransactionLocks, from: Lsn, hooks: ScanHooks): Promise<Lsn> {
+    const to = parseLsn((await this.#connection.query('EXECUTE flushed'))[0][0] ?? '');
+    return (await this.#scanFrom(found, from, to, hooks)) ?? from;
+  }
+
+  /** Returns the LSN before which all records have been added, or undefined if `isEnough` stopped the scan. */
+  async #scanFrom(
+    found: TransactionLocks,
+    from: bigint,
+    to: Lsn,
+    { progress, isEnough }: ScanHooks,
+  ): Promise<Lsn | undefined> {
+    const isOwn = (xid: number): boolean => (xid === LOCKERS ? found.allowsUpdates : found.includes(xid));
+    const add = (record: Buffer, owner: number): void => (owner === LOCKERS ? found.follow(record) : found.add(record));
     const scan = { to };
     this.#scans.add(scan);
     try {
-      let at = roundDown(await this.#firstRetained(from, to), PAGE);
+      let at = from;
       for (let pausedAt = at; at < to;) {
-        if (isEnough?.() === true) return false;
+        if (isEnough?.() === true) return undefined;
         const extent = this.#cached(at, isOwn) ?? (await this.#queueRead(at, isOwn));
         // No extent means that `to` is inside a record, which therefore belongs to another transaction.
         if (extent === undefined) break;
-        if (extent.xids.some(isOwn)) forRecordsOf(entriesBetween(extent, at, to), isOwn, (record) => found.add(record));
+        if (extent.xids.some(isOwn)) forRecordsOf(entriesBetween(extent, at, to), isOwn, add);
         at = extent.end;
         if (at - pausedAt < CHUNK / 2n) continue;
         pausedAt = at;
         progress?.();
         await setImmediate();
       }
-      return true;
+      return lsn(least(at, to));
     } finally {
       this.#scans.delete(scan);
     }

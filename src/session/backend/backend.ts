@@ -23,7 +23,7 @@ class TemporaryState {
   hasViews = false;
   /** True if the session has created a temporary object that may take advisory locks. */
   definesLocks = false;
-  /** True if the definition of a temporary object appears to lock rows or tables. The schema model omits the object. */
+  /** True if the use of a temporary object may lock rows or tables. The schema model omits the object. */
   hidesLocks = false;
   /** True if some temporary table has ON COMMIT DROP or ON COMMIT DELETE ROWS. */
   actsAtCommit = false;

@@ -46,7 +46,16 @@ export interface LinkEvents {
   segmentDone(segment: Segment): void;
   /** Called when the server reports that the use of a temporary object may lock permanent rows. */
   temporaryMayLock(): void;
+  /** Called when an UPDATE or DELETE has changed no row. */
+  changedNoRow(): void;
 }
+
+/** The length of a CommandComplete with the tag `UPDATE 0` or `DELETE 0`. */
+const NO_ROW_LENGTH = 14;
+
+/** Tests the digit first, which saves decoding nearly all other tags. */
+const reportsNoRow = (message: Buffer): boolean =>
+  message[NO_ROW_LENGTH - 2] === 0x30 && /^(?:UPDATE|DELETE) 0/.test(message.toString('latin1', 5));
 
 /**
  * The protocol state of a session's connection to PostgreSQL. Tracks the status that the server reports and the
@@ -140,7 +149,9 @@ export class ServerLink implements ServerSink {
       case Backend.notice:
         return true;
       case Backend.commandComplete:
-        return this.queue.length > 0 && (this.queue[0].forgets.length > 0 || this.queue[0].wants(type));
+        if (this.queue.length === 0) return false;
+        if (length === NO_ROW_LENGTH && (this.status === 'T' || !(this.queue[0] instanceof PassSegment))) return true;
+        return this.queue[0].forgets.length > 0 || this.queue[0].wants(type);
       default:
         return this.queue.length > 0 && this.queue[0].wants(type);
     }
@@ -189,6 +200,7 @@ export class ServerLink implements ServerSink {
         this.toClient.onNotice?.();
         return this.#toSegment(type, message);
       case Backend.commandComplete:
+        if (reportsNoRow(message)) this.#events.changedNoRow();
         this.#acknowledgeCommand(this.queue[0], message);
         return this.#toSegment(type, message);
       default: {

@@ -12,6 +12,12 @@ export class FastPath {
   #lastWords: WordHashes | undefined;
   #isRuledOut = false;
   #isReliedOn = false;
+  #locksBeyondChanges = false;
+
+  /** True if a statement without a locking clause may have taken a row lock that its changes do not imply. */
+  get locksBeyondChanges(): boolean {
+    return this.#locksBeyondChanges;
+  }
 
   /** True if the probe was told to take the fast path, and so to skip its check for catalog writes. */
   get isReliedOn(): boolean {
@@ -41,6 +47,7 @@ export class FastPath {
       this.#isRuledOut = true;
       return;
     }
+    this.#locksBeyondChanges ||= sideEffects.locksBeyondChanges(words);
     for (const sequence of sideEffects.sequencesOf(words))
       if (!this.sequences.includes(sequence)) this.sequences.push(sequence);
   }

@@ -17,12 +17,9 @@ function parseIfSmall(sql: string): RawStatement | undefined {
   }
 }
 
-/** The key words of a row or table lock. A false match costs only time. */
-const LOCKING_WORDS = /\b(?:for\s+(?:update|share|no\s+key|key\s+share)|lock)\b/i;
-
 /** Updates the backend's `TemporaryNames` and `hidesLocks` for a schema statement about temporary objects. */
 export function recordTemporaryDdl({ backend }: Context, sql: string): void {
-  backend.temporary.hidesLocks ||= LOCKING_WORDS.test(sql);
+  backend.temporary.hidesLocks = true;
   const { names } = backend.temporary;
   const statement = parseIfSmall(sql);
   if (statement === undefined || mayAddLocking(statement)) return names.disable();

@@ -17,7 +17,7 @@ import { describe as lines } from '../../postgres/session-raw.ts';
 import type { Received } from '../../postgres/session-raw.ts';
 import { FakeServer } from './fake-server.ts';
 
-const NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
+const NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set() };
 
 function messages(bytes: Buffer): Received[] {
   const all: Received[] = [];

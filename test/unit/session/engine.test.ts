@@ -195,6 +195,8 @@ describe('a session, with its bytes cut at every place', () => {
     ['nowhere', [send.query('INSERT 1')], []],
   ])('reports locks for replication that were taken %s', async (_where, say, carried) => {
     const bench = new Bench();
+    // Only a fast-path transaction can do without the search.
+    if (carried.length === 0) bench.names = { ...bench.names, sideEffects: { unbounded: [], sequences: [] } };
     await bench.say(...say);
     expect(bench.begun).toHaveLength(1);
     expect(bench.carried).toEqual(carried);
@@ -297,10 +299,11 @@ describe('a session, with its bytes cut at every place', () => {
 
   it.each<[string, Partial<SafetyNames>, string[]]>([
     ['is being made', { changingSince: lsn(0x18n) }, ['gid-1 0/10']],
-    ['has been made', { hidesLocks: true }, ['gid-1 0/10']],
+    ['has been made', { sideEffects: { unbounded: ['f'], sequences: [] } }, ['gid-1 0/10']],
     ['has not', {}, []],
   ])('takes along what a function has locked that %s while the transaction runs', async (_when, names, carried) => {
     const bench = new Bench();
+    bench.names = { ...bench.names, sideEffects: { unbounded: [], sequences: [] } };
     await bench.say(...['BEGIN', 'INSERT 1', 'INSERT 2'].map((sql) => send.query(sql)));
     bench.position = 0x20;
     const before = bench.names;

@@ -10,9 +10,9 @@ beforeAll(loadParser);
 const known = (): SafetyNames => ({
   volatileNames: new Set(),
   taintedRelations: new Set(),
-  hidesLocks: false,
   sideEffects: {
     unbounded: ['fired', 'Quoted'],
+    keyColumns: ['id'],
     sequences: [
       ['t', [1, 2]],
       ['u', [2, 3]],
@@ -53,7 +53,7 @@ describe('the question whether a transaction wrote', () => {
   });
 
   it.each([
-    ['SELECT fired()', 'NULL', []],
+    ['SELECT fired()', 'NULL', ['gid-1 0/10']],
     ['SELECT 1 FROM t FOR UPDATE', `'{}'`, ['gid-1 0/10 rows']],
   ])('counts a Bind of %s without an Execute', async (sql, sequences, carried) => {
     const batch = [send.parse(sql), send.bind([], '', 'p'), send.run('INSERT INTO v VALUES (1)'), send.sync()];
@@ -89,7 +89,7 @@ describe('the search for locks, in a session with temporary objects', () => {
     [`CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1 FROM u FOR UPDATE'`, 'pg_temp.f()', 1],
     [`CREATE FUNCTION pg_temp.f() RETURNS void LANGUAGE sql AS 'LOCK u'`, 'pg_temp.f()', 1],
     ['CREATE TEMP VIEW v AS SELECT 1 FROM u FOR SHARE', 'v', 1],
-    [`CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1'`, 'pg_temp.f()', 0],
+    [`CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT fired()'`, 'pg_temp.f()', 1],
   ])('follows the definition %s', async (definition, source, searches) => {
     const bench = benchWithSideEffects();
     await bench.say(send.query(definition));
@@ -100,9 +100,12 @@ describe('the search for locks, in a session with temporary objects', () => {
   });
 });
 
-describe('the search for locks, in a database with a function that takes some', () => {
+describe('the search for locks', () => {
   it.each([
     ['UPDATE t SET n = 1', []],
+    ['INSERT INTO t VALUES (1) ON CONFLICT (id) WHERE n > 0 DO UPDATE SET n = 1 RETURNING id', []],
+    ['INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE false', ['gid-1 0/10 rows']],
+    ['INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 1', ['gid-1 0/10 rows']],
     ['SELECT 1 FROM t FOR UPDATE SKIP LOCKED', ['gid-1 0/10 rows']],
     ['SELECT 1 FROM t FOR NO KEY UPDATE', ['gid-1 0/10 rows']],
     ['SELECT 1 FROM t FOR SHARE', ['gid-1 0/10 rows']],
@@ -116,7 +119,7 @@ describe('the search for locks, in a database with a function that takes some', 
       [...statements.map((sql) => send.run(sql)), send.sync()],
     ]) {
       const bench = new Bench();
-      bench.names = { ...known(), hidesLocks: true };
+      bench.names = known();
       await bench.say(...say);
       expect(bench.carried).toEqual(carried);
     }
@@ -139,7 +142,7 @@ describe('the search for locks, in a database with a function that takes some', 
         [...all.map((sql) => send.run(sql)), send.sync()],
       ]) {
         const bench = new Bench();
-        bench.names = { ...known(), hidesLocks: true };
+        bench.names = known();
         for (const command of ['SAVEPOINT', 'RELEASE']) bench.server.rows.set(command, []);
         await bench.say(...say);
         expect(bench.carried.join(), bench.server.executed.join('\n')).toMatch(carried);
@@ -149,7 +152,7 @@ describe('the search for locks, in a database with a function that takes some', 
 
   it('is complete if the function is dropped before the commit', async () => {
     const bench = new Bench();
-    bench.names = { ...known(), hidesLocks: true };
+    bench.names = known();
     await bench.say(send.query('BEGIN'), send.query('INSERT INTO fired VALUES (1)'));
     bench.names = known();
     await bench.say(send.query('COMMIT'));

@@ -20,7 +20,6 @@ function classified(sql: string): Classified {
   const classifier = new Classifier(() => ({
     volatileNames: new Set(),
     taintedRelations: new Set(),
-    hidesLocks: false,
   }));
   const link = { encoding: 'UTF8', standardStrings: true };
   const query = classify(

@@ -150,7 +150,6 @@ describe('the classifier', () => {
   const names = {
     volatileNames: new Set<string>(),
     taintedRelations: new Set(['locking_view']),
-    hidesLocks: false,
     hiddenAdvisory: HIDDEN,
   };
 

@@ -2,7 +2,7 @@ import { beforeAll, expect, it } from 'vitest';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
 
-const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>(), hidesLocks: false };
+const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>() };
 
 beforeAll(loadParser);
 

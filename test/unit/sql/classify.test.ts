@@ -335,7 +335,7 @@ describe('what may lock without changing', () => {
 
 describe('the classifier', () => {
   const classifier = new Classifier(() => NAMES);
-  const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>(), hidesLocks: false };
+  const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>() };
 
   it('gives the place of each statement in a text of any script', () => {
     const text = "select 'é😀' ; -- ü\n begin;commit ";

@@ -15,7 +15,6 @@ beforeAll(loadParser);
 const NAMES = hashNames({
   volatileNames: new Set(['risky']),
   taintedRelations: new Set(['tainted']),
-  hidesLocks: false,
 });
 
 /** Fragments that can confuse a lexer, mixed with keywords that a confused lexer would misread. */

@@ -7,7 +7,6 @@ import { loadParser, parse } from '../../../src/sql/parser.ts';
 const names = hashNames({
   volatileNames: new Set(['risky', 'Quoted']),
   taintedRelations: new Set(['tainted', 'Odd']),
-  hidesLocks: false,
 });
 const verdictOf = (sql: string): Verdict => {
   const bytes = Buffer.from(sql);

@@ -7,7 +7,7 @@ import { loadParser } from '../../../src/sql/parser.ts';
 
 beforeAll(loadParser);
 
-const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>(), hidesLocks: false };
+const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>() };
 const UTF8 = { encoding: 'UTF8', standardStrings: true };
 
 function classifyText(sql: string, reading = UTF8): string[] | undefined {

@@ -1,0 +1,81 @@
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { PATIENT } from '../support/cluster.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const UPSERT = 'INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE';
+
+describe('row locks that no locking clause names', () => {
+  let c: ReplayCluster;
+
+  beforeAll(async () => {
+    // An audit of every commit would find the locks even if the fast path overlooked them.
+    const env = { PGMM_WAL_AUDIT: 'auto' };
+    c = await ReplayCluster.start({ nodes: 2, withoutLease: true, settings: PATIENT, env });
+    await c.run(
+      ...['t', 'same', 'kept'].flatMap((table) => [
+        `CREATE TABLE ${table} (id int PRIMARY KEY, v int DEFAULT 0)`,
+        `INSERT INTO ${table} VALUES (1)`,
+      ]),
+      'CREATE TRIGGER g BEFORE UPDATE ON same FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()',
+      `CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'`,
+      'CREATE TRIGGER g BEFORE UPDATE OR DELETE ON kept FOR EACH ROW EXECUTE FUNCTION skip()',
+      `CREATE FUNCTION upsert() RETURNS void LANGUAGE sql AS '${UPSERT} SET v = 1 WHERE false'`,
+      `CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END'`,
+    );
+    await waitFor('the fast path applies', async () => {
+      await c.on(1, 'UPDATE t SET v = 0');
+      return (await c.cluster.intercepted(1, 'confined')) > 0;
+    });
+  });
+  afterAll(() => c.stop());
+  beforeEach(async () => {
+    await c.on(1, 'UPDATE t SET v = 0');
+    await c.on(1, 'BEGIN');
+  });
+
+  /** Commits the open transaction of node 1 while node 2 has locked the row. Returns the SQLSTATE of node 2. */
+  async function commitBeside(lock: string): Promise<string | undefined> {
+    await c.on(2, `BEGIN; SELECT FROM ${lock}`);
+    await c.on(1, 'COMMIT');
+    return (await c.refusal(2, 'COMMIT'))?.code;
+  }
+
+  it.each([
+    [`${UPSERT} SET v = 1 WHERE t.v <> 0`, 't FOR SHARE'],
+    [`${UPSERT} SET id = excluded.id`, 't FOR KEY SHARE'],
+    [`WITH u AS (${UPSERT} SET v = 1 WHERE false) SELECT`, 't FOR SHARE'],
+    ['SELECT upsert()', 't FOR SHARE'],
+    [`SELECT run('SELECT FROM t FOR UPDATE')`, 't FOR KEY SHARE'],
+    ['WITH u AS (UPDATE same SET v = v) SELECT', 'same FOR SHARE'],
+    ['UPDATE kept SET v = 1', 'kept FOR SHARE'],
+    ['DELETE FROM kept', 'kept FOR KEY SHARE'],
+    ['MERGE INTO kept USING t ON true WHEN MATCHED THEN DELETE', 'kept FOR KEY SHARE'],
+  ])('%s conflicts with %s on another node', async (sql, lock) => {
+    await c.on(1, sql);
+    expect(await commitBeside(lock)).toBe('40001');
+  });
+
+  it.each([
+    'UPDATE t SET v = 2 WHERE v = 0',
+    'DELETE FROM t WHERE v = 0',
+    'MERGE INTO t USING (SELECT) s ON id = 1 WHEN MATCHED AND v = 0 THEN DELETE',
+  ])('%s keeps its lock on a row that fails the recheck', async (sql) => {
+    const writer = await c.connect(1);
+    await writer.query('BEGIN; UPDATE t SET v = 1');
+    const waiting = c.on(1, sql);
+    await waitFor('it waits', async () => (await writer.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount);
+    await writer.query('COMMIT');
+    await writer.end();
+    expect((await waiting).rowCount).toBe(0);
+    expect(await commitBeside('t FOR SHARE')).toBe('40001');
+  });
+
+  it.each([
+    [`${UPSERT} SET v = 1 WHERE false`, 't FOR KEY SHARE'],
+    ['INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING', 't FOR UPDATE'],
+  ])('%s allows %s on another node', async (sql, lock) => {
+    await c.on(1, sql);
+    expect(await commitBeside(lock)).toBeUndefined();
+  });
+});
