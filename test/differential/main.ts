@@ -4,8 +4,9 @@ import { PATIENT, startCluster } from '../support/cluster.ts';
 import { LivedInCluster } from '../support/lived-in/cluster.ts';
 import { startPostgres, testedBin } from '../support/postgres.ts';
 import { prepareDatabases, searchSchedules } from './concurrent/search.ts';
+import { searchPairs } from './interleaved/search.ts';
 import { LIVED_IN_ACTIONS, prepareLivedInTargets } from './lived-in.ts';
-import { search, type Search } from './search.ts';
+import { search, type Search, type SearchResult } from './search.ts';
 import { prepareTargets } from './target.ts';
 
 const { values } = parseArgs({
@@ -22,36 +23,56 @@ const { values } = parseArgs({
     'lived-in': { type: 'boolean', default: false },
     /** Runs schedules of concurrent sessions instead of programs. */
     concurrent: { type: 'boolean', default: false },
-    /** The number of schedules that run at a time, each in its own database. */
+    /** Runs pairs of overlapping transactions with schema statements instead of programs. */
+    interleaved: { type: 'boolean', default: false },
+    /** Runs those pairs on two nodes and a witness. */
+    witness: { type: 'boolean', default: false },
+    /** The number of schedules or pairs that run at a time, each in its own database. */
     databases: { type: 'string', default: '4' },
   },
 });
 
-const settings = { ...(values.concurrent && PATIENT), session: { workers: Number(values.workers) } };
-const options = { asSuperuser: true, relays: false, settings, main: values.main, postgresBin: testedBin };
-const [plain, cluster] = await Promise.all([
-  startPostgres({ settings: { fsync: 'off' } }),
-  values['lived-in'] ? LivedInCluster.start(options) : startCluster(options),
-]);
-try {
-  const targets =
-    cluster instanceof LivedInCluster
-      ? await prepareLivedInTargets(plain, cluster)
-      : await prepareTargets(plain, await cluster.ready());
-  const pairs = values.concurrent ? await prepareDatabases(targets, Number(values.databases)) : undefined;
-  const end = performance.now() + 60_000 * Number(values.minutes);
-  const wanted: Search = {
-    firstSeed: Number(values.seed),
-    continues: (done) => (values.minutes === undefined ? done < Number(values.programs) : performance.now() < end),
-    without: values.without,
-    also: values['lived-in'] ? LIVED_IN_ACTIONS : [],
-    shown: Number(values.shown),
-    report: console.log,
-  };
-  const { programs, seeds } = await (pairs === undefined ? search(targets, wanted) : searchSchedules(pairs, wanted));
-  for (const [kind, all] of seeds) console.log(`${kind}: seeds ${all.join(', ')}`);
-  console.log(`${[...seeds.values()].flat().length} of ${programs} programs differ`);
-  process.exitCode = seeds.size === 0 ? 0 : 1;
-} finally {
-  await Promise.all([plain.stop(), cluster.stop()]);
+if (values.interleaved ? values.concurrent || values['lived-in'] : values.witness)
+  throw new Error('--witness requires --interleaved, which cannot be used with --concurrent or --lived-in');
+
+const [workers, databases] = [Number(values.workers), Number(values.databases)];
+let end: number | undefined;
+const hasTime = (): boolean => performance.now() < (end ??= performance.now() + 60_000 * Number(values.minutes));
+const wanted: Search = {
+  firstSeed: Number(values.seed),
+  continues: (done) => (values.minutes === undefined ? done < Number(values.programs) : hasTime()),
+  without: values.without,
+  also: values['lived-in'] ? LIVED_IN_ACTIONS : [],
+  shown: Number(values.shown),
+  report: console.log,
+};
+
+async function runPairs(): Promise<SearchResult> {
+  const result = await searchPairs({ workers, databases, witness: values.witness, main: values.main }, wanted);
+  for (const [kind, all] of result.conflicts) console.log(`accepted ${all.length} of ${kind}: seeds ${all.join(', ')}`);
+  return result;
 }
+
+async function runProgramsOrSchedules(): Promise<SearchResult> {
+  const settings = { ...(values.concurrent && PATIENT), session: { workers } };
+  const options = { asSuperuser: true, relays: false, settings, main: values.main, postgresBin: testedBin };
+  const [plain, cluster] = await Promise.all([
+    startPostgres({ settings: { fsync: 'off' } }),
+    values['lived-in'] ? LivedInCluster.start(options) : startCluster(options),
+  ]);
+  try {
+    const targets =
+      cluster instanceof LivedInCluster
+        ? await prepareLivedInTargets(plain, cluster)
+        : await prepareTargets(plain, await cluster.ready());
+    if (!values.concurrent) return await search(targets, wanted);
+    return await searchSchedules(await prepareDatabases(targets, databases), wanted);
+  } finally {
+    await Promise.all([plain.stop(), cluster.stop()]);
+  }
+}
+
+const { programs, seeds } = await (values.interleaved ? runPairs() : runProgramsOrSchedules());
+for (const [kind, all] of seeds) console.log(`${kind}: seeds ${all.join(', ')}`);
+console.log(`${[...seeds.values()].flat().length} of ${programs} programs differ`);
+process.exitCode = seeds.size === 0 ? 0 : 1;

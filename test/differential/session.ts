@@ -84,6 +84,11 @@ export class Session {
     await ended;
   }
 
+  /** Closes the socket, even if a request is unanswered. */
+  destroy(): void {
+    this.#connection.stream.destroy();
+  }
+
   #sendStepwise(text: string): void {
     const connection = this.#connection;
     const execute = (): void => {

@@ -53,7 +53,7 @@ export async function preparePlain(plain: TestPostgres, database = 'postgres'): 
  */
 export async function prepareTargets(plain: TestPostgres, cluster: RunningCluster): Promise<[Target, Target]> {
   const { database } = cluster;
-  const nodes = SESSIONS.map((id) => cluster.node(id));
+  const nodes = SESSIONS.slice(0, cluster.nodes).map((id) => cluster.node(id));
   if (database !== 'postgres') await inSession(plain.uri(), (session) => session.rows(`CREATE DATABASE ${database}`));
   await createOwner(nodes[0].uri, database);
   return [
