@@ -19,8 +19,10 @@ export interface NamedLock {
    * - `dropped`: the tables that lose a partition or foreign key through DROP TABLE.
    * - `constraint`: the table at the other end of a foreign key that DROP CONSTRAINT removes.
    * - `referencing`: the tables that TRUNCATE CASCADE empties.
+   * - `type`: the tables that store values of the named type (catalog/sql/ddl/stored-names.sql).
+   * - `row type`: the tables that store values of the named table's row type.
    */
-  readonly related?: 'indexed' | 'dropped' | 'constraint' | 'referencing';
+  readonly related?: 'indexed' | 'dropped' | 'constraint' | 'referencing' | 'type' | 'row type';
   readonly constraint?: string;
 }
 

@@ -23,6 +23,7 @@ import {
   isOneOf,
   objectName,
   stringOf,
+  stringsOf,
   unwrap,
   unwrapAll,
   type StatementNode,
@@ -75,7 +76,14 @@ const SHARE_LOCK = 5;
 
 /** The locks of each statement type, following "Table-Level Locks" in PostgreSQL's manual. */
 const RULES: Partial<StatementRules<NamedLock[]>> = {
-  AlterTableStmt: (node) => (isOneOf(node.objtype, RELATIONS) ? alterTable(node) : []),
+  AlterEnumStmt: ({ typeName, oldVal }) => {
+    const [relname, schemaname] = stringsOf(typeName).reverse();
+    return oldVal === undefined ? [] : storing({ relname, schemaname });
+  },
+  AlterTableStmt: (node) => {
+    if (isOneOf(node.objtype, RELATIONS)) return alterTable(node);
+    return node.objtype === 'OBJECT_TYPE' ? storing(node.relation) : [];
+  },
   AlterObjectSchemaStmt: (node) => only(node.relation),
   AlterPolicyStmt: (node) => only(node.table),
   CreatePolicyStmt: (node) => only(node.table),
@@ -91,7 +99,10 @@ const RULES: Partial<StatementRules<NamedLock[]>> = {
     return rank < 0 ? [] : unwrapAll(relations, 'RangeVar').flatMap((table) => withChildren(table, STRONG_MODES[rank]));
   },
   RefreshMatViewStmt: (node) => (node.concurrent ? [] : only(node.relation)),
-  RenameStmt: (node) => (node.renameType === 'OBJECT_COLUMN' ? withChildren : only)(node.relation),
+  RenameStmt: ({ renameType, relation, subname }) =>
+    renameType === 'OBJECT_SCHEMA'
+      ? only({ schemaname: subname, relname: '' }, 'EXCLUSIVE')
+      : (renameType === 'OBJECT_COLUMN' ? withChildren : only)(relation),
   RuleStmt: (node) => only(node.relation),
   TruncateStmt: (node) => {
     const locks = unwrapAll(node.relations, 'RangeVar').flatMap((table) => withChildren(table));
@@ -109,6 +120,9 @@ function only(relation: RangeVar | undefined, mode: StrongMode = 'ACCESS EXCLUSI
 
 const withChildren = (relation: RangeVar | undefined, mode?: StrongMode): NamedLock[] =>
   only(relation, mode).map((lock) => ({ ...lock, recurses: relation?.inh ?? false }));
+
+const storing = (type: RangeVar | undefined): NamedLock[] =>
+  only(type, 'EXCLUSIVE').map((lock) => ({ ...lock, related: 'type' }));
 
 /** Returns the locks on the tables that a statement's new foreign keys reference. */
 const referenced = (node: CreateStmt | AlterTableStmt): NamedLock[] =>
@@ -174,6 +188,8 @@ function alterTable(node: AlterTableStmt): NamedLock[] {
   const mode = blocking.every(letsRead) ? 'SHARE ROW EXCLUSIVE' : 'ACCESS EXCLUSIVE';
   const own = blocking.flatMap(({ subtype, name }): NamedLock[] => {
     const locks = (isOneOf(subtype, RECURSES) ? withChildren : only)(node.relation, mode);
+    if (isOneOf(subtype, ['AT_AddColumn', 'AT_DropColumn']))
+      return locks.map((lock) => ({ ...lock, related: 'row type' }));
     if (subtype !== 'AT_DropConstraint') return locks;
     return locks.map((lock) => ({ ...lock, related: 'constraint', constraint: name }));
   });

@@ -47,6 +47,7 @@ const FILES: readonly string[] = [
   'temporary/dependencies.sql',
   'ddl/extensions.sql',
   'ddl/call-stack.sql',
+  'ddl/stored-names.sql',
   'ddl/ddl.sql',
   'ddl/imported-tables.sql',
   'streams/subscriptions.sql',

@@ -38,6 +38,9 @@ WITH RECURSIVE wanted AS (
     WHERE nspname = ANY (CASE w.schema WHEN '' THEN $2::name[] ELSE ARRAY[w.schema] END) OFFSET 0
   ) n, LATERAL (
     SELECT oid, relkind, relowner FROM pg_catalog.pg_class WHERE relname = w.name AND relnamespace = n.oid
+    UNION ALL SELECT oid, relkind, relowner FROM pg_catalog.pg_class WHERE w.related = 'type' AND oid = ANY ((
+      SELECT multimaster.tables_storing(t.oid) FROM pg_catalog.pg_type t
+      WHERE t.typname = w.name AND t.typnamespace = n.oid)::oid[])
     UNION ALL SELECT oid, relkind, relowner FROM pg_catalog.pg_class WHERE w.name = '' AND oid = ANY (ARRAY(
       SELECT CASE WHEN classid = 'pg_catalog.pg_class'::pg_catalog.regclass THEN objid END FROM pg_catalog.pg_depend
       WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = n.oid)) OFFSET 0
@@ -48,13 +51,16 @@ WITH RECURSIVE wanted AS (
       SELECT FROM pg_catalog.pg_class t
       WHERE t.relname = w.name AND t.relnamespace::pg_catalog.regnamespace::text LIKE 'pg\\_temp\\_%' OFFSET 0)
 ), locked (oid, mode, recurses, related, "constraint", place) AS (
-  SELECT f.oid, f.mode, f.recurses, f.related, f."constraint", CASE WHEN f.name <> '' THEN f.ordinality END
+  SELECT f.oid, f.mode, f.recurses, f.related, f."constraint",
+    CASE WHEN f.name <> '' AND f.related IS DISTINCT FROM 'type' THEN f.ordinality END
   FROM found f JOIN pg_catalog.pg_roles r ON r.rolname = $3
   WHERE f.rank = 1 AND (pg_catalog.pg_has_role(r.oid, f.relowner, 'USAGE')
     OR pg_catalog.has_table_privilege(r.oid, f.oid, 'UPDATE, DELETE, TRUNCATE'))
   UNION
   SELECT e.oid, l.mode, e.recurses, CASE WHEN e.recurses THEN l.related END, NULL, e.place FROM locked l, LATERAL (
     SELECT inhrelid, true, NULL::int8 FROM pg_catalog.pg_inherits WHERE l.recurses AND inhparent = l.oid
+    UNION ALL SELECT pg_catalog.unnest(multimaster.tables_storing(reltype)), false, NULL FROM pg_catalog.pg_class
+      WHERE l.related = 'row type' AND oid = l.oid
     UNION ALL SELECT indrelid, false, l.place FROM pg_catalog.pg_index
       WHERE l.related = 'indexed' AND indexrelid = l.oid
     UNION ALL SELECT inhparent, false, l.place - 1 FROM pg_catalog.pg_inherits

@@ -1,0 +1,90 @@
+-- A row is sent with its table's qualified name, and with its values as text. Three kinds of statement change the
+-- meaning of those without locking the table: the rename of a schema, the rename of an enum label, and a change of a
+-- row type's attributes. An event trigger therefore locks the tables, on the origin and in a replay. Every writer then
+-- commits before the statement, or writes after its commit.
+--
+-- The mode is EXCLUSIVE, because row locks are sent in the same way as rows.
+
+-- @install
+
+-- Returns the tables that store values of a type, also within arrays, domains, ranges and row types.
+CREATE OR REPLACE FUNCTION multimaster.tables_storing(type oid) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+BEGIN
+  RETURN ARRAY(
+    WITH RECURSIVE containers (type_oid, relation) AS (
+      SELECT type, NULL::oid
+      UNION
+      SELECT coalesce(c.reltype, d.objid), CASE c.relkind WHEN 'r' THEN c.oid END
+      FROM containers t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.type_oid
+        LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid
+      WHERE d.classid = 'pg_type'::regclass OR c.reltype <> 0
+    )
+    SELECT t.relation FROM containers t WHERE t.relation IS NOT NULL);
+END
+$function$;
+
+-- Locks the replicated tables among `relations`. A writer may use them in any order, and must not get a deadlock error
+-- from locks that one server would not take. So this function waits without limit only while it holds none of them. If
+-- it cannot get the others within half of deadlock_timeout, it releases all, and begins with the table that was in use.
+CREATE OR REPLACE FUNCTION multimaster.exclude_writers(relations oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+DECLARE
+  tables regclass[] := ARRAY(
+    SELECT c.oid FROM {{relations_of(relations)}} WHERE c.relkind = 'r' AND c.relpersistence = 'p' ORDER BY 1);
+  client_timeout text := current_setting('lock_timeout');
+  relation regclass := tables[1];
+  deadline timestamptz;
+BEGIN
+  IF relation IS NULL THEN RETURN; END IF;
+  LOOP
+    deadline := NULL;
+    BEGIN
+      FOREACH relation IN ARRAY relation || tables LOOP
+        CONTINUE WHEN pg_relation_filenode(relation) IS NULL;
+        EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', relation);
+        deadline := coalesce(deadline, clock_timestamp() + current_setting('deadlock_timeout')::interval / 2);
+        PERFORM set_config('lock_timeout',
+          greatest(1, 1000 * extract(epoch FROM deadline - clock_timestamp()))::int::text, true);
+      END LOOP;
+      PERFORM set_config('lock_timeout', client_timeout, true);
+      RETURN;
+    EXCEPTION
+      WHEN lock_not_available THEN IF deadline IS NULL THEN RAISE; END IF;
+      -- The table was dropped or renamed during the wait. The next round skips it, or uses its new name.
+      WHEN undefined_table OR invalid_schema_name THEN CONTINUE;
+    END;
+  END LOOP;
+END
+$function$;
+
+-- Called by an event trigger after ALTER SCHEMA, ALTER TYPE or ALTER TABLE. Event triggers do not report subcommands,
+-- so the absence of a key word rules out the harmless ones, such as OWNER TO and ADD VALUE.
+CREATE OR REPLACE FUNCTION multimaster.protect_stored_names() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' {{plan_by_key}} AS $function$
+DECLARE
+  altered record;
+  relations oid[];
+  called text;
+BEGIN
+  FOR altered IN SELECT DISTINCT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c LOOP
+    CASE altered.classid
+      WHEN 'pg_namespace'::regclass THEN relations := ARRAY(
+        SELECT d.objid FROM pg_depend d WHERE d.refclassid = altered.classid AND d.refobjid = altered.objid
+          AND d.classid::bigint = 'pg_class'::regclass::bigint);
+      WHEN 'pg_type'::regclass THEN relations := multimaster.tables_storing(altered.objid);
+      WHEN 'pg_class'::regclass THEN
+        relations := multimaster.tables_storing((SELECT c.reltype FROM pg_class c WHERE c.oid = altered.objid));
+      ELSE CONTINUE;
+    END CASE;
+    CONTINUE WHEN relations = '{}';
+    GET DIAGNOSTICS called = PG_CONTEXT;
+    -- The call stack lacks the text of an SQL function, and of an extension's script.
+    CONTINUE WHEN concat(current_query(), ' ', called) !~* concat('\nSQL function|\m(extension|',
+      CASE altered.classid WHEN 'pg_class'::regclass THEN 'add|drop' ELSE 'rename' END, ')\M');
+    PERFORM multimaster.exclude_writers(relations);
+    -- An allocation of sequence values is sent with the sequence's qualified name, and locks one of these rows.
+    PERFORM FROM multimaster.sequence_block b WHERE b.sequence = ANY (relations) FOR UPDATE;
+  END LOOP;
+END
+$function$;
