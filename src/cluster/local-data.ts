@@ -276,6 +276,10 @@ export class LocalData implements ReplicaEvents {
     this.#options.node().step({ type: 'decoding', database });
   }
 
+  changesSchema(gid: Gid, database: string, isNested: boolean): void {
+    this.#options.node().step({ type: 'schema-change', gid, database, isNested });
+  }
+
   partlyDecoded(gid: Gid, database: string): void {
     faultPoint('coordinator.changes.partly-decoded');
     this.#options.node().step({ type: 'partly-decoded', gid, database });

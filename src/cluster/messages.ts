@@ -1,4 +1,4 @@
-import type { RelationLock, TableUser } from '../ports/migrations.ts';
+import type { RelationLock, SchemaStatement, TableUser } from '../ports/migrations.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
@@ -64,6 +64,7 @@ export type PeerMessage =
   | { readonly t: 'committed'; readonly index: LogIndex }
   | LeaseMessage
   | TableUsersMessage
+  | SchemaUseMessage
   | HandoverMessage
   | ComparisonMessage
   | NodeReport
@@ -149,6 +150,10 @@ export type TableUsersMessage =
       readonly locks: readonly RelationLock[];
     }
   | { readonly t: 'table-users'; readonly id: number; readonly users: readonly TableUser[] };
+
+/** The reports of open schema changes (lease/schema-waits.ts). Sent from protocol version 17 on. */
+export type SchemaUseMessage =
+  ({ readonly t: 'schema-statement' } & SchemaStatement) | { readonly t: 'schema-end'; readonly gid: Gid };
 
 /** The messages that hand over a sequence block (sequences/handovers.ts). Sent from protocol version 8 on. */
 export type HandoverMessage =

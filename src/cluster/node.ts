@@ -330,6 +330,9 @@ export class ClusterNode implements LocalNode {
       case 'want-table-users':
       case 'table-users':
         return void this.#options.commits?.lease.waits.users.onMessage(from, message);
+      case 'schema-statement':
+      case 'schema-end':
+        return this.#options.commits?.lease.schemaWaits.onMessage(message);
       case 'want-block':
       case 'block-answer':
         return this.#options.onHandover?.(from, message);

@@ -1,4 +1,4 @@
-import type { ClientName } from '../commit/core/types.ts';
+import type { ClientName, StatementTimes } from '../commit/core/types.ts';
 import type { RetrySlot } from '../commit/retry-queue.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
@@ -33,6 +33,8 @@ export interface CommitRequest {
   readonly unprepared?: UnpreparedTransaction | undefined;
   /** Set if the client has run PREPARE TRANSACTION. The outcome `committed` then means only "prepared". */
   readonly clientName?: ClientName | undefined;
+  /** Set for the transaction of a client. */
+  readonly times?: StatementTimes | undefined;
   /** How long the transaction's replay may wait for a table lock. */
   readonly timeout?: Timeout | undefined;
   /** Called once if a replay has to wait for a table lock. */

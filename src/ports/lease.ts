@@ -3,7 +3,7 @@ import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Scope } from '../sql/core/scopes.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
-import type { Migrations } from './migrations.ts';
+import type { Migrations, SchemaWaits } from './migrations.ts';
 
 export interface LeaseRequest {
   readonly gid: Gid;
@@ -98,6 +98,7 @@ export interface Claims {
  * holder acts as the arbiter, and grants scopes to the transactions of every node.
  */
 export interface Lease {
+  readonly schemaWaits?: SchemaWaits;
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
   readonly isDefault: boolean;
   /**

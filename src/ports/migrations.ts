@@ -1,5 +1,6 @@
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { ForeseenLocks, StrongMode } from '../sql/lock-modes.ts';
+import type { NameUse } from '../sql/name-use.ts';
 
 /** A statement that is about to lock tables, in a transaction that uses the write lease. */
 export interface Migration extends Pick<ForeseenLocks, 'locks' | 'when'> {
@@ -70,4 +71,20 @@ export interface Migrations {
   contested(gid: Gid): Promise<void>;
   /** Ends a pending `wait` or `contested`. The end of the transaction has the same effect. */
   stop(gid: Gid): void;
+}
+
+/** A top-level schema statement that is about to run. */
+export interface SchemaStatement extends NameUse, Pick<Migration, 'gid' | 'database' | 'backend'> {}
+
+/** Orders the schema changes that PostgreSQL's locks do not order. The returned promises never reject. */
+export interface SchemaWaits {
+  /** Registers the statement and resolves to true, unless it may wait and another transaction blocks it. */
+  enter(statement: SchemaStatement, mayWait: boolean): Promise<boolean>;
+  /**
+   * Resolves to true when nothing blocks the statement, and to false after `limit` milliseconds or in a possible
+   * deadlock. The transaction may have given up the lease by then.
+   */
+  wait(statement: SchemaStatement, limit: number): Promise<boolean>;
+  /** Unregisters the transaction's statements, and ends its wait. */
+  leave(gid: Gid): void;
 }

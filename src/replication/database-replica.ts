@@ -395,7 +395,9 @@ export class DatabaseReplica {
       requiresChecksums: () => this.#options.protocolVersion() >= CHECKSUMS_SINCE,
       // Updates of the job queue are replayed like schema statements, but do not change the schema.
       onDdl: (gid) => {
-        if (!this.#jobs.has(gid)) this.#schema.add(gid);
+        if (this.#jobs.has(gid)) return;
+        this.#schema.add(gid);
+        events.changesSchema(gid, this.key, false);
       },
       onRoles: (gid) => this.#schema.addRoleChange(gid),
       cancelBackend: async (pid) => {

@@ -29,6 +29,9 @@ export interface ReplicaEvents {
    */
   readiness(problem: string | undefined): void;
 
+  /** The decoder or a replay has found a schema statement, which may have run inside a function. */
+  changesSchema(gid: Gid, database: string, isNested: boolean): void;
+
   /** The decoder is making progress with a large transaction. */
   decoding(database: string): void;
   /** The first part of a large transaction can be fetched. */

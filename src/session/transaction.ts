@@ -1,4 +1,4 @@
-import type { ClientName } from '../commit/core/types.ts';
+import type { ClientName, StatementTimes } from '../commit/core/types.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import { takesSnapshot, type StatementKind } from '../sql/kinds.ts';
 import type { HashedSideEffects, WordHashes } from '../sql/side-effects.ts';
@@ -85,6 +85,11 @@ export class Transaction {
   /** The milliseconds since the first statement was sent. */
   get age(): number {
     return this.#startedAt === undefined ? 0 : performance.now() - this.#startedAt;
+  }
+
+  get times(): StatementTimes {
+    const { changedAt } = this.schema;
+    return { startedAt: this.#startedAt ?? changedAt ?? 0, schemaChangedAt: changedAt };
   }
 
   /** True after a statement other than SET: the transaction may have written, and may have a snapshot. */

@@ -1,4 +1,4 @@
-import type { ClientName } from '../commit/core/types.ts';
+import type { ClientName, StatementTimes } from '../commit/core/types.ts';
 import type { RetryResult } from '../commit/retry-queue.ts';
 import type { Config } from '../config/schema.ts';
 import type { PgError } from '../runtime/errors.ts';
@@ -10,7 +10,7 @@ import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
 import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '../ports/commits.ts';
 import type { ClaimNotice, ClaimStep, LeaseRequest, TicketState } from '../ports/lease.ts';
-import type { Migration, MigrationStep } from '../ports/migrations.ts';
+import type { Migration, MigrationStep, SchemaWaits } from '../ports/migrations.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
@@ -95,6 +95,8 @@ export interface Begin {
   /** The transaction ID, set only for an unprepared transaction. */
   readonly xid: bigint | undefined;
   readonly clientName: ClientName | undefined;
+  /** In machine time. */
+  readonly times: StatementTimes | undefined;
   readonly timeout: Timeout | undefined;
 }
 
@@ -161,6 +163,9 @@ export interface CommitCalls
   awaitTables(migration: Migration): Promise<MigrationStep>;
   awaitContest(gid: Gid): Promise<void>;
   stopMigration(gid: Gid): void;
+  enterSchemaChange: SchemaWaits['enter'];
+  awaitSchemaChanges: SchemaWaits['wait'];
+  leaveSchemaChange: SchemaWaits['leave'];
   awaitRetrySlot(turn: number, senior: Gid): Promise<void>;
   endRetrySlot(turn: number, how: RetryResult): void;
   awaitRead(read: number, needs: ReadNeeds): Promise<'ready' | PgError>;

@@ -259,7 +259,10 @@ describe('two schema changes at once', () => {
       ...roles,
       begun,
     ]);
-    await other.query('ALTER ROLE race_a RENAME TO race_old; ALTER ROLE race_b RENAME TO race_a');
+    // The timeout ends the wait for the open transaction.
+    await other.query(
+      'SET LOCAL lock_timeout = 5000; ALTER ROLE race_a RENAME TO race_old; ALTER ROLE race_b RENAME TO race_a',
+    );
     expect(await endOf(one.query('COMMIT'))).toBe('40001');
     await one.query(begun);
     await other.query('ALTER ROLE race_unnamed RENAME TO race_other');

@@ -88,6 +88,7 @@ describe('the local PostgreSQL', () => {
         readiness: nothing,
         replayed: nothing,
         jobsChanged: nothing,
+        changesSchema: nothing,
         sequencesChanged: nothing,
         ...events,
       },

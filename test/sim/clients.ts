@@ -48,6 +48,8 @@ class Client {
   /** The first transaction that lost a conflict since the client's last commit. Later ones inherit its priority. */
   #senior: Gid | undefined;
   #everywhere = false;
+  /** The start time of a schema change, and the log index that its node had committed by then. */
+  #schemaChange: { readonly startedAt: number; readonly seen: LogIndex } | undefined;
   /** The start time of a SERIALIZABLE transaction, and the log index that its node had committed by then. */
   #serializable: { readonly since: number; readonly seen: LogIndex } | undefined;
   /**
@@ -118,6 +120,8 @@ class Client {
     const run = (): void => {
       if (life !== this.#life) return;
       if (isSerializable) this.#serializable = { since: this.#node.now, seen: core.committed };
+      const changesSchema = world.seed % 17 === 16 && world.hasFaults && world.rng.chance(0.3);
+      this.#schemaChange = changesSchema ? { startedAt: this.#node.now, seen: core.committed } : undefined;
       this.#run(statements, 0);
     };
     // Some SERIALIZABLE transactions do not wait, and find at COMMIT that another node holds the lease.
@@ -183,8 +187,11 @@ class Client {
     world.count('commits asked for');
     const mayClientPrepare = !isUnprepared && !this.#isExclusive && core.logState.version >= CLIENT_PREPARED_SINCE;
     const clientName = mayClientPrepare ? world.manager.draw(gid) : undefined;
+    const times = clientName === undefined ? this.#schemaChange : undefined;
+    if (times !== undefined) world.oracle.schemaChanges.begun(gid, times.seen);
     this.#node.feed({
       type: 'begin',
+      times,
       gid,
       database: 'app',
       everywhere: this.#everywhere,

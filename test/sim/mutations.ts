@@ -12,6 +12,7 @@ export interface Mutation {
 }
 
 const COORDINATOR = 'src/commit/core/coordinator.ts';
+const SCHEMA_ORDER = 'src/commit/core/schema-order.ts';
 const OWN = 'src/commit/core/own-transaction.ts';
 const ANNOUNCEMENTS = 'src/cluster/core/announcements.ts';
 const RETURNING = 'src/cluster/core/returning-clients.ts';
@@ -121,6 +122,14 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'takes SERIALIZABLE transactions before it has committed those of others',
     edits: [[TENURE, ' && committed >= this.#state.upTo', '']],
+  },
+  {
+    name: 'commits overlapping schema changes while a node is absent',
+    edits: [[SCHEMA_ORDER, 'this.#hasChange(t, t.dependsOn, -Infinity)', 'false']],
+  },
+  {
+    name: 'the only member commits a schema change that began before another',
+    edits: [[SCHEMA_ORDER, 'last.at > since', 'since === -Infinity']],
   },
   {
     name: 'leaves without a word',

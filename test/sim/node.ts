@@ -333,6 +333,13 @@ export class SimNode implements Endpoint {
     this.#stepping = false;
   }
 
+  /** Reports the transaction to the core if it changes the schema, as the decoder and a replay do. */
+  reportSchemaChange(gid: Gid): boolean {
+    if (!this.world.oracle.schemaChanges.has(gid)) return false;
+    this.feed({ type: 'schema-change', gid, database: DATABASE, isNested: false });
+    return true;
+  }
+
   #append({ term, index, command }: Extract<NodeEffect, { type: 'append' }>): boolean {
     const unlogged = { attempt: undefined, serializable: undefined, committed: undefined };
     const logged = 'attempt' in command ? { ...command, ...unlogged } : command;
@@ -494,7 +501,8 @@ export class SimNode implements Endpoint {
           if (left === 0) {
             oracle.partlyDecoded.delete(gid);
             oracle.decoded.add(gid);
-            return this.feed({ type: 'decoded', gid, database: DATABASE, data: undefined, alone });
+            const isAlone = this.reportSchemaChange(gid) || alone;
+            return this.feed({ type: 'decoded', gid, database: DATABASE, data: undefined, alone: isAlone });
           }
           this.feed({ type: 'decoding', database: DATABASE });
           if (left === EARLY_BY && !tx.isUnprepared && !oracle.isAnnounced(gid)) {

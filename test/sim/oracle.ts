@@ -10,6 +10,7 @@ import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Write } from './locks.ts';
 import type { HistoryEntry, PostgresModel } from './postgres.ts';
 import type { SimNode } from './node.ts';
+import { SchemaChangeOracle } from './schema-changes.ts';
 import { ClientPreparedOracle } from './client-prepared-oracle.ts';
 import { Violation } from './trace.ts';
 
@@ -47,6 +48,7 @@ export class Oracle {
   /** The unprepared transactions. Their origin keeps them only in an open session, and may lose them. */
   readonly unprepared = new Set<Gid>();
   readonly clientPrepared = new ClientPreparedOracle(() => this.#nodes());
+  readonly schemaChanges = new SchemaChangeOracle();
   readonly #serializable = new Map<Gid, { readonly node: number; readonly seen: LogIndex }>();
   /** The last COMMIT entry with a SERIALIZABLE transaction of each node. */
   readonly #lastSerializable = new Map<number, number>();
@@ -212,6 +214,8 @@ export class Oracle {
     if (command.members !== undefined) this.#grouped(gid, command.members);
     if (this.clientPrepared.asked.has(gid)) this.clientPrepared.end(gid, true);
     else this.#everyMemberPrepared(index, command, members);
+    const dataNodes = Math.min(...this.#nodes().map(({ configured }) => configured.length));
+    this.schemaChanges.committed(gid, index, command.dependsOn, dataNodes);
     this.#dependsOn.set(gid, command.dependsOn);
     this.#commitIndexes.push(index as LogIndex);
   }

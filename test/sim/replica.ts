@@ -238,6 +238,7 @@ export class Replica {
       return this.#node.feed({ type: 'applied', gid, error });
     }
     const backend = this.#connect();
+    this.#node.reportSchemaChange(gid);
     this.#replays.set(gid, backend);
     const replayWhenWhole: Parameters<typeof this.call>[1] = (reply) => {
       const due = world.oracle.partlyDecoded.get(gid);
@@ -250,6 +251,7 @@ export class Replica {
     this.call(backend, replayWhenWhole, (result) => {
       this.#replays.delete(gid);
       postgres.close(backend);
+      if (result.ok) world.oracle.schemaChanges.replayed(gid, this.#node.id);
       if (result.ok) return this.#node.feed({ type: 'applied', gid });
       world.count(`replay ${result.sqlstate}`);
       const error = { sqlstate: result.sqlstate, message: 'replay failed' };

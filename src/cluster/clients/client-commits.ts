@@ -289,6 +289,7 @@ export class ClientCommits implements Commits {
     level,
     serializable,
     unprepared,
+    times,
     clientName,
     timeout,
     onBlocked,
@@ -319,6 +320,7 @@ export class ClientCommits implements Commits {
       everywhere,
       serializable,
       isUnprepared: unprepared !== undefined,
+      times,
       clientName,
     });
     faultPoint('coordinator.prepare.before-send');

@@ -1,4 +1,5 @@
 import type { LogState } from '../../commit/core/log-state.ts';
+import { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Decisions } from './decisions.ts';
@@ -26,6 +27,8 @@ export interface CoreParts {
   readonly logReader: LogReader;
   /** Announces and proposes this node's transactions. */
   readonly origin: Origin;
+  /** Refuses the schema changes that an absent node might be unable to repeat. */
+  readonly schemaOrder: SchemaOrder;
   /** Replays other nodes' transactions, and votes. */
   readonly peers: PeerTransactions;
   /** Commits the decided transactions in log order. */
@@ -86,7 +89,14 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     ...view,
     isDone: (gid, index) => log.queue.committed >= index && !isInProgress(gid),
   });
+  const schemaOrder: SchemaOrder = new SchemaOrder({
+    isOwn: (gid) => origin.coordinator.has(gid),
+    dataNodes: () => settings.nodes.length,
+    isCommitting: (gid) =>
+      isInProgress(gid) && !origin.coordinator.isAborting(gid) && !log.state.clientPrepared.has(gid),
+  });
   const origin: Origin = new Origin(node, {
+    schemaOrder,
     membership,
     proposals,
     leases,
@@ -100,8 +110,8 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     readUpTo: view.readUpTo,
     send: (to, message) => node.send(to, message),
   });
-  const decisions = new Decisions(node, { membership, origin, peers, finisher, locks });
+  const decisions = new Decisions(node, { membership, origin, peers, finisher, locks, schemaOrder });
   const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
   const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting };
-  return { ...readers, inquiries, leases, logReader: new LogReader(node, readers) };
+  return { ...readers, inquiries, leases, schemaOrder, logReader: new LogReader(node, readers) };
 }

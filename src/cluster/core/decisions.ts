@@ -1,4 +1,5 @@
 import { dueCommit, type DecidedCommit } from '../../commit/core/commit-queue.ts';
+import type { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { CommitReports } from './commit-reports.ts';
@@ -10,6 +11,7 @@ import type { Origin } from './origin.ts';
 import type { PeerTransactions } from './peer-transactions.ts';
 
 interface Parts {
+  readonly schemaOrder: Pick<SchemaOrder, 'decided' | 'committed'>;
   readonly membership: Pick<Membership, 'state' | 'isRecovering' | 'onCommitted'>;
   readonly origin: Pick<Origin, 'coordinator' | 'step' | 'onDecided' | 'releaseGroups'>;
   readonly peers: Pick<PeerTransactions, 'participant' | 'step'>;
@@ -39,6 +41,7 @@ export class Decisions {
     const { gid, members, database, time, dependsOn, notify } = command;
     const entry = { index, gid, database, time, dependsOn, notify, ...(members !== undefined && { members }) };
     if (!this.#node.log.queue.add(entry)) return;
+    this.#parts.schemaOrder.decided(gid, index);
     if (member) this.#reports.decided(index, command);
     if (origin.coordinator.isLost(gid)) origin.step({ type: 'decided', gid, index });
     // A recovering node does not yet know which peer transactions it has prepared, so it skips their decisions here.
@@ -82,6 +85,7 @@ export class Decisions {
     const { membership, origin, peers, locks } = this.#parts;
     if (membership.isRecovering) return;
     const index = this.#node.log.queue.committed;
+    this.#parts.schemaOrder.committed(index, this.#node.instant);
     origin.releaseGroups(index);
     peers.step({ type: 'committed', index });
     origin.step({ type: 'committed', node: this.#node.settings.self, index });

@@ -54,6 +54,11 @@ export class NodeCore {
     return this.#parts.membership.refusal;
   }
 
+  /** Whether every data node is a member. */
+  get hasAllMembers(): boolean {
+    return this.logState.members.size >= this.#node.settings.nodes.length;
+  }
+
   get hasLeft(): boolean {
     return this.#parts.membership.hasLeft;
   }
@@ -172,7 +177,8 @@ export class NodeCore {
         logReader.readVoterState();
         return voting.ask(proposals.leader?.node);
       case 'postgres-up':
-        return recovery.onPostgresUp(event);
+        recovery.onPostgresUp(event);
+        return this.#parts.schemaOrder.recovered(event.prepared);
       case 'postgres-down':
         return recovery.onPostgresDown();
       case 'readiness':
@@ -203,6 +209,9 @@ export class NodeCore {
         return origin.onPartlyDecoded(event);
       case 'decoded':
         return origin.onDecoded(event);
+      case 'schema-change':
+        if (!origin.coordinator.isInternal(event.gid)) this.#parts.schemaOrder.add(event);
+        return;
       case 'begin':
         return origin.onBegin(event);
       case 'finish':
@@ -294,6 +303,8 @@ export class NodeCore {
       case 'outcome-is':
       case 'want-table-users':
       case 'table-users':
+      case 'schema-statement':
+      case 'schema-end':
       case 'want-block':
       case 'block-answer':
       case 'want-digests':

@@ -1,5 +1,6 @@
 import { Coordinator, type CoordinatorEffect, type CoordinatorEvent } from '../../commit/core/coordinator.ts';
 import { GROUPS_SINCE } from '../../commit/core/protocol-version.ts';
+import type { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import { groupGid, parseGid } from '../../commit/gid.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -15,6 +16,7 @@ interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'isRecovering'>;
   readonly proposals: Pick<Proposals, 'propose' | 'suspect'>;
   readonly leases: Pick<LeaseAgent, 'committing' | 'proposed' | 'long'>;
+  readonly schemaOrder: SchemaOrder;
   readonly recover: () => void;
 }
 
@@ -35,7 +37,7 @@ export class Origin {
   constructor(node: NodeContext, parts: Parts) {
     this.#node = node;
     this.#parts = parts;
-    this.#coordinator = new Coordinator(node.settings);
+    this.#coordinator = new Coordinator(node.settings, parts.schemaOrder);
     this.#announcements = new Announcements(node.settings.groups ?? GROUP_LIMITS);
   }
 
@@ -52,7 +54,7 @@ export class Origin {
     this.#announcements.begin(event.gid, dependsOn);
     this.#parts.leases.committing(event.gid);
     // Copy field by field, because V8 takes its slowest path to spread an object that occurs in many shapes.
-    const { type, gid, database, everywhere, serializable, isUnprepared, clientName } = event;
+    const { type, gid, database, everywhere, serializable, isUnprepared, clientName, times } = event;
     this.step({
       type,
       gid,
@@ -61,6 +63,7 @@ export class Origin {
       serializable,
       isUnprepared,
       clientName,
+      times,
       dependsOn,
       now: this.#node.now,
     });

@@ -26,6 +26,7 @@ import type { WideScope } from '../../sql/scopes/wide.ts';
 import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
 import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
+import { OpenSchemaChanges } from './schema-waits.ts';
 import { WaitSearch, type WaitSearchOptions } from './wait-search.ts';
 
 /** Hooks for metrics. */
@@ -76,6 +77,7 @@ interface LeaseTransaction {
  */
 export class LeaseTickets implements Lease, Claims {
   readonly waits: MigrationWaits;
+  readonly schemaWaits: OpenSchemaChanges;
   readonly #options: LeaseTicketsOptions;
   readonly #search: WaitSearch;
   readonly #transactions = new Map<Gid, LeaseTransaction>();
@@ -91,6 +93,7 @@ export class LeaseTickets implements Lease, Claims {
         ({ request }) => request.backend === backend && this.#awaitsScope(request.gid),
       ),
     );
+    this.schemaWaits = new OpenSchemaChanges(options);
     this.#search = new WaitSearch(options, this.#transactions);
   }
 
@@ -200,7 +203,11 @@ export class LeaseTickets implements Lease, Claims {
       if (!isWaiting && ticket?.state !== 'revoked' && !leases.long.own.has(gid)) return [];
       return { gid, pid: backend, state: isWaiting ? 'waiting' : 'revoked', seconds: (now - askedAt) / 1000 } as const;
     });
-    const tableWaits = [...this.waits.list(), ...ofClients.flatMap((tracked) => this.#waitsOf(tracked))];
+    const tableWaits = [
+      ...this.waits.list(),
+      ...this.schemaWaits.list(),
+      ...ofClients.flatMap((tracked) => this.#waitsOf(tracked)),
+    ];
     return { holder: logState.leaseHolder?.node ?? null, transactions, tableWaits };
   }
 

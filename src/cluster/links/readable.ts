@@ -231,6 +231,14 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     id: count,
     users: z.array(object<TableUser>({ pid: count, transaction: text, relation: text, age: number, isWaiting: flag })),
   },
+  'schema-statement': {
+    gid: text,
+    database: text,
+    backend: count,
+    words: z.array(text),
+    changes: z.array(z.array(text)),
+  },
+  'schema-end': { gid: text },
   'want-block': { id: count, database: text, sequence: text },
   'block-answer': { id: count, isDone: flag },
   'want-digests': {

@@ -1,8 +1,9 @@
 import { comparePriority, parseGid } from '../gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { clientsOf, newGroup, newTransaction, orderOf, type OwnTransaction, type Phase } from './own-transaction.ts';
-import type { ClientName, ErrorReport, Members, Rejection } from './types.ts';
+import type { ClientName, ErrorReport, Members, Rejection, StatementTimes } from './types.ts';
 import * as reports from './reports.ts';
+import type { SchemaOrder } from './schema-order.ts';
 
 /**
  * The coordinator manages this node's own transactions, from sending PREPARE TRANSACTION until answering the client.
@@ -42,6 +43,7 @@ export type CoordinatorEvent =
       readonly isUnprepared?: boolean | undefined;
       /** The identifier from the client's own PREPARE TRANSACTION, if this is a client-prepared transaction. */
       readonly clientName?: ClientName | undefined;
+      readonly times?: StatementTimes | undefined;
       /** Monotonic milliseconds, as in `tick`. */
       readonly now: number;
     }
@@ -165,6 +167,7 @@ const GROUP_VOTE_TIMEOUT = 1000;
 
 export class Coordinator {
   readonly #settings: CoordinatorSettings;
+  readonly #schemaOrder: SchemaOrder | undefined;
   readonly #transactions = new Map<Gid, OwnTransaction>();
   readonly #committed = new Map<NodeId, LogIndex>();
   #members: Members = new Map();
@@ -183,7 +186,8 @@ export class Coordinator {
   #now = 0;
   #effects: CoordinatorEffect[] = [];
 
-  constructor(settings: CoordinatorSettings) {
+  constructor(settings: CoordinatorSettings, schemaOrder?: SchemaOrder) {
+    this.#schemaOrder = schemaOrder;
     this.#settings = settings;
   }
 
@@ -208,6 +212,11 @@ export class Coordinator {
   isUndecided(gid: Gid): boolean {
     const transaction = this.#transactions.get(gid);
     return transaction !== undefined && transaction.phase !== 'decided' && transaction.phase !== 'aborting';
+  }
+
+  /** Whether this is a transaction of the proxy itself, such as an update of the job queue. */
+  isInternal(gid: Gid): boolean {
+    return this.has(gid) && this.#transactions.get(gid)?.times === undefined;
   }
 
   /** Whether the transaction is irrevocably aborted, and only waits for its local rollback. */
@@ -380,7 +389,7 @@ export class Coordinator {
   }
 
   #onVote(t: OwnTransaction, node: NodeId, epoch: Epoch, error: ErrorReport | undefined): void {
-    if (error !== undefined) return this.#abort(t, error);
+    if (error !== undefined) return this.#abort(t, this.#schemaOrder?.explain(t, error) ?? error);
     t.votes.set(node, epoch);
     this.#proposeIfReady(t, false);
   }
@@ -404,6 +413,8 @@ export class Coordinator {
     // Propose only a transaction that has been decoded. If PostgreSQL cannot decode its changes, an absent node could
     // never catch up on them. Both the announcement to the peers and a peer's vote prove that decoding succeeded.
     if (t.votes.size === 0 && !t.announced) return;
+    const refusal = repeated ? undefined : this.#schemaOrder?.refusal(t);
+    if (refusal !== undefined) return this.#abort(t, refusal);
     t.phase = 'proposing';
     t.attempt = ++this.#attempts;
     const votes: [NodeId, Epoch][] = [...t.votes];

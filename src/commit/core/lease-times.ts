@@ -261,6 +261,11 @@ export const LEASE_TIMES = {
    */
   oldestAwaitedUser: 5000,
   /**
+   * How long a schema statement waits for another open schema change, and how long that change is waited for after its
+   * last schema statement. One server would not wait, so one application may be driving both transactions.
+   */
+  schemaPatience: 30_000,
+  /**
    * How long a migration still counts as pending after it has lost the lease. There is a limit because a pending
    * migration slows down the reads of every transaction block.
    */

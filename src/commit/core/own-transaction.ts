@@ -1,6 +1,6 @@
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { GidParts } from '../gid.ts';
-import type { ClientName, ErrorReport } from './types.ts';
+import type { ClientName, ErrorReport, StatementTimes } from './types.ts';
 
 /**
  * The phase of a local transaction's commit; coordinator.ts has a diagram. A transaction in a group stays in `grouped`
@@ -23,6 +23,8 @@ export interface OwnTransaction {
   readonly isUnprepared: boolean;
   /** The identifier from the client's own PREPARE TRANSACTION, if any. The proposal is then PARK instead of COMMIT. */
   readonly clientName: ClientName | undefined;
+  /** Undefined for a group, and for the proxy's own transactions. */
+  readonly times: StatementTimes | undefined;
   readonly votes: Map<NodeId, Epoch>;
   /** If this is a group, the transactions in it. Otherwise empty. */
   readonly members: readonly OwnTransaction[];
@@ -76,6 +78,7 @@ interface TransactionOptions {
   readonly dependsOn: LogIndex;
   readonly isUnprepared?: boolean | undefined;
   readonly clientName?: ClientName | undefined;
+  readonly times?: StatementTimes | undefined;
   readonly now: number;
 }
 
@@ -90,6 +93,7 @@ export function newTransaction(begun: TransactionOptions, parts: GidParts): OwnT
     dependsOn,
     isUnprepared,
     clientName: begun.clientName,
+    times: begun.times,
     votes: new Map(),
     members: [],
     group: undefined,

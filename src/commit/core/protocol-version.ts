@@ -22,6 +22,9 @@ export const SECRET_CHANGES_SINCE = 15;
 /** The first version in which a node rejects changes that have no checksum (commit/checksum.ts). */
 export const CHECKSUMS_SINCE = 12;
 
+/** The first version in which nodes report their open schema changes (cluster/lease/schema-waits.ts). */
+export const SCHEMA_WAITS_SINCE = 17;
+
 /** The first version in which a blocked statement steps back (docs/internals/lease.md). */
 export const STEP_BACK_SINCE = 16;
 

@@ -17,6 +17,24 @@ export function lostConflict(winner: Gid, parts: GidParts, table?: string): Erro
   };
 }
 
+const SCHEMA_CONFLICT: ErrorReport = {
+  sqlstate: '40001',
+  message: 'could not serialize access due to a concurrent schema change',
+  hint: 'The transaction might succeed if retried.',
+};
+
+/** The error for a transaction whose replay has failed, after the schema changed while the transaction was open. */
+export const concurrentSchemaChange = ({ message }: ErrorReport): ErrorReport => ({
+  ...SCHEMA_CONFLICT,
+  detail: `Another node could not replay the transaction: ${message}.`,
+});
+
+/** The error for a schema change that has overlapped with another, while a node is absent. */
+export const uncheckedSchemaChange = (): ErrorReport => ({
+  ...SCHEMA_CONFLICT,
+  detail: 'A node that is not a member might be unable to repeat both changes when it returns.',
+});
+
 /** The error for a deadlock in which each transaction of `cycle` waits for the next. */
 export function deadlock(cycle: readonly Gid[]): ErrorReport {
   const waits = cycle.map((gid, i) => `Transaction "${gid}" waits for "${cycle[(i + 1) % cycle.length]}".`);

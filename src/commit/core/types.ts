@@ -194,3 +194,10 @@ export interface LogEntry {
   readonly index: LogIndex;
   readonly command: LogCommand | undefined;
 }
+
+/** When a client's transaction ran its statements, on the monotonic clock. */
+export interface StatementTimes {
+  readonly startedAt: number;
+  /** The start of the first top-level schema statement, if any. */
+  readonly schemaChangedAt?: number | undefined;
+}

@@ -35,7 +35,7 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
   readonly key: string;
   readonly own: OwnTransactions;
   readonly unprepared: UnpreparedTransactions;
-  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass'>;
+  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass' | 'changesSchema'>;
   readonly isQuiet: boolean;
   readonly onLargeStream: () => void;
   readonly closed: (error: Error) => void;
@@ -122,14 +122,16 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
 function commitEffects(
   options: SpoolingDecoderOptions,
 ): Pick<DecoderOptions['handlers'], 'ddl' | 'nestedDdl' | 'roles' | 'notifies'> {
-  const { own, schema, notifications, spool, protocolVersion } = options;
-  const ddl = (gid: Gid): void => {
-    if (own.mayCommit(gid)) schema.add(gid);
+  const { own, schema, notifications, spool, protocolVersion, events, key } = options;
+  const ddl = (gid: Gid, isNested = false): void => {
+    if (!own.mayCommit(gid)) return;
+    schema.add(gid);
+    events.changesSchema(gid, key, isNested);
   };
   return {
     ddl,
     nestedDdl: (gid) => {
-      ddl(gid);
+      ddl(gid, true);
       if (protocolVersion() < NESTED_DDL_SINCE) spool.fail(gid, NESTED_DDL_NEEDS_UPGRADE);
     },
     roles: (gid) => {

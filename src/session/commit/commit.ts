@@ -100,6 +100,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
     level,
     serializable: leaseTerm,
     unprepared,
+    times: context.transaction.times,
     clientName,
     timeout,
     onBlocked,

@@ -9,6 +9,9 @@ const RUNS_SCRIPT = /(?:\b(?:create|alter)|\*\/|[\n\r])[ \t\f\v]*extension\b/i;
 export class SchemaChanges {
   /** The announced statement that is in progress, and the count of changed rows of roles before it. */
   running: { readonly statement: string; readonly roleRows: string | null } | undefined;
+  /** True if a wait for another schema change has reached its limit. Later statements then do not wait. */
+  hasStoppedWaiting = false;
+  #changedAt: number | undefined;
   #count = 0;
   #changesDefinitions = false;
   #renames = false;
@@ -18,6 +21,11 @@ export class SchemaChanges {
 
   get any(): boolean {
     return this.#count > 0;
+  }
+
+  /** The time at which the first statement began. */
+  get changedAt(): number | undefined {
+    return this.#changedAt;
   }
 
   /** True after any schema statement other than REFRESH MATERIALIZED VIEW, which only replaces rows. */
@@ -60,6 +68,7 @@ export class SchemaChanges {
     this.#changesDefinitions ||= !REFRESH.test(statement);
     this.#renames ||= renamesWithoutLock(statement);
     this.#isLastExplained = EXPLAIN.test(statement);
+    this.#changedAt ??= performance.now();
     return ++this.#count;
   }
 

@@ -17,6 +17,7 @@ import { errorResponse } from '../../wire/backend-messages.ts';
 import { SelectList } from '../backend/select-list.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
+import { awaitSchemaChanges } from './schema-waits.ts';
 import { sendSharedObjects } from './shared-objects.ts';
 import {
   concernsTemporary,
@@ -154,6 +155,8 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
   const use = temporarySchemaUse(ddl);
   if (use === 'creates') return yield* leaveUnannounced(context, style);
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
+  const waitError = yield* awaitSchemaChanges(context, style, ddl);
+  if (waitError !== undefined) return failureOf(context, errorResponse(waitError));
   const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement, redacted?.role);
   const { message, token } = context.ddl.announce(context.ensureGid(), ordinal, ddl);
   // Hexadecimal is independent of client_encoding and standard_conforming_strings.

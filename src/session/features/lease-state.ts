@@ -6,6 +6,8 @@ import { SessionClaim } from '../claim.ts';
 
 /** One transaction's use of the write lease (lease.ts, scopes.ts, serializable.ts). */
 export class TransactionLease {
+  /** Called once, when the transaction ends. */
+  onRelease: (() => void) | undefined;
   #ticket: LeaseTicket | undefined;
   #claim: SessionClaim | undefined;
   #analysis: Analysis | undefined;
@@ -47,7 +49,7 @@ export class TransactionLease {
   }
 
   get isUsed(): boolean {
-    return (this.#ticket ?? this.#claim ?? this.#analysis) !== undefined;
+    return (this.#ticket ?? this.#claim ?? this.#analysis ?? this.onRelease) !== undefined;
   }
 
   /**
@@ -86,6 +88,8 @@ export class TransactionLease {
 
   /** Ends both the transaction's request for the lease and its claim. Idempotent. */
   release(): void {
+    this.onRelease?.();
+    this.onRelease = undefined;
     this.#ticket?.end();
     this.#claim?.end();
   }

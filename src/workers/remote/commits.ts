@@ -17,6 +17,7 @@ import type { Reads, ReadNeeds, ReadWait } from '../../ports/reads.ts';
 import type { TwoPhase } from '../../ports/two-phase.ts';
 import { CANCELLED } from '../../session/context.ts';
 import type { ToCore } from '../calls.ts';
+import { convertTimes, toMachineTime } from '../machine-clock.ts';
 import { RemoteLease } from './lease.ts';
 import { RemoteLocks } from './locks.ts';
 import type { Mirror } from './mirror.ts';
@@ -167,6 +168,7 @@ export class RemoteCommits implements Commits {
     level,
     serializable,
     unprepared,
+    times,
     clientName,
     timeout,
     onBlocked,
@@ -178,6 +180,7 @@ export class RemoteCommits implements Commits {
       level,
       serializable,
       xid: unprepared?.xid,
+      times: times && convertTimes(times, toMachineTime),
       clientName,
       timeout,
     });

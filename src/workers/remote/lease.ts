@@ -1,5 +1,5 @@
 import type { ClaimNotice, Claims, Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
-import type { Migrations } from '../../ports/migrations.ts';
+import type { Migrations, SchemaWaits } from '../../ports/migrations.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { LockSchemaChanges } from '../../sql/scopes/schema.ts';
@@ -37,6 +37,7 @@ function remoteClaims(core: ToCore, mirror: Mirror): Claims {
 export class RemoteLease implements Lease {
   readonly #core: ToCore;
   readonly #mirror: Mirror;
+  readonly schemaWaits: SchemaWaits;
   readonly #migrations: Migrations;
   readonly #claims: Claims;
   readonly #listeners = new Map<Gid, (state: TicketState) => void>();
@@ -44,6 +45,11 @@ export class RemoteLease implements Lease {
   constructor(core: ToCore, mirror: Mirror) {
     this.#core = core;
     this.#mirror = mirror;
+    this.schemaWaits = {
+      enter: (statement, mayWait) => core.request('enterSchemaChange', statement, mayWait),
+      wait: (statement, limit) => core.request('awaitSchemaChanges', statement, limit),
+      leave: (gid) => core.notify('leaveSchemaChange', gid),
+    };
     this.#migrations = {
       get databases() {
         return mirror.state.migrating ?? [];

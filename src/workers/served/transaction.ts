@@ -2,6 +2,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { CommitOutcome, Commits, UnpreparedTransaction, PendingCommit } from '../../ports/commits.ts';
 import type { Begin, ToWorker } from '../calls.ts';
+import { convertTimes, toOwnTime } from '../machine-clock.ts';
 
 /** SQLSTATE class 08 signals to the coordinator that the transaction may or may not be prepared. */
 const UNANSWERED = new PgError('08006', 'the worker of a session ended during PREPARE TRANSACTION');
@@ -37,7 +38,18 @@ export class ServedTransaction {
     this.#isOpenUnprepared = xid !== undefined;
     const unprepared = xid === undefined ? undefined : this.#unprepared(xid);
     const onBlocked = (): void => worker.notify('blocked', gid);
-    this.#pending = commits.begin({ gid, database, level, serializable, unprepared, clientName, timeout, onBlocked });
+    const times = begin.times && convertTimes(begin.times, toOwnTime);
+    this.#pending = commits.begin({
+      gid,
+      database,
+      level,
+      serializable,
+      unprepared,
+      clientName,
+      times,
+      timeout,
+      onBlocked,
+    });
     void this.#pending.outcome.then((outcome) => {
       worker.notify('decided', gid, outcome);
       this.#isDecided = true;

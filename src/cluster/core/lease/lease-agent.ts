@@ -110,7 +110,7 @@ export class LeaseAgent {
     return this.#claims;
   }
 
-  get long(): Pick<LongTransactions, 'own' | 'isAwaited' | 'backendOf'> {
+  get long(): Pick<LongTransactions, 'own' | 'isAwaited' | 'backendOf' | 'waits'> {
     return this.#long;
   }
 
