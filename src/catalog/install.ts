@@ -92,8 +92,10 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     const login = (await findLoginTriggers(client)).at(0);
     if (login !== undefined) throw new CatalogError(`${login.why}: ${login.cure}`);
     await refuseFiringOnReplay(client);
+    const isOutdated = installed?.fingerprint !== FINGERPRINT;
+    if (isOutdated) await dropInstalledTriggers(client);
     await client.query(ENSURE_SECRET);
-    if (installed?.fingerprint !== FINGERPRINT) await client.query(DETACH_FOR_UPGRADE + INSTALL_SQL);
+    if (isOutdated) await client.query(DETACH_FOR_UPGRADE + INSTALL_SQL);
     await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
     await recordInstallation(client, options);
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
@@ -230,6 +232,22 @@ async function recordInstallation(client: ClientBase, { nodeId, stride }: Catalo
 }
 
 const dropTrigger = (name: string): string => `DROP EVENT TRIGGER IF EXISTS ${quote(name)};`;
+
+/**
+ * Drops the event triggers of whichever version is installed, including those that this version does not have. They
+ * would fire while the functions are replaced, and call a mixture of two versions. `ensureTriggers` creates the current
+ * triggers in the same transaction, so no other session runs without them.
+ */
+async function dropInstalledTriggers(client: ClientBase): Promise<void> {
+  const { rows } = await client.query<{ name: string; is_member: boolean }>(fragment('installed_event_triggers'));
+  if (rows.length === 0) return;
+  const names = rows.map(({ name }) => quote(name));
+  // ALTER EXTENSION fires event triggers, but statements about the triggers themselves do not.
+  for (const name of names) await client.query(`ALTER EVENT TRIGGER ${name} DISABLE`);
+  for (const { name, is_member } of rows)
+    if (is_member) await client.query(`ALTER EXTENSION plpgsql DROP EVENT TRIGGER ${quote(name)}`);
+  await client.query(`DROP EVENT TRIGGER ${names.join(', ')}`);
+}
 
 /**
  * Makes TYPE_TRIGGER depend on a trigger that every version knows, so that `pgmm leave` of an older version fails. That

@@ -24,6 +24,8 @@ export interface OpenLocks {
 export interface Replica {
   /** The reason why PostgreSQL is unusable, for operators. Undefined while it is usable. */
   readonly problem: string | undefined;
+  /** The databases that refuse writes because their slots are not ready: the reason, by database key. */
+  readonly unready: ReadonlyMap<string, string>;
   /** The keys (permanent identifiers) of the databases that belong to the cluster. */
   readonly databases: readonly string[];
   /** Runs COMMIT PREPARED, strictly in the order of the calls. */

@@ -54,7 +54,7 @@ export class CoordinatedWriter {
     try {
       let firstGid: Gid | undefined;
       for (let tries = 1; ; tries++) {
-        const refusal = this.#options.commits.refusal();
+        const refusal = this.#options.commits.refusal(this.#database);
         if (refusal !== undefined) throw refusal;
         const gid = this.#options.commits.allocate(this.#database, firstGid);
         const error = await this.#attempt(gid, sql);

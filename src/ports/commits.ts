@@ -49,8 +49,11 @@ export interface Commits {
   readonly defaultLevel: CommitLevel;
   /** The cluster-wide advisory locks. Undefined if advisory locks are local to each node. */
   readonly advisoryLocks?: ClusterLocks | undefined;
-  /** Returns the client's error, such as 57P03, if this node cannot accept writes at the moment. */
-  refusal(): PgError | undefined;
+  /**
+   * Returns the client's error, such as 57P03, if this node cannot accept writes to the database at the moment. Without
+   * a database, it returns only an error that applies to the whole node.
+   */
+  refusal(database?: string): PgError | undefined;
   /**
    * Returns the client's error if this node must not answer reads at the moment. Called before every message, so it
    * must be very cheap.

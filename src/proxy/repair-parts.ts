@@ -21,7 +21,7 @@ export function serveRepairs(config: Config, parts: RepairParts): void {
     connect: (database, applicationName) => connect(config, database, applicationName),
     databases: () => new Map(replica.databases.map((key) => [databases.nameOf(key), key])),
     dataNodes: () => dataNodes(config).map(({ id }) => id),
-    isMember: () => node.core.refusal === undefined,
+    isMember: () => node.core.refusal === undefined && replica.unready.size === 0,
     isRecloning: () => recloner.copyIndex !== undefined || recloner.status?.state === 'complete',
     bypasses,
     comparison,

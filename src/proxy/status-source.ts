@@ -240,7 +240,7 @@ export class NodeStatusSource implements StatusSource {
   }
 
   #observations(): Observations {
-    const { config, replica, listener, catchUp, logRefusal } = this.#parts;
+    const { config, replica, listener, catchUp, logRefusal, databases } = this.#parts;
     const { observations } = this.observer;
     const serverFailure = replica.failure && asFailure(replica.failure);
     return {
@@ -251,6 +251,7 @@ export class NodeStatusSource implements StatusSource {
       }),
       proxyConnections: { used: listener.sessions, limit: config.session.maxConnections },
       failure: logRefusal === undefined ? serverFailure : { code: logRefusal.code, message: logRefusal.reason },
+      unreadyDatabases: [...replica.unready].map(([key, reason]) => ({ database: databases.nameOf(key), reason })),
       replayFailure: catchUp.replayFailure,
       isHistoryLost: catchUp.lostHistory !== undefined,
       historyFrom: this.#historyFrom,

@@ -32,6 +32,7 @@ import type { OwnTransactions } from './decode/own-transactions.ts';
 import type { ReplicaEvents } from './events.ts';
 import { DatabaseHistory } from './history/database-history.ts';
 import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
+import type { Unready } from './slots/slot-readiness.ts';
 import type { Retention } from './history/history-slot.ts';
 import type { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { APPLICATION_NAME, applyOrigins, terminateWriters, holdOrigin } from './commit/origins.ts';
@@ -284,7 +285,7 @@ export class DatabaseReplica {
   }
 
   /** The reason why writes to this database cannot be replicated yet; undefined once its slots are ready. */
-  get unready(): string | undefined {
+  get unready(): Unready | undefined {
     return this.#slots.unready;
   }
 

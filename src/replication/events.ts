@@ -25,7 +25,8 @@ export interface ReplicaEvents {
   up(committed: LogIndex, progress: CommitProgress, prepared: ReadonlyMap<Gid, string>): void;
   down(): void;
   /**
-   * Reports why local writes cannot be replicated, or undefined if they can. Called before `up`, and on each change.
+   * Reports why missing slots stop all local writes, or undefined if they do not. Called before `up`, and whenever the
+   * readiness of any database changes.
    */
   readiness(problem: string | undefined): void;
 

@@ -29,6 +29,7 @@ import { StandIns } from './apply/stand-ins.ts';
 import { OpenTransactionLocks } from './row-locks/open-locks.ts';
 import { SharedWalIndex } from './row-locks/wal-index.ts';
 import { Recovery } from './recovery.ts';
+import { SlotReadiness } from './slots/slot-readiness.ts';
 
 /** The maximum milliseconds to wait for commits in progress at shutdown. A hung server may never answer. */
 const STOP_LIMIT = 5000;
@@ -51,6 +52,7 @@ export class LocalReplica {
   readonly #large: LargeTransactions;
   readonly #unprepared = new UnpreparedTransactions();
   readonly #walIndex = new SharedWalIndex();
+  readonly #readiness = new SlotReadiness();
   readonly #recovery: Recovery;
   readonly #pauses: CommitPauses;
   readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
@@ -183,6 +185,11 @@ export class LocalReplica {
     return this.failure?.message;
   }
 
+  /** The databases that refuse writes because their slots are not ready: the reason, by database key. */
+  get unready(): ReadonlyMap<string, string> {
+    return this.#readiness.databases;
+  }
+
   /** The error behind `problem`. */
   get failure(): Error | undefined {
     return this.#connector.problem;
@@ -279,8 +286,7 @@ export class LocalReplica {
   }
 
   #onReadiness(): void {
-    const problems = [...this.#databases.values()].map(({ unready }) => unready);
-    this.#options.events.readiness(problems.find((problem) => problem !== undefined));
+    this.#options.events.readiness(this.#readiness.update(this.#databases.allKnown));
   }
 
   /** Waits for the work in progress to end, then reads PostgreSQL's commit state and reports it with the `up` event. */
@@ -308,6 +314,7 @@ export class LocalReplica {
   #reportDown(): void {
     this.#databases.replace(new Map());
     this.#requests.clear();
+    this.#readiness.reset();
     this.#own.forgetDecoded();
     this.#options.events.down();
   }

@@ -86,7 +86,7 @@ export class AllocationWriter {
   run<Result>(database: string, task: (client: ControlClient) => Promise<Result>): Promise<Result | undefined> {
     const { commits, objects, log } = this.#options;
     const done = (this.#last.get(database) ?? Promise.resolve()).then(async () => {
-      if (this.#isStopped || commits.refusal() !== undefined) return undefined;
+      if (this.#isStopped || commits.refusal(database) !== undefined) return undefined;
       try {
         return await objects.ownWrite(database, async () => await task(await this.#client(database)));
       } catch (error) {

@@ -116,7 +116,7 @@ export class Engine implements ConflictVictim {
     this.#link = new ServerLink(this.toClient, backend.statements, options.readOnly, {
       error: (segment, sqlstate, message) => this.#onError(segment, sqlstate, message),
       authentication: (message) => this.#onAuthentication(message),
-      refusesWrites: () => options.commits.refusal() !== undefined,
+      refusesWrites: () => options.commits.refusal(options.database) !== undefined,
       key: (pid, key) => {
         backend.key = { pid, key };
         options.onKey(backend.key);

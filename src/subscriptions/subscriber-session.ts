@@ -118,7 +118,7 @@ export class SubscriberSession implements ConflictVictim {
 
   async #commit(statement: string): Promise<void> {
     const { commits, sequences } = this.#node;
-    const refusal = commits.refusal();
+    const refusal = commits.refusal(this.#database);
     if (refusal !== undefined) throw refusal;
     const gid = commits.allocate(this.#database);
     // claim_values() records the sequence values that the transaction has used as allocated to this node. A

@@ -76,7 +76,8 @@ export class Subscriptions implements ClusterJobs {
 
   async #run(command: JobCommand, order: Omit<CommandOptions, 'node' | 'role' | 'session'>): Promise<void> {
     const node = this.#options;
-    const refusal = node.commits.refusal() ?? (node.version() < SUBSCRIPTIONS_SINCE ? UPGRADE_REQUIRED : undefined);
+    const refusal =
+      node.commits.refusal(order.database) ?? (node.version() < SUBSCRIPTIONS_SINCE ? UPGRADE_REQUIRED : undefined);
     if (refusal !== undefined) throw refusal;
     const [database, applicationName] = [node.nameOf(order.database), `${APPLICATION_NAME} subscription`];
     const session = await WorkSession.open({

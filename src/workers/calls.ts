@@ -41,6 +41,7 @@ export const DESCRIPTORS = {
 
 /** The state of the node that sessions read before every statement. It rarely changes. */
 export interface MirroredState {
+  /** Whether every database accepts writes. */
   readonly isWritable: boolean;
   readonly isReadable: boolean;
   readonly epoch: Epoch;

@@ -664,6 +664,19 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(await column('SELECT fingerprint FROM multimaster.installation')).not.toEqual(['older']);
   });
 
+  it("fires no event trigger of another version during an upgrade, and drops those that it doesn't know", async () => {
+    const triggers = `SELECT concat(evtname, evtenabled) FROM pg_event_trigger ORDER BY 1`;
+    const current = await column(triggers);
+    await client.query(`BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL multimaster.installing = on;
+      CREATE FUNCTION multimaster.on_former() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
+      CREATE EVENT TRIGGER multimaster_99_former ON ddl_command_start EXECUTE FUNCTION multimaster.on_former();
+      ALTER EXTENSION plpgsql ADD EVENT TRIGGER multimaster_99_former;
+      ALTER EVENT TRIGGER multimaster_99_former ENABLE ALWAYS;
+      UPDATE multimaster.installation SET fingerprint = 'older'; COMMIT`);
+    await installCatalog(client, { nodeId: NODE, stride: STRIDE });
+    expect(await column(triggers)).toEqual(current);
+  });
+
   it('replaces an outdated view and its comment during an upgrade', async () => {
     const read = `SELECT pg_get_viewdef(v) || obj_description(v) FROM to_regclass('multimaster.settings') v`;
     const current = await column(read);

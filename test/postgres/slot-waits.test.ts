@@ -20,7 +20,9 @@ test("a new slot tells the proxy's own transactions from others that it waits fo
     const [{ pid }] = (await writer.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
     let found: SlotWaits | undefined;
     const created = maker.replace('slot', false, (waits) => (found = waits));
-    await expect.poll(() => found).toEqual({ pids: [pid], own: name === 'psql' ? [] : [pid], prepared: [] });
+    await expect
+      .poll(() => found)
+      .toEqual({ pids: [pid], own: name === 'psql' ? [] : [pid], elsewhere: [], prepared: [] });
     await writer.end();
     await created;
   }

@@ -50,6 +50,8 @@ export class Machine {
   readonly port: number;
   /** The output of all runs of the machine's proxy. */
   log = '';
+  /** The dist/main.js of another build, which then runs the commands and the next proxy. */
+  main: string | undefined;
   #bin = '';
   #installations = 0;
   #proxy: ChildProcess | undefined;
@@ -143,16 +145,20 @@ export class Machine {
   async pgmm(...words: string[]): Promise<string> {
     const lines: string[] = [];
     const command = WITHIN[words[0]]?.((line) => lines.push(line));
-    if (command !== undefined) {
+    if (command !== undefined && this.main === undefined) {
       await command.parseAsync([...words.slice(1), '--config', this.config], { from: 'user' });
       return lines.join('\n');
     }
     try {
-      return (await run(process.execPath, [...program(false), ...words, '--config', this.config])).stdout;
+      return (await run(process.execPath, [...this.#program, ...words, '--config', this.config])).stdout;
     } catch (error) {
       const { stdout, stderr } = error as { stdout: string; stderr: string };
       throw new Error(`pgmm ${words[0]}: ${stdout}${stderr}`, { cause: error });
     }
+  }
+
+  get #program(): string[] {
+    return this.main === undefined ? program(false) : [this.main];
   }
 
   async startProxy(): Promise<void> {
@@ -166,7 +172,9 @@ export class Machine {
 
   /** Starts the proxy's process, with options for Node.js, and does not wait for it. */
   spawnProxy(...options: string[]): void {
-    this.#proxy = spawn(process.execPath, [...options, ...program(false), 'run', '--config', this.config]);
+    const words = [...options, ...this.#program, 'run', '--config', this.config];
+    // Linux divides processor time among sessions, so each proxy gets its own, as it does in a playground.
+    this.#proxy = spawn(process.execPath, words, { detached: true });
     for (const stream of [this.#proxy.stdout, this.#proxy.stderr])
       stream?.on('data', (bytes: Buffer) => (this.log += bytes.toString()));
   }

@@ -1,6 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
+import { RELEASES, type Release } from './releases.ts';
 
 /** The programs of the PostgreSQL 15 that Debian installs, the oldest supported version. */
 export const DEBIAN_BIN = '/usr/lib/postgresql/15/bin';
@@ -9,6 +10,7 @@ const onPath = (program: string) => (): boolean =>
   (process.env['PATH'] ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)));
 const inDebian = (library: string) => (): boolean => existsSync(join(DEBIAN_BIN, '..', 'lib', `${library}.so`));
 const succeeds = (program: string, words: string) => (): boolean => spawnSync(program, words.split(' ')).status === 0;
+const isInGit = ({ commit }: Release): boolean => succeeds('git', `cat-file -e ${commit}:package.json`)();
 
 /** The test requirements that npm does not install, each with a check for its presence. */
 const NEEDS = {
@@ -29,6 +31,8 @@ const NEEDS = {
   pgbouncer: () => existsSync('/usr/sbin/pgbouncer'),
   pgbackrest: onPath('pgbackrest'),
   openssl: () => /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)),
+  'the last release in git': () => RELEASES.slice(-1).every(isInGit),
+  'all releases in git': () => RELEASES.every(isInGit),
   'network namespaces (root and ip)': succeeds('unshare', '--net --pid --fork ip link add type veth'),
   'mount namespaces (root)': succeeds('unshare', '--mount mount -t tmpfs tmpfs /tmp'),
 };

@@ -23,7 +23,14 @@ import {
   peersOf,
   type Peer,
 } from './peers.ts';
-import { diagnoseConnections, diagnoseRefusal, diagnoseReturn, diagnoseServer, diagnoseStale } from './server.ts';
+import {
+  diagnoseConnections,
+  diagnoseRefusal,
+  diagnoseReturn,
+  diagnoseServer,
+  diagnoseSlots,
+  diagnoseStale,
+} from './server.ts';
 import {
   diagnoseDataDir,
   diagnoseLog,
@@ -104,6 +111,7 @@ function withLeader(status: ClusterStatus, peers: readonly Peer[], own: readonly
   const isUnexplained = !status.writable && !isWitness(status) && own.length + state.length === 0;
   return [
     ...(isUnexplained ? [diagnoseRefusal(status)] : state),
+    ...diagnoseSlots(status),
     ...diagnoseLinks(status, peers),
     ...diagnoseBypasses(status),
     ...diagnoseReported(peers),

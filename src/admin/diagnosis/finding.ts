@@ -40,6 +40,7 @@ export const SEVERITIES = {
   'no-leader': 'warning',
   'referee-down': 'warning',
   'writes-refused': 'warning',
+  'slots-not-ready': 'warning',
   'in-doubt': 'warning',
   'clock-skew': 'warning',
   'servers-differ': 'warning',

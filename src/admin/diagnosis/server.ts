@@ -1,5 +1,6 @@
 /** Findings about this node's PostgreSQL server, and about its way back into the cluster. */
 import { COPY_REQUESTED } from '../../runtime/command-text.ts';
+import { plural } from '../../runtime/plural.ts';
 import type { ClusterStatus } from '../status.ts';
 import { runHere } from './facts.ts';
 import { command, finding, type Finding, type SuggestedCommand } from './finding.ts';
@@ -109,6 +110,22 @@ export function diagnoseReturn(status: ClusterStatus): Finding[] {
       `Log entry ${replay.index} fails with ${replay.code}: ${replay.message}. The replay is retried, so remove ` +
         (needsCopy ? "the cause, or replace this node's data with a copy of another node's." : 'the cause.'),
       needsCopy ? [reclone(status)] : [],
+    ),
+  ];
+}
+
+/** Reports the databases that refuse writes while the node accepts them in others. */
+export function diagnoseSlots({ node, writable, observed }: ClusterStatus): Finding[] {
+  const unready = observed?.unreadyDatabases ?? [];
+  if (!writable || unready.length === 0) return [];
+  return [
+    finding(
+      'slots-not-ready',
+      [node],
+      `Node ${node} refuses writes to ${plural(unready.length, 'database')} without replication slots`,
+      unready.map(({ database, reason }) => `Database ${database}: ${reason}. `).join('') +
+        'Other databases accept writes. A new slot waits for all write transactions of the server. End a ' +
+        'transaction that was prepared through a proxy only through a proxy, where pg_prepared_xacts lists it.',
     ),
   ];
 }

@@ -48,6 +48,7 @@ export interface ClientCommitsOptions {
   readonly replica: Pick<
     Replica,
     | 'problem'
+    | 'unready'
     | 'lockWaits'
     | 'expectWrite'
     | 'beforePrepare'
@@ -197,10 +198,13 @@ export class ClientCommits implements Commits {
     return problem === undefined ? reason : `${reason}: ${problem}`;
   }
 
-  refusal(): PgError | undefined {
-    const { self, cause } = this.#options;
+  refusal(database?: string): PgError | undefined {
+    const { self, cause, replica, nameOf } = this.#options;
     const reason = this.unwritable;
-    return reason === undefined ? undefined : toPgError(reports.notWritable(reason, self, cause(reason)));
+    if (reason !== undefined) return toPgError(reports.notWritable(reason, self, cause(reason)));
+    if (database === undefined) return undefined;
+    const unready = replica.unready.get(database);
+    return unready === undefined ? undefined : toPgError(reports.databaseNotWritable(nameOf(database), unready, self));
   }
 
   readRefusal(): PgError | undefined {
@@ -229,6 +233,10 @@ export class ClientCommits implements Commits {
 
   get isWritable(): boolean {
     return this.#node.core.refusal === undefined;
+  }
+
+  get hasUnreadyDatabase(): boolean {
+    return this.#options.replica.unready.size > 0;
   }
 
   get epoch(): Epoch {

@@ -152,6 +152,15 @@ export function notWritable(reason: string, node: NodeId, cause: string): ErrorR
   };
 }
 
+export function databaseNotWritable(database: string, reason: string, node: NodeId): ErrorReport {
+  return {
+    sqlstate: '57P03',
+    message: `cannot write: database "${database}" is not ready for replication on this node`,
+    detail: `Node ${node}: ${reason}.`,
+    hint: `Try another node. "pgmm status" on node ${node} says what to do.`,
+  };
+}
+
 // ---- client-prepared transactions
 
 export function nameInUse(name: string): ErrorReport {

@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { parseGid } from '../../commit/gid.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { formatLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -7,6 +8,7 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { HistorySlot } from '../history/history-slot.ts';
+import type { Unready } from './slot-readiness.ts';
 import { findSlot, isUsable, checkLiveSlot, SlotCreator, type SlotWaits } from './slots.ts';
 
 export interface SlotUser {
@@ -64,7 +66,7 @@ export class DatabaseSlots {
   readonly #options: DatabaseSlotsOptions;
   readonly #creator: SlotCreator;
   #history: HistorySlot | undefined;
-  #unready: string | undefined;
+  #unready: Unready | undefined;
   #warned: string | undefined;
   #closed = false;
 
@@ -83,7 +85,7 @@ export class DatabaseSlots {
    * The reason why writes to this database cannot be replicated yet. Undefined once both slots exist and decoding has
    * begun.
    */
-  get unready(): string | undefined {
+  get unready(): Unready | undefined {
     return this.#unready;
   }
 
@@ -103,7 +105,7 @@ export class DatabaseSlots {
       const { from } = live.unseen;
       log.error({ database, slot: this.live, from: from === undefined ? null : formatLsn(from) }, LIVE_SLOT_LOST);
     }
-    this.#unready = RECREATING;
+    this.#unready = { reason: RECREATING, isStalled: false };
     void this.#createWithRetries(live !== undefined);
   }
 
@@ -160,8 +162,8 @@ export class DatabaseSlots {
     if (this.#closed) return;
     const { database, log } = this.#options;
     const reason = `its replication slots cannot be created: ${error.message}`;
-    if (this.#unready !== reason) log.error({ database, err: error }, reason);
-    this.#setUnready(reason);
+    if (this.#unready?.reason !== reason) log.error({ database, err: error }, reason);
+    this.#setUnready({ reason, isStalled: true });
   }
 
   async #read(committed = this.#options.committed): Promise<void> {
@@ -191,28 +193,29 @@ export class DatabaseSlots {
   /**
    * Handles the transactions that block the creation of a slot while the database cannot accept writes.
    *
-   * - Transactions of the proxy's clients are aborted. They could not commit anyway, because the slot would lack their
-   *   first changes.
-   * - Transactions from outside the proxy are reported in `unready`.
+   * - Transactions of the proxy's clients in this database are aborted. They could not commit anyway, because the slot
+   *   would lack their first changes.
+   * - Prepared transactions, and those of other databases or from outside the proxy, are reported in `unready`.
    */
-  #onWaits({ pids, own, prepared }: SlotWaits): void {
+  #onWaits({ pids, own, elsewhere, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;
     const external = pids
-      .filter((pid) => !this.#options.user.abortBlocker(pid) && !own.includes(pid))
+      .filter((pid) => (elsewhere.includes(pid) || !this.#options.user.abortBlocker(pid)) && !own.includes(pid))
       .map((pid) => `of process ${pid}`);
-    const waits = [...external, ...prepared.map((gid) => `prepared as "${gid}"`)].join(' and the one ');
+    const waits = [...external, ...prepared.map(describePrepared)].join(' and the one ');
     const reason = waits === '' ? RECREATING : `${RECREATING}, which waits for the end of the transaction ${waits}`;
     // Warn only if two consecutive checks find the same blockers.
-    if (waits !== '' && reason === this.#unready && reason !== this.#warned) {
+    const isRepeated = waits !== '' && reason === this.#unready.reason;
+    if (isRepeated && reason !== this.#warned) {
       this.#warned = reason;
-      this.#options.log.warn(reason);
+      this.#options.log.warn({ database: this.#options.database }, reason);
     }
-    this.#setUnready(reason);
+    this.#setUnready({ reason, isStalled: isRepeated || this.#unready.isStalled });
   }
 
-  #setUnready(reason: string | undefined): void {
-    if (this.#unready === reason) return;
-    this.#unready = reason;
+  #setUnready(unready: Unready | undefined): void {
+    if (this.#unready?.reason === unready?.reason && this.#unready?.isStalled === unready?.isStalled) return;
+    this.#unready = unready;
     this.#options.user.readiness();
   }
 
@@ -220,6 +223,10 @@ export class DatabaseSlots {
     this.#closed = true;
   }
 }
+
+/** Omits a gid of the cluster, because such a transaction must never be ended directly on PostgreSQL. */
+const describePrepared = (gid: string): string =>
+  parseGid(gid) === undefined ? `prepared as "${gid}"` : 'that was prepared through a proxy';
 
 /**
  * Deletes the state files of all history slots. Called when the node adopts a copy of another node's data, because the

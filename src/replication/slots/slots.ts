@@ -51,14 +51,13 @@ export function checkLiveSlot(
   return { unseen: hadSlots ? { from: undefined } : undefined };
 }
 
-/**
- * The transactions that block the creation of a slot: the PIDs of backends, and the gids of transactions that were
- * prepared outside the proxy.
- */
+/** The transactions that block the creation of a slot: the PIDs of backends, and the gids of prepared transactions. */
 export interface SlotWaits {
   readonly pids: readonly number[];
   /** The subset of `pids` that do the proxy's own work, such as installing its schema in another database. */
   readonly own: readonly number[];
+  /** The subset of `pids` that are connected to other databases than the slot's. */
+  readonly elsewhere: readonly number[];
   readonly prepared: readonly string[];
 }
 
@@ -111,12 +110,15 @@ export class SlotCreator {
 
   async #reportBlockers({ pid }: ServerConnection, waits: (found: SlotWaits) => void): Promise<void> {
     try {
-      const { rows } = await this.#watch.ask<{ pid: number; prepared: string[]; own: boolean }>(
+      const { rows } = await this.#watch.ask<{ pid: number; prepared: string[]; own: boolean; here: boolean }>(
         `SELECT DISTINCT pid, CASE WHEN pid = 0 THEN ARRAY(
-           SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE gid NOT LIKE 'pgmm:%' ORDER BY gid)
+           SELECT x.gid FROM pg_catalog.pg_prepared_xacts x
+           JOIN pg_catalog.pg_locks l ON l.transactionid = x.transaction WHERE l.pid = $1)
              ELSE '{}' END AS prepared,
            pid IN (SELECT a.pid FROM pg_catalog.pg_stat_activity a
-             WHERE a.usename = SESSION_USER AND a.application_name LIKE '${APPLICATION_NAME} %') AS own
+             WHERE a.usename = SESSION_USER AND a.application_name LIKE '${APPLICATION_NAME} %') AS own,
+           pid IN (SELECT a.pid FROM pg_catalog.pg_stat_activity a
+             WHERE a.datname = pg_catalog.current_database()) AS here
          FROM pg_catalog.unnest(pg_catalog.pg_blocking_pids($1)) pid`,
         [pid],
       );
@@ -124,6 +126,7 @@ export class SlotCreator {
       waits({
         pids: rows.map((row) => row.pid).filter((one) => one !== 0),
         own: rows.filter((row) => row.own).map((row) => row.pid),
+        elsewhere: rows.filter((row) => row.pid !== 0 && !row.here).map((row) => row.pid),
         prepared: rows.flatMap((row) => row.prepared),
       });
     } catch (error) {

@@ -61,7 +61,7 @@ export function* awaitLease(
 function takeWhole(context: Context): boolean {
   const { transaction, commits } = context;
   if (transaction.lease.ticket === undefined) {
-    if (commits.refusal() !== undefined) return true;
+    if (commits.refusal(context.database) !== undefined) return true;
     transaction.lease.requestWhole(commits.lease, leaseRequest(context), context.wake);
   } else if (transaction.lease.ticket.state === 'revoked') transaction.lease.ticket.renew();
   return transaction.lease.ticket?.state !== 'waiting';

@@ -20,8 +20,8 @@ export const WAS_OUTSIDE_CLUSTER = new PgError(
 );
 
 /** Whether the node refuses writes, and this session's writes wait for its readmission. */
-export const awaitsReadmission = ({ readmissionTimeout, commits, gate }: Context): boolean =>
-  readmissionTimeout !== undefined && gate === undefined && commits.refusal() !== undefined;
+export const awaitsReadmission = ({ readmissionTimeout, commits, database, gate }: Context): boolean =>
+  readmissionTimeout !== undefined && gate === undefined && commits.refusal(database) !== undefined;
 
 /**
  * Whether a request counts as a write on a node outside the cluster. If the session cannot read there either, it fails
@@ -51,8 +51,8 @@ function needsMembership(kind: StatementKind): boolean {
  * Returns the error for a write if the node refuses writes. With `session.readmission_timeout`, it also ends the
  * session. The caller must fail the statement in either case.
  */
-export function refuseWrite({ commits, readmissionTimeout, client }: Context): PgError | undefined {
-  const refusal = commits.refusal();
+export function refuseWrite({ commits, database, readmissionTimeout, client }: Context): PgError | undefined {
+  const refusal = commits.refusal(database);
   if (refusal !== undefined && readmissionTimeout !== undefined) {
     const { sqlstate, message, detail, hint } = refusal;
     client.endWith(new PgError(sqlstate, message, { severity: 'FATAL', detail, hint }));
@@ -65,13 +65,13 @@ export function refuseWrite({ commits, readmissionTimeout, client }: Context): P
  * Roll back a transaction that has run statements first, because its locks could block the node's catch-up.
  */
 export function* awaitReadmission(context: Context): Coroutine<PgError | undefined> {
-  const { commits, phase, readmissionTimeout = 0 } = context;
+  const { commits, database, phase, readmissionTimeout = 0 } = context;
   const end = performance.now() + readmissionTimeout;
   // After a partition, a node finds the leader before it reads its own exclusion, and accepts writes for a moment. So
   // the session also waits for the whole log, as a strict read does.
   let barrier: ReadWait | undefined;
   const timer = setInterval(() => {
-    if (commits.refusal() === undefined && (barrier === undefined || barrier.result !== undefined)) {
+    if (commits.refusal(database) === undefined && (barrier === undefined || barrier.result !== undefined)) {
       if (barrier?.result instanceof PgError)
         context.hooks.log.debug(
           { err: barrier.result },
@@ -86,7 +86,7 @@ export function* awaitReadmission(context: Context): Coroutine<PgError | undefin
     barrier?.cancel();
   };
   const error = yield* waitFor(context, 'readmission', {
-    isOver: () => (barrier?.result === 'ready' && commits.refusal() === undefined) || performance.now() >= end,
+    isOver: () => (barrier?.result === 'ready' && commits.refusal(database) === undefined) || performance.now() >= end,
     onClose: stop,
   });
   stop();

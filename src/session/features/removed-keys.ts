@@ -107,7 +107,7 @@ export function* mayMeetRemoval(context: Context, source: StatementSource): Coro
   if (cancelled !== undefined) return cancelled;
   const { analyzer } = analysis;
   const keys = analyzer?.privileges.limit(analyzer.scopesOf(source, link), link.user).filter(isKnownKey) ?? [];
-  if (keys.length === 0 || commits.refusal() !== undefined) return false;
+  if (keys.length === 0 || commits.refusal(database) !== undefined) return false;
   const scopes = missingScopes([], keys).map((scope): Scope => ({ ...scope, removalCheck: 'at once' }));
   const asked = new Promise<boolean>((resolve) => {
     // The listener ends the claim, because the session may be closed when the answer arrives.

@@ -73,7 +73,7 @@ export function takeScopes(context: Context, demand: Demand): boolean {
   if (claims === undefined || !context.usesLease) return true;
   if (transaction.lease.claim?.isWaiting === true) return false;
   transaction.searchPath.resetAnalysis();
-  if (transaction.lease.claim === undefined && commits.refusal() !== undefined) return true;
+  if (transaction.lease.claim === undefined && commits.refusal(context.database) !== undefined) return true;
   const scopes = scopesOf(context, claims, demand);
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
   const claim = transaction.lease.claim ?? transaction.lease.openClaim(claims, leaseRequest(context), context.wake);

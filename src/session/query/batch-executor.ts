@@ -126,7 +126,11 @@ export class BatchExecutor {
         return yield* this.#setReadOnly(kind);
       case 'write':
         if (concernsSession(kind)) yield* recordSessionEffects(this.#context, kind, textOf(prepared).bytes);
-        if (isNewPortal && isContended(this.#context, demand) && this.#context.commits.refusal() === undefined)
+        if (
+          isNewPortal &&
+          isContended(this.#context, demand) &&
+          this.#context.commits.refusal(this.#context.database) === undefined
+        )
           return yield* this.#contended(bytes.subarray(start, end));
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
         return yield* this.#block.locking(false, this.#write(kind, forward));

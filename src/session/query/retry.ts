@@ -38,8 +38,8 @@ export function* retry(context: Context, statement: Retryable): Coroutine<'ended
   return 'ended';
 }
 
-function mayRetry({ activity, backend, commits, link, stream }: Context): boolean {
+function mayRetry({ activity, backend, commits, database, link, stream }: Context): boolean {
   if (activity.hasClientLeft || stream.peek() === Frontend.terminate) return false;
   if (backend.isLost || link.fatal || link.status !== 'I') return false;
-  return commits.refusal() === undefined && commits.readRefusal() === undefined;
+  return commits.refusal(database) === undefined && commits.readRefusal() === undefined;
 }

@@ -17,6 +17,7 @@ export interface RouteState {
     'firesAdvisoryLocks' | 'hidesAdvisoryLocks' | 'dependsOnSession' | 'changingSince' | 'unsafeSince'
   >;
   readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks'>;
+  readonly database: string;
   readonly transaction: { readonly hasRun: boolean };
   readonly advisoryIfUsed: { readonly any: boolean; readonly isTracking: boolean } | undefined;
   readonly isSerializable: boolean;
@@ -101,9 +102,9 @@ export function routeQuery(state: RouteState, query: Classified): Route {
   }
 }
 
-function routeWriteInBlock({ link, commits, classifier }: RouteState, write: Plain): Route {
+function routeWriteInBlock({ link, commits, database, classifier }: RouteState, write: Plain): Route {
   if (link.status !== 'T') return PASS;
-  const error = write.certain ? commits.refusal() : undefined;
+  const error = write.certain ? commits.refusal(database) : undefined;
   if (error !== undefined) return { type: 'refuse', error };
   return classifier.firesAdvisoryLocks ? { type: 'locking', write } : PASS;
 }
@@ -256,7 +257,7 @@ export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'b
   return needsBatch(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';
 }
 
-function needsBatch({ classifier, commits }: RouteState, kind: StatementKind): boolean {
+function needsBatch({ classifier, commits, database }: RouteState, kind: StatementKind): boolean {
   if (serializesOf(kind) !== undefined || kind.tables !== undefined) return true;
   switch (kind.type) {
     case 'read':
@@ -267,7 +268,7 @@ function needsBatch({ classifier, commits }: RouteState, kind: StatementKind): b
     case 'write':
       if (kind.copyIn || kind.instead !== undefined || kind.temporary !== undefined) return true;
       if (kind.asksReadOnly === true || kind.prelude !== undefined || classifier.firesAdvisoryLocks) return true;
-      return kind.certain && commits.refusal() !== undefined;
+      return kind.certain && commits.refusal(database) !== undefined;
     default:
       return true;
   }

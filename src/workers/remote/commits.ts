@@ -87,8 +87,8 @@ export class RemoteCommits implements Commits {
     return this.#mirror.settings.config.commit.visible === 'everywhere' ? 'remote_apply' : 'on';
   }
 
-  refusal(): PgError | undefined {
-    return this.#mirror.state.isWritable ? undefined : this.#core.callSync('refusal');
+  refusal(database?: string): PgError | undefined {
+    return this.#mirror.state.isWritable ? undefined : this.#core.callSync('refusal', database);
   }
 
   readRefusal(): PgError | undefined {

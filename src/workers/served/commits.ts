@@ -29,7 +29,7 @@ export class ServedCommits {
     this.#commits = commits;
     const { reads, twoPhase } = commits;
     this.calls = {
-      refusal: () => commits.refusal(),
+      refusal: (database) => commits.refusal(database),
       readRefusal: () => commits.readRefusal(),
       reserveGids: (count) => commits.reserveGids(count),
       outcome: (name) => commits.outcome(name),

@@ -26,8 +26,9 @@ export interface CorePorts extends Pick<
 
 /** The state that a worker needs to accept writes and create gids by itself. */
 interface GidSource {
-  /** Whether this node accepts writes, so that `Commits.refusal` would return undefined. */
+  /** Whether this node accepts writes, except to databases whose slots are not ready. */
   readonly isWritable: boolean;
+  readonly hasUnreadyDatabase: boolean;
   readonly epoch: Epoch;
   /** A reading of the node's hybrid clock. */
   readClock(): number;

@@ -42,7 +42,7 @@ export class ServedState {
     const { commits, ddl } = this.#ports;
     const before = this.#state;
     const now: MirroredState = {
-      isWritable: commits.isWritable,
+      isWritable: commits.isWritable && !commits.hasUnreadyDatabase,
       isReadable: commits.readRefusal() === undefined,
       epoch: commits.epoch,
       canCommitUnprepared: commits.canCommitUnprepared(),

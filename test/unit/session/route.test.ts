@@ -46,6 +46,7 @@ const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): Rou
     link: Object.freeze({ status, clientReadOnly: false }),
     classifier: CLASSIFIER,
     commits: { refusal: () => undefined },
+    database: 'postgres',
     transaction: Object.freeze({ hasRun: true }),
     advisoryIfUsed: undefined,
     isSerializable: false,

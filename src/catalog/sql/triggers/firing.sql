@@ -155,7 +155,17 @@ WHERE r.ev_enabled IN ('A', 'R') AND c.relpersistence <> 't'
 UNION ALL
 SELECT pg_catalog.format('event trigger %I', e.evtname), pg_catalog.format('ALTER EVENT TRIGGER %I ENABLE', e.evtname)
 FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtname NOT IN ({{TRIGGER_NAMES}})
+  AND NOT {{is_of_any_version}}
 ORDER BY 1
+
+-- @define is_of_any_version
+-- Whether any version of the proxy has installed event trigger `e`.
+(e.evtname ~ '^[_~]?multimaster_' AND EXISTS (
+  SELECT FROM pg_catalog.pg_proc p
+  WHERE p.oid = e.evtfoid AND p.pronamespace = pg_catalog.to_regnamespace('multimaster')))
+
+-- @export installed_event_triggers
+SELECT e.evtname AS name, {{is_extension_trigger}} AS is_member FROM pg_event_trigger e WHERE {{is_of_any_version}}
 
 -- @define not_replayed
 -- The text of a WHEN condition that is false for the rows that the proxy itself writes. The proxy writes them under

@@ -1,0 +1,211 @@
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
+import type { StatusAnswer } from '../../../src/admin/status.ts';
+import { errorCode } from '../../../src/postgres/errors.ts';
+import { PATIENT } from '../../support/cluster.ts';
+import { Inserters } from '../../support/inserters.ts';
+import { Machine, startAll } from '../../support/machine.ts';
+import { queryOnce } from '../../support/query-once.ts';
+import type { Release } from '../../support/releases.ts';
+import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
+import { waitFor } from '../../support/wait-for.ts';
+import { buildCommit } from './build.ts';
+
+const DIRECT = { direct: true };
+const TEMPLATE = { database: 'template1' };
+const MOST_ATTEMPTS = 100;
+
+/** Besides the inserters' table, objects that the proxy alters or adds triggers to. */
+const SCHEMA = [
+  'CREATE TABLE t (id serial PRIMARY KEY)',
+  `CREATE TYPE mood AS ENUM ('calm')`,
+  `CREATE TABLE keyless (n int, twice int GENERATED ALWAYS AS (2 * n) STORED, m mood DEFAULT 'calm')`,
+  'CREATE TABLE child (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, parent int REFERENCES t UNIQUE DEFERRABLE)',
+  'INSERT INTO keyless VALUES (1), (1)',
+];
+
+/** Runs statements, and retries them after 40001, which releases without the write lease report under load. */
+async function run(machine: Machine, ...statements: string[]): Promise<void> {
+  for (const sql of statements) {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        await queryOnce({ host: '127.0.0.1', port: machine.port, user: 'postgres', database: 'postgres' }, sql);
+        break;
+      } catch (error) {
+        if (errorCode(error) !== '40001' || attempt === MOST_ATTEMPTS) throw error;
+      }
+    }
+  }
+}
+
+/** Three machines that begin with a release, and the rows that they have acknowledged. */
+class Installation {
+  readonly all: readonly Machine[];
+  readonly archive: string;
+  readonly acknowledged: number[] = [];
+  #changes = 0;
+
+  private constructor(all: readonly Machine[]) {
+    this.all = all;
+    this.archive = all[0].directory('archive');
+  }
+
+  static async start(main: string): Promise<Installation> {
+    const installation = new Installation(await Promise.all([1, 2, 3].map(() => Machine.create())));
+    const { all, archive } = installation;
+    onTestFinished(async () => void (await Promise.all(all.map((machine) => machine.remove()))));
+    onTestFailed(() => console.log(all.map(({ log }) => log.slice(-3000)).join('\n')));
+    const archiving = {
+      archive_mode: 'on',
+      archive_command: `cp %p ${archive}/new && mv ${archive}/new ${archive}/%f`,
+    };
+    await Promise.all(all.map((machine) => machine.install(undefined, machine === all[0] ? archiving : {})));
+    for (const machine of all) machine.main = main;
+    installation.configure(['postgres']);
+    await startAll(all);
+    await run(all[0], ...SCHEMA);
+    await installation.expectRows('SELECT n FROM keyless', [1, 1]);
+    return installation;
+  }
+
+  configure(databases: readonly string[]): void {
+    for (const machine of this.all)
+      machine.configure(this.all, { ...PATIENT, election: { timeout: '2s' }, databases, reclone: machine.control });
+  }
+
+  /** Inserts on the machines before, during and after `work`. */
+  async underWrites(machines: readonly Machine[], work: () => Promise<unknown>): Promise<void> {
+    const load = new Inserters(machines);
+    try {
+      await load.advance(5);
+      await work();
+      await load.advance(5);
+    } finally {
+      await load.stop();
+    }
+    this.acknowledged.push(...load.ids);
+  }
+
+  async changeSchema(machine: Machine): Promise<void> {
+    const name = `added_${++this.#changes}`;
+    await run(
+      machine,
+      `ALTER TABLE t ADD ${name} int DEFAULT 1`,
+      `CREATE TABLE ${name} (id serial PRIMARY KEY, m mood); GRANT SELECT ON ${name} TO PUBLIC;
+       DROP TABLE IF EXISTS added_${this.#changes - 1}`,
+      `INSERT INTO ${name} DEFAULT VALUES; UPDATE keyless SET n = n + 1; INSERT INTO child DEFAULT VALUES`,
+    );
+  }
+
+  async expectRows(sql: string, rows: readonly unknown[]): Promise<void> {
+    for (const machine of this.all) await expect.poll(() => machine.values(sql, DIRECT)).toEqual(rows);
+  }
+
+  /** Checks that every node accepts writes, has exactly the acknowledged rows, and equals the others. */
+  async expectIntact(): Promise<void> {
+    await this.underWrites(this.all, () => this.changeSchema(this.all[1]));
+    await this.expectRows(
+      'SELECT id FROM t ORDER BY 1',
+      this.acknowledged.toSorted((a, b) => a - b),
+    );
+    expect(await this.all[0].pgmm('verify')).toContain('the same on node 1, node 2, node 3');
+    for (const machine of this.all) expect((await statusOf(machine)).bypasses.last).toBeNull();
+  }
+
+  /** Stops all proxies, and installs the current program. */
+  async replacePrograms(): Promise<void> {
+    await Promise.all(this.all.map((machine) => machine.stopProxy('SIGKILL')));
+    for (const machine of this.all) machine.main = undefined;
+  }
+}
+
+const statusOf = async ({ admin }: Machine): Promise<StatusAnswer> =>
+  (await (await fetch(`${admin}/status`)).json()) as StatusAnswer;
+
+async function opensData(main: string, { lacks = [] }: Release): Promise<void> {
+  const cluster = await Installation.start(main);
+  const { all } = cluster;
+  const [one, two] = all;
+  const canPrepare = !lacks.includes('two-phase commit');
+  await cluster.underWrites(all, () => cluster.changeSchema(one));
+  if (canPrepare) {
+    const client = await one.connect();
+    for (const sql of [
+      'BEGIN',
+      'INSERT INTO t VALUES (-1)',
+      'INSERT INTO keyless VALUES (0)',
+      `PREPARE TRANSACTION 'x'`,
+    ])
+      await client.query(sql);
+    await client.end();
+  }
+  await cluster.replacePrograms();
+  cluster.configure(['postgres', 'template1']);
+  await startAll(all);
+  if (canPrepare) {
+    // The slots of the added database wait for the prepared transaction.
+    await cluster.underWrites(all, () =>
+      expect(two.values('CREATE TABLE early ()', TEMPLATE)).rejects.toMatchObject({
+        code: '57P03',
+        message: expect.stringContaining('"template1"') as string,
+      }),
+    );
+    expect((await statusOf(two)).findings.map(({ code }) => code)).toContain('slots-not-ready');
+    await two.values(`COMMIT PREPARED 'x'`);
+    cluster.acknowledged.push(-1);
+  }
+  await waitFor('the added database accepts writes', () => two.values('CREATE TABLE late ()', TEMPLATE));
+  await cluster.expectIntact();
+}
+
+async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promise<void> {
+  const cluster = await Installation.start(main);
+  const { all, archive, acknowledged } = cluster;
+  const backup = lacks.includes('backups') ? undefined : join(all[0].dir, 'backup');
+  if (backup !== undefined) {
+    await cluster.underWrites(all, () => all[0].pgmm('backup', '--to', backup));
+    await cluster.expectRows('SELECT count(*)::int FROM t', [acknowledged.length]);
+    await all[0].pgmm('backup', '--point', 'released');
+  }
+  const backedUp = acknowledged.length;
+
+  for (const machine of all) {
+    const others = all.filter((other) => other !== machine);
+    await cluster.underWrites(others, async () => {
+      await machine.stopProxy();
+      // The upgraded node gets this change through catch-up. The next two are replayed between the versions.
+      await cluster.changeSchema(others[1]);
+      machine.main = undefined;
+      await startAll([machine]);
+      await cluster.changeSchema(machine);
+      await cluster.changeSchema(others[1]);
+    });
+  }
+  await cluster.expectIntact();
+
+  if (backup === undefined) return;
+  await cluster.replacePrograms();
+  await Promise.all(
+    all.map((one) => one.pgmm('restore', '--from', backup, '--wal', archive, '--to-point', 'released')),
+  );
+  acknowledged.length = backedUp;
+  await startAll(all);
+  await cluster.expectIntact();
+}
+
+/** Tests the current program with what a release has stored, and beside that release's proxies. */
+export function describeRelease(release: Release): void {
+  describe(`release ${release.commit.slice(0, 7)}`, { timeout: 400_000 }, () => {
+    let dir: string;
+    let main: string;
+
+    beforeAll(async () => {
+      dir = makeTempDir('release');
+      main = await buildCommit(release.commit, dir);
+    });
+    afterAll(() => removeTempDir(dir));
+
+    it('has data that open, also with a prepared transaction and an added database', () => opensData(main, release));
+    it('is upgraded node by node under writes, and its backup is restored', () => upgradesAndRestores(main, release));
+  });
+}
