@@ -2,6 +2,7 @@ import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
 import { readyForBounds } from '../sql/sequence-bounds.ts';
 import { storesRole } from '../sql/stores-role.ts';
+import { beginEffects } from './effects.ts';
 import { signed, verified } from './signature.ts';
 import { SLOT } from './sql/constants.ts';
 import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
@@ -100,7 +101,7 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const values = settings.map((setting) => `(${setting.map(literal).join(', ')})`).join(', ');
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
   return [
-    `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true)`,
+    `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true), ${beginEffects(ddl)}`,
     // The WHERE clause skips settings that this server's version does not have, and those that already have the value.
     // Setting timezone_abbreviations, for example, reads and parses a file.
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting)
@@ -120,7 +121,10 @@ export function replayStatements(ddl: DdlStatement): string[] {
 function restricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
   const statements = [...readyForBounds(statement).map((call) => `SELECT ${call}`), statement];
   return [
-    `SELECT FROM multimaster.run_as(${literal(role)}, ARRAY[${statements.map(literal).join(', ')}],
+    // run_as() restores all settings, so the statement's effects are passed out as its answer.
+    `SELECT pg_catalog.set_config('multimaster.effects', answer, true) IS NULL
+     FROM multimaster.run_as(${literal(role)}, ARRAY[${statements.map(literal).join(', ')}],
+      question => 'SELECT pg_catalog.current_setting(''multimaster.effects'')',
       slot => pg_catalog.current_setting('${SLOT}'), session_role => ${literal(sessionRole)},
       path => ${literal(path)})`,
     'SELECT pg_catalog.pg_advisory_unlock_all()',

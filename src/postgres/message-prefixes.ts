@@ -23,6 +23,8 @@ export const END_PREFIX = 'pgmm:end';
  * catalog/sql/ddl/chosen-names.sql.
  */
 export const NAMES_PREFIX = 'pgmm:names';
+/** The message lists what a schema statement has done; see catalog/sql/ddl/effects.sql. */
+export const EFFECTS_PREFIX = 'pgmm:effects';
 /** The message carries the OIDs of a new type; see catalog/sql/ddl/new-types.sql. */
 export const TYPE_PREFIX = 'pgmm:type';
 /**
@@ -68,6 +70,6 @@ export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
 /** The complete list, for output plugins that can filter messages only by their exact prefix. */
 export const ALL_PREFIXES: readonly string[] = [
   ...[GID_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
-  ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX, TYPE_PREFIX],
+  ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX, TYPE_PREFIX, EFFECTS_PREFIX],
   ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX],
 ];

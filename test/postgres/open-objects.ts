@@ -181,8 +181,10 @@ export const HARMLESS: Readonly<Record<string, string>> = {
 export const PROXY_ONLY: Readonly<Record<string, string>> = {
   'claim_values(integer[],oid[])': 'The session must send its result to the other nodes.',
   'copy_procedure(oid,text,text)': 'It needs neither TEMPORARY nor USAGE on plpgsql, as CALL does not.',
+  'begin_effects(bigint,text,text)': 'The announced statement must follow it.',
   'create_cursor_table(integer,oid[],integer[])': 'It needs no TEMPORARY, as a cursor does not.',
   'emit_message(text,bytea)': 'For other callers it emits only what is true or without effect.',
+  'end_effects()': 'The announced statement must have ended.',
   'ready_for_bounds(regclass,text)': 'ALTER SEQUENCE must follow it.',
   'send_verifiers(name)': 'The session must have announced the change of the role.',
   'settle_new_tables()': 'The session must have announced the table.',

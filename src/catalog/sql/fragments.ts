@@ -8,6 +8,7 @@ export const DEFERRED_TEMPORARY_TRIGGERS = fragment('deferred_temporary_triggers
 export const CLIENT_PREPARED_GIDS = fragment('client_prepared_gids');
 export const FIRING_ON_REPLAY = fragment('firing_on_replay');
 export const COMPARED_COLUMN = fragment('compared_column');
+export const LAST_EFFECTS = fragment('last_effects');
 export const NOT_BUILT_IN = fragment('not_built_in');
 export const ROW_EXPRESSIONS = fragment('row_expressions');
 export const TAKE_JOB_LOCK_SQL = fragment('take_job_lock');

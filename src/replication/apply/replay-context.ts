@@ -13,6 +13,10 @@ export interface ReplayedDdl {
   readonly renamed: SchemaRename | undefined;
   /** True if the statement runs an extension's script, whose row changes must be skipped; see ExtensionScripts. */
   readonly runsScript: boolean;
+  /** True if `statements` record their effects; see StatementEffects. */
+  readonly recordsEffects?: boolean;
+  /** True if the statement needs no replay in case it did nothing on the origin. */
+  readonly isSkippable?: boolean;
 }
 
 export interface ReplayContext {

@@ -1,4 +1,5 @@
 import { DdlMessages, replayStatements, type DdlStatement } from '../../catalog/ddl-message.ts';
+import { isSkippable } from '../../catalog/effects.ts';
 import { readNestedStatement } from '../../catalog/nested-statement.ts';
 import { SequenceMessages } from '../../catalog/sequence-message.ts';
 import { withAnySecret, type SignatureSecrets } from '../../catalog/signature.ts';
@@ -76,4 +77,6 @@ const replayed = (ddl: DdlStatement): ReplayedDdl => ({
   statements: replayStatements({ ...ddl, statement: withoutRows(ddl.statement) }),
   renamed: schemaRename(ddl.statement),
   runsScript: runsScript(ddl.statement),
+  recordsEffects: ddl.own !== true,
+  isSkippable: isSkippable(ddl.statement),
 });

@@ -6,6 +6,7 @@ import {
   CHECKED_PREFIX,
   DDL_PREFIX,
   DIGEST_PREFIX,
+  EFFECTS_PREFIX,
   END_PREFIX,
   GENERATED_PREFIX,
   GID_PREFIX,
@@ -40,6 +41,7 @@ import { RowChanges } from './row-changes.ts';
 import { SchemaNames } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
 import { hasInvalidName, notUtf8 } from './sql-ascii.ts';
+import { showsNoEffect, StatementEffects } from './statement-effects.ts';
 import { tableName, TableStatements, type Statement } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
@@ -68,9 +70,12 @@ const CHANGE_LARGE_OBJECT = {
   sql: 'SELECT multimaster.replay_large_object($1::pg_catalog.jsonb, $2::pg_catalog.bytea)',
 };
 
-interface PendingScript {
+interface PendingStatement {
   readonly ddl: ReplayedDdl;
   readonly content: Buffer;
+}
+
+interface PendingScript extends PendingStatement {
   readonly following: ScriptRecords;
 }
 
@@ -96,6 +101,9 @@ export class TransactionReplay {
   readonly #notifications = new ReplayedNotifications();
   readonly #views: FilledViews;
   readonly #refill: Refill;
+  readonly #effects: StatementEffects;
+  /** A statement that is skipped if the next record shows that it did nothing on the origin. */
+  #skippable: PendingStatement | undefined;
   /** A statement that runs an extension's script, while the records that follow it are being buffered. */
   #pendingScript: PendingScript | undefined;
   #nextOrdinal = 0;
@@ -116,6 +124,7 @@ export class TransactionReplay {
     this.#scripts = new ExtensionScripts(context.role.catalog);
     this.#views = new FilledViews(context.role.asProxy);
     this.#refill = new Refill(context.role.asProxy);
+    this.#effects = new StatementEffects(context.role.catalog, isDecided);
     this.changes = new RowChanges(context, replayMode, this.#checks, () => this.#beforeLookup());
     this.#parents = new ParentLookups(this.#checks, context.role, context.pipeline, () => this.#settled());
     this.#careful = careful;
@@ -131,6 +140,7 @@ export class TransactionReplay {
   }
 
   #replay(bytes: Buffer): Promise<void> | undefined {
+    if (this.#skippable !== undefined) return this.#runOrSkip(this.#skippable, bytes);
     const pending = this.#pendingScript;
     if (pending !== undefined) return pending.following.add(bytes) ? this.#runScript(pending) : undefined;
     if (this.#refill.isEndedBy(bytes)) this.#endRefill();
@@ -168,7 +178,7 @@ export class TransactionReplay {
   /** Adds consecutive INSERT records directly to their table's open COPY batch, if they need no foreign key checks. */
   readonly takeRun: TakeRun = (bytes, at) => {
     if (this.changes.bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
-    if (!this.changes.deletes.isEmpty || this.#pendingScript !== undefined) return at;
+    if (!this.changes.deletes.isEmpty || (this.#pendingScript ?? this.#skippable) !== undefined) return at;
     const id = readRelationId(bytes, at + 4);
     const table = this.#tables.get(id);
     if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
@@ -417,6 +427,7 @@ export class TransactionReplay {
     // reader needs the message, so it is not copied to this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
     this.#emitMessage(prefix, content);
+    if (prefix === EFFECTS_PREFIX) this.#effects.compare(content);
     if (prefix === NAMES_PREFIX) this.#role.asProxy.once(CHECK_NAMES, [asBytea(content)]);
     if (prefix === TYPE_PREFIX)
       for (const sql of this.#context.types.atMessage(content, this.#isDecided)) this.#role.asProxy.once(sql);
@@ -432,12 +443,21 @@ export class TransactionReplay {
     this.#role.asProxy.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
   }
 
-  #runDdl(content: Buffer): Promise<void> {
+  async #runDdl(content: Buffer): Promise<void> {
     // A DDL message's signature covers the message's ordinal within the transaction. Each message is verified with a
     // higher ordinal than the previous one, so a copy of an earlier message fails verification.
     const ordinal = Math.max(unverifiedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
-    return this.#onStatement(this.#context.ddl(content, ordinal), content);
+    const ddl = this.#context.ddl(content, ordinal);
+    if (ddl.isSkippable === true) this.#skippable = { ddl, content: Buffer.from(content) };
+    else await this.#onStatement(ddl, content);
+  }
+
+  async #runOrSkip({ ddl, content }: PendingStatement, next?: Buffer): Promise<void> {
+    this.#skippable = undefined;
+    const isSkipped = next !== undefined && showsNoEffect(next, this.#nextOrdinal - 1);
+    await this.#onStatement(isSkipped ? { ...ddl, statements: [], runsScript: false } : ddl, content);
+    if (next !== undefined) await this.#replay(next);
   }
 
   async #runNestedDdl(body: Buffer): Promise<void> {
@@ -458,7 +478,10 @@ export class TransactionReplay {
     for (const record of following.records) await this.#replay(record);
   }
 
-  async #runStatement({ statements, renamed, runsScript }: ReplayedDdl, content: Buffer): Promise<void> {
+  async #runStatement(
+    { statements, renamed, runsScript, recordsEffects }: ReplayedDdl,
+    content: Buffer,
+  ): Promise<void> {
     this.changesSchema = true;
     const { pipeline, cache } = this.#context;
     const role = this.#role;
@@ -477,6 +500,7 @@ export class TransactionReplay {
     this.#scripts.end();
     if (runsScript) this.#scripts.begin();
     await this.#settled();
+    if (recordsEffects === true) await this.#effects.collect(this.#nextOrdinal - 1);
     cache.statements.clear();
     cache.isTentative = true;
     this.#tables.clear();
@@ -491,7 +515,10 @@ export class TransactionReplay {
    * gids (`names`) to the WAL in a logical message.
    */
   async finish(names: string): Promise<void> {
-    while (this.#pendingScript !== undefined) await this.#runScript(this.#pendingScript);
+    while ((this.#skippable ?? this.#pendingScript) !== undefined) {
+      if (this.#skippable !== undefined) await this.#runOrSkip(this.#skippable);
+      if (this.#pendingScript !== undefined) await this.#runScript(this.#pendingScript);
+    }
     if (this.#refill.isOpen) this.#endRefill();
     this.changes.flush();
     this.#views.close();

@@ -1,6 +1,7 @@
 import { answered, refused } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
+import { beginEffects } from '../../catalog/effects.ts';
 import { replaysRoleChanges } from '../../catalog/nested-statement.ts';
 import { ROLE_ROWS } from '../../catalog/sql/commit/row-counts.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
@@ -174,6 +175,7 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
     noteRoles,
     readyForBounds: bounds.length === 0 ? undefined : `ARRAY[${bounds.join(', ')}]`,
     sendOwners: 'multimaster.tell_owners()',
+    beginEffects: beginEffects(ddl, ordinal),
     roleRows: ROLE_ROWS,
     awaitsSharedObjects:
       `CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ` +
@@ -219,6 +221,7 @@ const END = new SelectList({
   sharedRows: 'multimaster.shared_rows()',
   flushStatistics: 'pg_catalog.pg_stat_force_next_flush()',
   clearToken: `pg_catalog.set_config('multimaster.ddl', '', true)`,
+  endEffects: 'multimaster.end_effects()',
   emitEnd: `multimaster.emit_message('pgmm:end', '')`,
   restoreTriggers:
     `CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' ` +
@@ -245,7 +248,7 @@ function* endDdl(context: Context, style: Style): Coroutine<Buffer | undefined> 
   const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;
   const { passwordRole, running } = context.transaction.schema;
   const verifiers = passwordRole === undefined ? undefined : context.inject(style, sendVerifiers(passwordRole));
-  const query = context.injectFixed(style, `SELECT ${END.sql}`);
+  const query = context.injectFixed(style, `${PROXY_MARK}SELECT ${END.sql}`);
   yield* answered(query);
   const ended = END.read(query.rows.at(0));
   context.transaction.schema.sharedObjectsSent(ended.sharedRows ?? undefined);

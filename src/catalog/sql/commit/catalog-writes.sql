@@ -147,6 +147,7 @@ BEGIN
   IF tg_event = 'ddl_command_end' AND tg_tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE') THEN
     PERFORM multimaster.record_unknown_code();
   END IF;
+  {{track_effects}}
   IF NOT {{is_client}} THEN RETURN; END IF;
   IF tg_event = 'ddl_command_start' THEN
     {{begin_statement}}

@@ -145,6 +145,8 @@ BEGIN
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
+  -- A statement about an extension is sent at its start, and so has no effects yet.
+  IF tag !~ '^(CREATE|ALTER) EXTENSION$' THEN PERFORM multimaster.send_effects({{last_effects}}); END IF;
 END
 $function$;
 
@@ -521,6 +523,7 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
+  {{track_effects}}
   -- Scan multimaster.begun, which shows refuse_catalog_writes() that a schema statement has run in this transaction.
   -- The ddl_command_start trigger normally does this scan. But DROP INDEX CONCURRENTLY spans several transactions, and
   -- that trigger fired in the first.
