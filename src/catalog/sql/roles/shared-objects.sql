@@ -52,6 +52,7 @@ DECLARE
   role pg_authid;
   before text;
   gone record;
+  holder oid;
 BEGIN
   -- Dropped roles are found in pg_locks, because DROP ROLE holds a lock on the role until the transaction ends. Drops
   -- and renames are sent first, because a new role may reuse the old name.
@@ -78,6 +79,13 @@ BEGIN
     END IF;
     before := coalesce(told ->> role.oid::text, before);
     IF before <> role.rolname THEN
+      -- On the other nodes, a role that is renamed later may still have the new name.
+      SELECT a.oid INTO holder FROM pg_authid a
+      WHERE coalesce(told ->> a.oid::text, known -> 'roles' ->> a.oid::text) = role.rolname AND {{is_own_row(a)}};
+      IF FOUND THEN
+        told := told || jsonb_build_object(holder::text, 'pgmm_' || gen_random_uuid());
+        PERFORM multimaster.run_on_others(format('ALTER ROLE %I RENAME TO %I', role.rolname, told ->> holder::text));
+      END IF;
       PERFORM multimaster.run_on_others(format('ALTER ROLE %I RENAME TO %I', before, role.rolname));
     ELSE
       PERFORM multimaster.run_on_others(format('DO %L', format(
