@@ -4,6 +4,8 @@ export interface UserType {
   readonly name: string;
   /** The OIDs of the type, its array type and, for a range, the multirange type and its array type. */
   readonly oids: readonly number[];
+  /** The OIDs of an enum's labels. Only a logical copy has them. */
+  readonly labels?: Readonly<Record<string, string>> | null;
 }
 
 /**
@@ -19,3 +21,8 @@ WHERE t.oid >= 16384 AND (t.typarray <> 0 OR NOT t.typisdefined) AND t.typtype <
   AND (t.typrelid = 0 OR (SELECT c.relkind = 'c' FROM pg_class c WHERE c.oid = t.typrelid))
   AND n.nspname !~ '^(pg_temp_|multimaster$|information_schema$)'
 ORDER BY 1, 2`;
+
+export const USER_TYPES_WITH_LABELS = `
+SELECT t.*,
+  (SELECT json_object_agg(e.enumlabel, e.oid) FROM pg_enum e WHERE e.enumtypid = (t.oids ->> 0)::oid) AS labels
+FROM (${USER_TYPES}) t`;

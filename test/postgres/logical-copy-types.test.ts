@@ -67,11 +67,18 @@ describe.skipIf(installedBin === undefined)('the OIDs of types in a logical copy
 
   it("are the donor's, also where the receiver's counter would assign them", async () => {
     const source = await create('app', `${TYPES}; ${SPREAD}`);
+    await source.query(`ALTER TYPE labels ADD VALUE 'it''s {{odd}}' AFTER '1'`);
+    await source.query(`CREATE TABLE hashed (k labels) PARTITION BY HASH (k);
+      CREATE TABLE hashed0 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+      CREATE TABLE hashed1 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+      INSERT INTO hashed SELECT unnest(enum_range(NULL, '20'::labels))`);
     await source.query(`CREATE TYPE high AS ENUM ('a');
       SELECT multimaster.renumber_type('high'::regtype, '{1500000000,4000000000}')`);
     const copied = await copy('app');
     for (const sql of [
       OIDS,
+      'SELECT oid, enumtypid, enumlabel FROM pg_enum ORDER BY 1',
+      'SELECT tableoid::regclass::text, k FROM hashed ORDER BY k',
       `SELECT t::text, array_send(c), m = '{ok}' AS equal FROM t WHERE i = 'a' AND h ? 'a'`,
       `INSERT INTO t (i) VALUES ('b') RETURNING t::text`,
       'SELECT evtname FROM pg_event_trigger ORDER BY 1',

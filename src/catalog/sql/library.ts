@@ -46,6 +46,8 @@ const FILES: readonly string[] = [
   'ddl/type-oids.sql',
   'ddl/unreadable-types.sql',
   'ddl/type-oid-counter.sql',
+  'ddl/enum-labels.sql',
+  'ddl/hash-keys.sql',
   'ddl/new-types.sql',
   'temporary/dependencies.sql',
   'ddl/extensions.sql',

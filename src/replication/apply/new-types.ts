@@ -7,6 +7,8 @@ import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 interface SentType {
   readonly kind: string;
   readonly inScript: boolean;
+  /** Set if the message is only about the labels of an enum; see catalog/sql/ddl/enum-labels.sql. */
+  readonly action?: 'adopt' | 'compare';
 }
 
 /** The most bytes of changes that are buffered for one script. Types that the script creates later keep their OIDs. */
@@ -82,7 +84,10 @@ export class NewTypes {
 
   /** Returns the statements to run when the replay reaches a message. */
   atMessage(content: Buffer, isDecided: boolean): string[] {
-    return read(content).inScript ? [] : [...this.#register(content, isDecided), call('adopt_type_oids', content)];
+    const { action, inScript } = read(content);
+    if (action === 'adopt') return [call('adopt_label_oids', content)];
+    if (action === 'compare') return isDecided ? [] : [call('compare_label_oids', content)];
+    return inScript ? [] : [...this.#register(content, isDecided), call('adopt_type_oids', content)];
   }
 
   /** Extends the statements that run an extension's script. `types` has the messages about the script's types. */

@@ -34,7 +34,7 @@ END
 DO $do$ {{skip_oids(unnest(ARRAY[{{oids}}]::bigint[]) c (oid))}} $do$;
 CREATE SCHEMA multimaster;
 CREATE TABLE multimaster.copied_type (
-  schema name, name name, place integer, oid bigint PRIMARY KEY, is_used boolean DEFAULT false,
+  schema name, name name, place integer, oid bigint PRIMARY KEY, labels jsonb, is_used boolean DEFAULT false,
   UNIQUE (schema, name, place));
 INSERT INTO multimaster.copied_type VALUES {{rows}};
 CREATE FUNCTION multimaster.skip_copied_oids() RETURNS void
@@ -50,6 +50,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   created record;
   chosen oid[];
+  labels jsonb;
   obstacle text;
 BEGIN
   IF tg_event = 'ddl_command_start' THEN
@@ -72,6 +73,12 @@ BEGIN
     CONTINUE WHEN chosen = '{}';
     obstacle := multimaster.renumbering_obstacle(created.objid, chosen);
     IF obstacle IS NULL THEN
+      SELECT c.labels INTO labels FROM multimaster.copied_type c WHERE c.oid = chosen[1]::bigint;
+      IF labels IS NOT NULL THEN
+        -- One label may have the OID that another needs, so all get unused OIDs first.
+        PERFORM multimaster.renumber_labels(created.objid, {{oids_for_all_labels(created.objid)}});
+        PERFORM multimaster.renumber_labels(created.objid, labels);
+      END IF;
       PERFORM multimaster.renumber_type(created.objid, chosen);
     ELSE
       RAISE WARNING 'could not give type % the OID that it has on the donor', created.objid::regtype

@@ -455,7 +455,7 @@ BEGIN
   ELSIF tg_tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
     PERFORM multimaster.adopt_script_type();
   ELSIF tg_tag = 'ALTER TYPE' THEN
-    PERFORM multimaster.allow_new_enum_values();
+    PERFORM multimaster.allow_new_enum_values(), multimaster.record_altered_enum();
   END IF;
   -- On the origin, refuse unsupported objects, and send the other nodes the object names that PostgreSQL has generated.
   -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.
@@ -507,6 +507,8 @@ BEGIN
         PERFORM multimaster.fix_unreadable(touched.relation);
         PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
         PERFORM multimaster.fix_generated(touched.relation), multimaster.fix_exact(touched.relation);
+      ELSIF tg_tag IN ('CREATE TABLE', 'CREATE SCHEMA') AND {{is_client}} THEN
+        PERFORM multimaster.check_hash_key(touched.relation);
       END IF;
       PERFORM multimaster.fix_guard(touched.relation);
     END IF;

@@ -1,8 +1,9 @@
 -- Gives a new type the same OIDs on all nodes; see docs/reference/type-oids.md.
 --
 -- The origin renumbers the type at the end of its statement (type-oids.sql), and sends a `pgmm:type` message with a
--- JSON object: `schema`, `name`, `kind` (typtype), `oids` (in the order of type_family()) and `inScript`. Another node
--- renumbers the type when its replay reaches that message. An older proxy only copies the message to its WAL.
+-- JSON object: `schema`, `name`, `kind` (typtype), `oids` (in the order of type_family()), `labels` (enum-labels.sql)
+-- and `inScript`. Another node renumbers the type when its replay reaches that message. An older proxy only copies the
+-- message to its WAL.
 --
 -- An extension's script is replayed as one statement, and may use a type directly after creating it. Replay therefore
 -- reads the script's messages in advance (src/replication/apply/new-types.ts), and an event trigger renumbers each
@@ -60,16 +61,18 @@ BEGIN
 END
 $function$;
 
+DROP FUNCTION IF EXISTS multimaster.renumber_for_client(oid, oid[]);
+
 -- Renumbers a type in a client's session, and accounts for the catalog writes, so that the checks at COMMIT neither
 -- refuse them (commit/catalog-writes.sql) nor scan the catalogs for them (written-rows.sql).
-CREATE OR REPLACE FUNCTION multimaster.renumber_for_client(type oid, chosen oid[]) RETURNS void
+CREATE OR REPLACE FUNCTION multimaster.renumber_for_client(type oid, chosen oid[], labels jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   others bigint[] := ARRAY(SELECT u.total - u.repeated
     FROM unnest({{renumberable_writes}}, {{repeated_writes}}) u (total, repeated));
 BEGIN
   {{begin_statement}}
-  PERFORM multimaster.tell_owners();
+  PERFORM multimaster.tell_owners(), multimaster.renumber_labels(type, labels);
   -- This lock mode is the mark that explain_locks() describes. That function would also explain locks on the indexes.
   EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', array_to_string(multimaster.renumber_type(type, chosen), ', '));
   PERFORM multimaster.note_catalog_locks(), multimaster.set_sealed('repeated_writes', transaction_timestamp(),
@@ -89,6 +92,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_o
 DECLARE
   created record;
   chosen oid[];
+  labels jsonb;
   obstacle text;
 BEGIN
   IF NOT {{is_client}} OR NOT multimaster.is_active() THEN RETURN; END IF;
@@ -105,9 +109,11 @@ BEGIN
     {{warn_of_local_oid(created.schema_name, created.typname)}}
     RETURN;
   END IF;
-  PERFORM multimaster.renumber_for_client(created.oid, chosen);
+  -- A user's event trigger may have stored a label only in an object that uses the type, which is an obstacle.
+  IF created.typtype = 'e' THEN labels := {{oids_for_all_labels(created.oid)}}; END IF;
+  PERFORM multimaster.renumber_for_client(created.oid, chosen, labels);
   PERFORM pg_logical_emit_message(true, '{{TYPE_PREFIX}}', multimaster.to_utf8(jsonb_build_object(
-    'schema', created.schema_name, 'name', created.typname, 'kind', created.typtype, 'oids', chosen,
+    'schema', created.schema_name, 'name', created.typname, 'kind', created.typtype, 'oids', chosen, 'labels', labels,
     'inScript', created.in_extension)::text));
 END
 $function$;
@@ -138,6 +144,7 @@ DECLARE
   obstacle text := multimaster.new_type_obstacle(type, chosen);
 BEGIN
   IF obstacle IS NULL THEN
+    PERFORM multimaster.renumber_labels(type, nullif(sent -> 'labels', 'null'));
     PERFORM multimaster.renumber_type(type, chosen);
   ELSE
     {{warn_of_local_oid(sent ->> 'schema', sent ->> 'name')}}
@@ -178,7 +185,6 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $functio
 DECLARE
   created record;
   label record;
-  chosen oid;
 BEGIN
   IF current_setting('server_version_num')::integer < 170000 OR NOT {{can_renumber_types}} THEN RETURN; END IF;
   {{find_created_type}}
@@ -188,18 +194,17 @@ BEGIN
     SELECT FROM pg_depend d WHERE d.classid = 'pg_type'::regclass AND d.objid = created.typarray AND d.deptype = 'i'
       AND d.xmin = pg_current_xact_id()::xid AND {{is_own_row(d)}}
   ) THEN RETURN; END IF;
-  FOR label IN SELECT * FROM pg_enum e WHERE e.enumtypid = created.oid AND e.xmin = pg_current_xact_id()::xid LOOP
-    BEGIN
-      PERFORM enum_in(nameout(label.enumlabel), created.oid) IS NULL;
-    EXCEPTION WHEN unsafe_new_enum_value_usage THEN
-      -- PostgreSQL compares even OIDs numerically, and looks up the sort order of odd ones.
-      LOOP
-        chosen := pg_nextoid('pg_enum', 'oid', 'pg_enum_oid_index');
-        EXIT WHEN chosen::bigint % 2 = 1;
-      END LOOP;
-      UPDATE pg_enum e SET oid = chosen WHERE e.oid = label.oid;
-      PERFORM multimaster.explain_locks('{pg_enum}');
-    END;
+  FOR label IN
+    SELECT l.* FROM multimaster.unsafe_labels(created.oid) l
+    WHERE (SELECT e.xmin FROM pg_enum e WHERE e.oid = l.oid) = pg_current_xact_id()::xid
+  LOOP
+    -- A script may store the value before its replay reaches a message, so each node chooses that OID itself.
+    IF {{is_client}} AND NOT created.in_extension THEN
+      PERFORM multimaster.share_labels(created.oid, ARRAY[label.enumlabel]);
+    ELSE
+      PERFORM multimaster.explain_locks('{pg_enum}') FROM multimaster.renumber_labels(
+        created.oid, multimaster.choose_label_oids(created.oid, ARRAY[label.enumlabel], false));
+    END IF;
   END LOOP;
 END
 $function$;

@@ -164,6 +164,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quot
 DECLARE
   objects json;
 BEGIN
+  PERFORM multimaster.share_added_labels();
   -- Flush the statistics after this transaction, so that its counts of changed rows do not carry over to the next.
   PERFORM pg_stat_force_next_flush();
   -- Send no digests after a change of an extension. Each node runs its own copy of the script, whose version may
