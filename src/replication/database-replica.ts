@@ -40,6 +40,7 @@ import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
 import type { Streamed } from './decode/streamed-transactions.ts';
+import { LastSchemaChange } from './decode/stale-snapshots.ts';
 import { subtransactionsOf } from './decode/subtransactions.ts';
 import { Backlog } from './decode/backlog.ts';
 import { backlogQueries } from './decode/backlog-queries.ts';
@@ -125,6 +126,7 @@ export class DatabaseReplica {
   /** The connection for slow queries, such as advancing the history slot over a large amount of WAL. */
   readonly #keeper: ControlClient;
   readonly #schema: KnownSchema;
+  readonly #lastSchemaChange: LastSchemaChange;
   readonly #guard = new GuardKeeper((sql, values) => this.#keeper.ask(sql, values));
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
@@ -156,11 +158,15 @@ export class DatabaseReplica {
     const isClosed = (): boolean => this.#closed;
     this.#reader = this.#createReader();
     this.#backlog = this.#createBacklog();
+    this.#lastSchemaChange = new LastSchemaChange(this.#control, log);
     this.#schema = new KnownSchema({
       model: new SchemaModel(this.#control),
       lockedRelations: (gid) => lockedRelations(this.#control, gid),
       received: () => this.received,
-      changed: (isChanging) => this.#pool.schemaChanged(isChanging),
+      changed: (isChanging) => {
+        this.#lastSchemaChange.changed(isChanging);
+        this.#pool.schemaChanged(isChanging);
+      },
       safetyChanged: options.safetyChanged,
       rolesChanged: options.rolesChanged,
       isClosed,
@@ -467,6 +473,7 @@ export class DatabaseReplica {
           subtransactions: subtransactionsOf(this.#watch),
           control: this.#control,
           schema: this.#schema,
+          schemaChangedSince: (position) => this.#lastSchemaChange.mayFollow(position),
           locks: this.#locks,
         }),
       closed: (error) => this.#onClosed(error),

@@ -150,6 +150,7 @@ export class ReplicationPair {
       publication: 'pgmm',
       statusInterval: 200,
       needsReplacement: (relations) => relations > maxRelations,
+      schemaChangedSince: () => false,
       streams: spool,
       secrets: this.secrets,
       positionAfter: () => Promise.resolve(undefined),

@@ -38,6 +38,7 @@ import type { ReplayRole } from './role.ts';
 import type { ReplayMode, ReplayContext, ReplayedDdl } from './replay-context.ts';
 import { copyToWal, ReplayedNotifications } from './replayed-notifications.ts';
 import { RowChanges } from './row-changes.ts';
+import { requireSameColumns } from './same-columns.ts';
 import { SchemaNames } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
 import { hasInvalidName, notUtf8 } from './sql-ascii.ts';
@@ -107,6 +108,8 @@ export class TransactionReplay {
   /** A statement that runs an extension's script, while the records that follow it are being buffered. */
   #pendingScript: PendingScript | undefined;
   #nextOrdinal = 0;
+  /** True from a schema statement until the message that marks the end of its changes. */
+  #isInStatement = false;
   #deferred = false;
   #changesCronJobs = false;
   /** The origin's digest of the schema objects that the transaction has changed. */
@@ -228,6 +231,8 @@ export class TransactionReplay {
       this.#sent.awaits({ ...relation, id });
       return;
     }
+    // An event trigger can write a table before the statement adds a column to it. Here the statement has already run.
+    if (!this.#isInStatement) requireSameColumns(relation, info);
     if (info.uncheckedConstraint !== null) throw uncheckedConstraint(relation, info.uncheckedConstraint);
     // Rows that a schema statement has rewritten keep their old foreign key values, so their parents are not checked.
     const foreignKeys = this.#sent.isRewritten(key) ? [] : info.foreignKeys;
@@ -422,6 +427,7 @@ export class TransactionReplay {
     if (prefix === SESSION_PREFIX) this.#role.nextSession();
     if (prefix === UNCHECKED_PREFIX) this.#checks.dropUnconfirmed();
     if (prefix === MAY_SKIP_PREFIX) this.#allowsOrphans = true;
+    if (prefix === END_PREFIX) this.#isInStatement = false;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
     // This message marks the end of a schema statement's changes. Unless the statement ran an extension's script, no
     // reader needs the message, so it is not copied to this node's WAL.
@@ -483,6 +489,7 @@ export class TransactionReplay {
     content: Buffer,
   ): Promise<void> {
     this.changesSchema = true;
+    this.#isInStatement = true;
     const { pipeline, cache } = this.#context;
     const role = this.#role;
     // Check pending foreign keys now, before the statement can change the tables' names and keys.

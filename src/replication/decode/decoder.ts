@@ -20,6 +20,7 @@ import {
   readTime,
 } from '../pgoutput/messages.ts';
 import { ExpressDeliveries, type ExpressTransaction } from './express-deliveries.ts';
+import { STALE_SNAPSHOT } from './stale-snapshots.ts';
 import {
   isLargeStream,
   stableLength,
@@ -96,6 +97,8 @@ export interface DecoderOptions extends WalsenderOptions {
   readonly secrets: SignatureSecrets;
   /** Whether to restart the walsender now to free its memory; see walsender-replacement.ts. */
   readonly needsReplacement: (relations: number, received: Lsn) => boolean;
+  /** Whether a schema change may have committed after this position of the WAL. */
+  readonly schemaChangedSince: (position: number) => boolean;
   /** Whether the walsender omits most keepalives, so that `received` can lag by a status interval. */
   readonly isQuiet?: boolean;
   /** Called repeatedly while the changes of a transaction in `Decoder.large` arrive. */
@@ -120,6 +123,11 @@ const isOurs = (gid: string) => gid.startsWith('pgmm:');
 interface Outstanding {
   readonly gid: Gid;
   readonly before: Lsn;
+}
+
+interface Postponed {
+  readonly message: Buffer;
+  readonly position: number;
 }
 
 /**
@@ -156,14 +164,17 @@ export class Decoder {
   /**
    * Buffers the WAL messages that arrive during a query about subtransactions. Undefined if no such query is running.
    */
-  #postponed: Buffer[] | undefined;
+  #postponed: Postponed[] | undefined;
   /** An error that arrived while messages were postponed. It is handled after them. */
   #postponedError: PgError | undefined;
+  #restarts = 0;
+  /** The unprepared transactions that are being decoded for the second time. */
+  readonly #decodedAgain = new Set<Gid>();
 
   constructor(options: DecoderOptions) {
     this.#options = options;
     this.#walsender = new Walsender(options, {
-      message: (bytes, at, end) => this.#onMessage(bytes, at, end),
+      message: (bytes, at, end, position) => this.#onMessage(bytes, at, end, position),
       keepalive: (position) => this.#onKeepalive(position),
       closed: (error) => this.#onError(error),
       confirmed: () => this.#confirmable(),
@@ -171,6 +182,8 @@ export class Decoder {
       received: () => this.#received,
       isInTransaction: () => this.#current !== undefined,
       restarting: () => {
+        this.#restarts += 1;
+        this.#postponedError = undefined;
         this.#streamed.close();
         this.#records.forgetRelations();
       },
@@ -286,6 +299,7 @@ export class Decoder {
 
   /** Lets the slot advance past a transaction whose changes are no longer needed. */
   finished(gid: Gid): void {
+    this.#decodedAgain.delete(gid);
     if (this.#delivered.finish(gid)) return;
     this.#finished.add(gid);
     while (this.#outstanding.length > 0 && this.#finished.delete(this.#outstanding[0].gid)) this.#outstanding.shift();
@@ -294,9 +308,12 @@ export class Decoder {
 
   /**
    * Supplies the gid of a streamed transaction, so that peers can already fetch its first changes. pgoutput itself
-   * sends the gid only at the end. Returns false if the transaction is not wanted, or is no longer being streamed.
+   * sends the gid only at the end. Returns false if the transaction is not wanted, is no longer being streamed, or may
+   * have to be decoded again.
    */
   offer(xid: number, gid: Gid): boolean {
+    const streamed = this.#streamed.find(xid);
+    if (streamed === undefined || this.#options.schemaChangedSince(streamed.snapshotLoss.since)) return false;
     return this.#streamed.offer(xid, gid, (name) => this.#wants(name));
   }
 
@@ -329,21 +346,21 @@ export class Decoder {
     if (position > this.#received) this.#received = position;
   }
 
-  #onMessage(bytes: Buffer, at: number, end: number): void {
-    if (this.#postponed !== undefined) return void this.#postponed.push(Buffer.from(bytes.subarray(at, end)));
+  #onMessage(bytes: Buffer, at: number, end: number, position: number): void {
+    if (this.#postponed !== undefined)
+      return void this.#postponed.push({ message: Buffer.from(bytes.subarray(at, end)), position });
     const { current } = this.#streamed;
     if (this.#walsender.mayHaveEscapes) this.#reportEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
-    if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
+    if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end, position);
     switch (bytes[at]) {
       case Message.streamStart:
-        if (this.#awaitsCheck(readStreamXid(bytes, at), bytes.subarray(at, end))) return;
-        return this.#streamed.start(bytes, at);
+        if (this.#awaitsCheck(readStreamXid(bytes, at), bytes.subarray(at, end), position)) return;
+        return this.#streamed.start(bytes, at, position);
       case Message.streamAbort:
         return this.#onStreamAbort(bytes, at);
       case Message.streamPrepare:
-        if (this.#awaitsCheck(readStreamPrepare(bytes, at).xid, bytes.subarray(at, end))) return;
-        this.#onStreamPrepare(bytes, at);
-        return this.#advance(readLsn(bytes, at + 10));
+        if (this.#awaitsCheck(readStreamPrepare(bytes, at).xid, bytes.subarray(at, end), position)) return;
+        return this.#onStreamPrepare(bytes, at);
       case Message.streamCommit:
         this.#onStreamCommit(readStreamXid(bytes, at), readLsn(bytes, at + 14), readTime(bytes, at + 22));
         return this.#advance(readLsn(bytes, at + 14));
@@ -384,9 +401,13 @@ export class Decoder {
     if (gid !== undefined && hasEscapes(message)) this.#options.handlers.escapes(gid);
   }
 
-  #onStreamedMessage(streamed: Streamed, bytes: Buffer, at: number, end: number): void {
+  #onStreamedMessage(streamed: Streamed, bytes: Buffer, at: number, end: number, position: number): void {
     if (isLargeStream(streamed)) this.#options.onLargeStream?.();
-    if (bytes[at] === Message.streamStop) return this.#streamed.stop();
+    if (bytes[at] === Message.streamStop) {
+      streamed.snapshotLoss.onBlockEnd(position);
+      return this.#streamed.stop();
+    }
+    streamed.snapshotLoss.onMessage(position);
     if (bytes[at] === Message.origin) {
       streamed.hasOrigin = true;
       if (isApplyOrigin(bytes.toString('latin1', at + 9, end - 1))) streamed.records.begin(false);
@@ -395,7 +416,10 @@ export class Decoder {
     const start = this.#streamed.unwrap(streamed, bytes, at);
     if (bytes[start] === Message.message && hasPrefix(bytes, start, UNPREPARED_PREFIX))
       return this.#onUnprepared(streamed, bytes.subarray(start, end));
-    if (bytes[start] === Message.message && isDdl(bytes, start, end)) streamed.hasDdl = true;
+    if (bytes[start] === Message.message) {
+      streamed.hasDdl ||= isDdl(bytes, start, end);
+      streamed.lastMessage = readLsn(bytes, start + 2);
+    }
     streamed.records.add(bytes, start, end);
     if (this.#count(end - start) && !streamed.hasGid && stableLength(streamed) >= WORTH_OFFERING)
       this.#options.handlers.large(streamed.xid);
@@ -406,7 +430,42 @@ export class Decoder {
     const streamed = this.#streamed.end(xid);
     if (streamed === undefined)
       throw new Error(`transaction ${xid} was prepared, but none of its changes were received`);
+    if (this.#mayBeStale(streamed, gid as Gid)) return this.#decodeAgain(streamed, lsn(prepareLsn - 1n));
     this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, held: false });
+    this.#advance(endLsn);
+  }
+
+  /**
+   * Whether a wanted transaction may have been decoded with old definitions; see stale-snapshots.ts. If it has its gid,
+   * `offer` has found no schema change before its PREPARE.
+   */
+  #mayBeStale({ snapshotLoss, hasGid }: Streamed, gid: Gid): boolean {
+    return (
+      snapshotLoss.isPossible && !hasGid && this.#options.schemaChangedSince(snapshotLoss.since) && this.#wants(gid)
+    );
+  }
+
+  /**
+   * Discards a transaction, and has a new walsender send it again. That walsender streams nothing before `from`, so it
+   * drops the subtransactions that were rolled back by then without decoding them.
+   */
+  #decodeAgain({ name }: Streamed, from: Lsn): void {
+    this.#options.streams.release(name);
+    this.#advance(from);
+    this.#walsender.restart();
+  }
+
+  /**
+   * Decodes an unprepared transaction again, from the probe's message, because the signed message must make PostgreSQL
+   * stream it. A deferred trigger can roll back a subtransaction between the two, in which case the transaction fails.
+   */
+  #onStaleUnprepared(streamed: Streamed, gid: Gid): void {
+    if (this.#decodedAgain.delete(gid)) {
+      this.#options.streams.rename(streamed.name, gid);
+      return this.#options.handlers.undecodable(STALE_SNAPSHOT, streamed.xid, gid);
+    }
+    this.#decodedAgain.add(gid);
+    this.#decodeAgain(streamed, streamed.lastMessage ?? ZERO_LSN);
   }
 
   /** Handles the signed message that follows the last change of an unprepared transaction. */
@@ -430,6 +489,7 @@ export class Decoder {
       return;
     }
     if (this.#streamed.end(streamed.xid) === undefined) return;
+    if (this.#mayBeStale(streamed, gid)) return this.#onStaleUnprepared(streamed, gid);
     const position = readLsn(message, 2);
     this.#complete(streamed, gid, { from: position, end: position, held: true });
   }
@@ -443,13 +503,13 @@ export class Decoder {
    * Starts a check for aborted subtransactions, if one is needed. Returns true if `message` was postponed until that
    * check has finished.
    */
-  #awaitsCheck(xid: number, message: Buffer): boolean {
+  #awaitsCheck(xid: number, message: Buffer, position: number): boolean {
     const query = this.#streamed.dropAborted(xid);
-    if (query !== undefined) this.#postponeUntil(query, [Buffer.from(message)]);
+    if (query !== undefined) this.#postponeUntil(query, [{ message: Buffer.from(message), position }]);
     return query !== undefined;
   }
 
-  #postponeUntil(query: Promise<void>, postponed: Buffer[]): void {
+  #postponeUntil(query: Promise<void>, postponed: Postponed[]): void {
     this.#postponed = postponed;
     this.#walsender.pause();
     query
@@ -457,7 +517,12 @@ export class Decoder {
         if (this.#walsender.isStopped) return;
         this.#postponed = undefined;
         this.#walsender.resume();
-        for (const message of postponed) this.#onMessage(message, 0, message.length);
+        const restarts = this.#restarts;
+        for (const { message, position } of postponed) {
+          this.#onMessage(message, 0, message.length, position);
+          // The new walsender sends the remaining messages again.
+          if (this.#restarts !== restarts) return;
+        }
         const error = this.#postponedError;
         this.#postponedError = undefined;
         if (error !== undefined) this.#onError(error);

@@ -6,8 +6,11 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { Message, readLsn } from '../pgoutput/messages.ts';
 
 export interface StreamHandlers {
-  /** Receives one pgoutput message, at `[at, end)` of `bytes`. The buffer is valid only during the call. */
-  message(bytes: Buffer, at: number, end: number): void;
+  /**
+   * Receives one pgoutput message, at `[at, end)` of `bytes`. The buffer is valid only during the call. `position` is
+   * the LSN of the message's WAL record, or 0. It is rounded to a number, because a bigint for each row is costly.
+   */
+  message(bytes: Buffer, at: number, end: number, position: number): void;
   /** Receives a "Primary keepalive message": the server has sent everything before this position. */
   keepalive(position: Lsn): void;
   /** Returns the LSN to confirm to the server. The slot can discard the WAL before it. */
@@ -190,7 +193,8 @@ export class ReplicationStream {
         this.#rowsOfRuns += 1;
         if (!this.#isBatching) this.#readBatch();
       }
-      return this.#handlers.message(bytes, at + 25, end);
+      const position = bytes.readUInt32BE(at + 1) * 2 ** 32 + bytes.readUInt32BE(at + 5);
+      return this.#handlers.message(bytes, at + 25, end, position);
     }
     if (bytes[at] !== 0x6b) return;
     this.#position = readLsn(bytes, at + 1);

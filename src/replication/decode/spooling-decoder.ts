@@ -19,11 +19,15 @@ import type { Notifications } from '../notifications.ts';
 import type { LockCompletion } from '../row-locks/lock-completion.ts';
 import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
+import { STALE_SNAPSHOT } from './stale-snapshots.ts';
 import { notStreamed, positionAfter, undecodable } from './undecodable.ts';
 import { replacementTest } from './walsender-replacement.ts';
 
 /** Most of these options are passed on from DatabaseReplicaOptions. */
-export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secrets'> {
+export interface SpoolingDecoderOptions extends Pick<
+  DecoderOptions,
+  'subtransactions' | 'secrets' | 'schemaChangedSince'
+> {
   readonly connection: ConnectionOptions;
   readonly slot: string;
   readonly control: ControlClient;
@@ -73,6 +77,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),
     secrets: options.secrets,
+    schemaChangedSince: options.schemaChangedSince,
     onLargeStream: options.onLargeStream,
     handlers: {
       wants: (gid) => own.wants(gid, key),
@@ -160,7 +165,7 @@ function refusals(
     },
     undecodable: (error, xid, gid) => {
       log.warn({ err: error, database: connection.database, xid, gid }, 'PostgreSQL could not decode a transaction');
-      if (gid !== undefined) fail(gid, undecodable(error));
+      if (gid !== undefined) fail(gid, error === STALE_SNAPSHOT ? error : undecodable(error));
     },
     notStreaming: (xid) => {
       for (const [gid, database] of unprepared.all) {

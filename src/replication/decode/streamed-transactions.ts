@@ -3,6 +3,7 @@ import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import { hasPrefix, Message, readAbortedXid, readLsn, readStreamXid } from '../pgoutput/messages.ts';
 import { Spans, type Writer } from './spans.ts';
+import { SnapshotLoss } from './stale-snapshots.ts';
 import type { Subtransactions } from './subtransactions.ts';
 import { TransactionRecords } from './transaction-records.ts';
 
@@ -42,6 +43,9 @@ export interface Streamed {
   stable: number;
   readonly records: TransactionRecords;
   readonly spans: Spans;
+  readonly snapshotLoss: SnapshotLoss;
+  /** The LSN after the last logical message among the transaction's changes. */
+  lastMessage?: Lsn;
   /** Whether the check for rolled-back subtransactions has run since the transaction's last STREAM START. */
   isChecked: boolean;
   hasDdl: boolean;
@@ -93,10 +97,11 @@ export class StreamedTransactions {
     return this.#current;
   }
 
-  start(bytes: Buffer, at: number): void {
+  start(bytes: Buffer, at: number, position = 0): void {
     const xid = readStreamXid(bytes, at);
     this.#isKnown = bytes[at + 5] === 1 || this.#streamed.has(xid);
-    this.#current = this.#streamed.get(xid) ?? this.#begin(xid);
+    this.#current = this.#streamed.get(xid) ?? this.#begin(xid, position);
+    this.#current.snapshotLoss.onMessage(position);
     this.#current.isChecked = false;
     this.#current.blocks += 1;
   }
@@ -110,7 +115,7 @@ export class StreamedTransactions {
     this.#current = undefined;
   }
 
-  #begin(xid: number): Streamed {
+  #begin(xid: number, position: number): Streamed {
     const records = new TransactionRecords(
       (bytes) => this.#emit(streamed.name, bytes),
       () => (streamed.hasNestedDdl = true),
@@ -122,6 +127,7 @@ export class StreamedTransactions {
       hasGid: false,
       records,
       spans: new Spans(),
+      snapshotLoss: new SnapshotLoss(position),
       isChecked: false,
       stable: 0,
       hasDdl: false,
@@ -178,6 +184,7 @@ export class StreamedTransactions {
       this.#forget(streamed);
       return undefined;
     }
+    streamed.snapshotLoss.onRollback();
     const { spans } = streamed;
     const earlier = (): number => {
       let count = spans.length;
@@ -221,6 +228,7 @@ export class StreamedTransactions {
       kept = first + writers.findLastIndex((xid) => xid === streamed.xid || !aborted.has(xid)) + 1;
       if (kept > first) break;
     }
+    if (kept < spans.length) streamed.snapshotLoss.onRollback();
     this.#keepSpans(streamed, kept);
   }
 
@@ -255,6 +263,10 @@ export class StreamedTransactions {
     const streamed = this.#streamed.get(xid);
     this.#streamed.delete(xid);
     return streamed;
+  }
+
+  find(xid: number): Streamed | undefined {
+    return this.#streamed.get(xid);
   }
 
   get large(): Streamed[] {

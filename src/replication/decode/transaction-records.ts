@@ -56,6 +56,17 @@ const INITIAL_SIZE = 1024;
 /** The names of the tables that a transaction has changed, by OID. */
 export type ChangedTables = ReadonlyMap<number, string>;
 
+/** A RELATION message. */
+interface Description {
+  readonly bytes: Buffer;
+  readonly name: string;
+  readonly own: boolean;
+  /** Increases in the order in which the messages arrived. */
+  readonly serial: number;
+}
+
+let descriptions = 0;
+
 /** A position in a transaction's records, to which `rewindTo` can return. */
 export interface RecordsMark {
   readonly checksum: Checksum;
@@ -69,7 +80,7 @@ export interface RecordsMark {
  * change in every transaction.
  */
 export class TransactionRecords {
-  readonly #relations = new Map<number, { readonly bytes: Buffer; readonly name: string; readonly own: boolean }>();
+  readonly #relations = new Map<number, Description>();
   /**
    * The relations whose RELATION message is already in the current transaction's records. Undefined while no records
    * are being collected.
@@ -122,9 +133,13 @@ export class TransactionRecords {
     this.#count = 0;
   }
 
-  /** Copies the relation descriptions from a streamed transaction, because the server does not send them again. */
+  /**
+   * Copies the relation descriptions from a streamed transaction, because the server does not send them again. A later
+   * description stays: the table can have changed after ROLLBACK TO SAVEPOINT released the transaction's lock on it.
+   */
   copyRelationsFrom(streamed: TransactionRecords): void {
-    for (const [id, relation] of streamed.#relations) this.#relations.set(id, relation);
+    for (const [id, relation] of streamed.#relations)
+      if (relation.serial > (this.#relations.get(id)?.serial ?? 0)) this.#relations.set(id, relation);
     this.#lastRelation = undefined;
   }
 
@@ -249,7 +264,7 @@ export class TransactionRecords {
     const { id, schema, name } = readRelation(bytes);
     const own = isOwn(schema, name);
     this.#lastRelation = undefined;
-    this.#relations.set(id, { bytes, name: `${schema}.${name}`, own });
+    this.#relations.set(id, { bytes, name: `${schema}.${name}`, own, serial: ++descriptions });
     if (this.#described === undefined || own) return;
     this.#described.add(id);
     this.#record(bytes, 0, bytes.length);

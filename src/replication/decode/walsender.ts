@@ -99,9 +99,10 @@ export class Walsender {
     this.#mayHaveEscapes = server.codec !== undefined;
     const stream = new ReplicationStream(server, {
       ...this.#reader,
-      message: (bytes, at, end) => {
+      message: (bytes, at, end, position) => {
         // A logical message can arrive outside any transaction, where the reader could not skip it.
-        if (end - at <= MAX_CHANGE_BYTES || bytes[at] === Message.message) return this.#reader.message(bytes, at, end);
+        if (end - at <= MAX_CHANGE_BYTES || bytes[at] === Message.message)
+          return this.#reader.message(bytes, at, end, position);
         this.#stream?.stop();
         this.#stream = undefined;
         this.#reader.closed(CHANGE_TOO_LONG);
