@@ -193,7 +193,8 @@ export class LockSchemaBuilder {
     const runsAs = setsRole ? 'unknown' : (definer ?? undefined);
     // An untrusted language, such as plpython3u, can have effects outside the database.
     const isUnrepeatable =
-      schema !== 'pg_catalog' && (routine.language.endsWith('u') || UNREPEATABLE.test(routine.source));
+      schema !== 'pg_catalog' &&
+      (routine.language.endsWith('u') || [routine.source, ...settings].some((text) => UNREPEATABLE.test(text)));
     const searchPath = setting('search_path');
     const repetition = { isUnrepeatable, comparesXmin: isUnrepeatable && comparesXmin(routine.source) };
     const head = { oid, schema, name, takesRow, parameters, searchPath, runsAs, ...repetition } as const;

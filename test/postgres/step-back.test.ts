@@ -10,6 +10,7 @@ const SCHEMA = `
   CREATE TABLE post (id int PRIMARY KEY, n int);
   CREATE TABLE other (id int PRIMARY KEY, post int);
   CREATE FUNCTION bump() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'UPDATE post SET n = n + 1 WHERE id = 1';
+  CREATE SEQUENCE ticket;
   CREATE SCHEMA tenant;
   CREATE TABLE twin (id int PRIMARY KEY);
   CREATE TABLE tenant.twin (id int PRIMARY KEY);
@@ -112,6 +113,62 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
     ]);
     expect(notices).toEqual(['running']);
   });
+
+  it('sends the notices of its last attempt', async () => {
+    const client = await session(2, 'BEGIN');
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    const result = client.query(`DO $$ BEGIN RAISE NOTICE '%', nextval('ticket'); ${VAGUE}; END $$`);
+    await stepsBack(client);
+    await holder.query('COMMIT');
+    await result;
+    const { rows } = await client.query<{ currval: string }>(`SELECT currval('ticket')`);
+    expect(notices).toEqual([rows[0].currval]);
+  });
+
+  /** Creates a function that updates row 1, calls it under contention, and passes the pending result to `test`. */
+  async function withRoutine(
+    { options = '', first = '', handles = 'division_by_zero', setup = '' },
+    test: (result: Promise<unknown>) => Promise<void>,
+  ): Promise<void> {
+    await c.on(
+      1,
+      `CREATE OR REPLACE FUNCTION try() RETURNS text LANGUAGE plpgsql ${options} AS $$
+       BEGIN ${first} ${VAGUE}; RETURN 'done'; EXCEPTION WHEN ${handles} THEN RETURN 'busy'; END $$`,
+    );
+    const client = await session(2, setup, 'BEGIN');
+    const result = client.query<{ try: string }>('SELECT try()').then(
+      ({ rows }) => rows[0].try,
+      (error: unknown) => (error as pg.DatabaseError).code,
+    );
+    await contest(client);
+    await test(result);
+    await client.query('ROLLBACK');
+    await c.on(1, 'DROP FUNCTION try');
+  }
+
+  const TIMEOUT = `lock_timeout = '4s'`;
+  it.each([
+    ['its SET clause', { options: `SET ${TIMEOUT}`, handles: 'lock_not_available' }],
+    ['its body', { first: `SET LOCAL ${TIMEOUT};`, handles: `SQLSTATE '55P03'` }],
+    ['the session', { setup: `SET ${TIMEOUT}`, handles: 'OTHERS' }],
+    ['statement_timeout', { setup: `SET statement_timeout = '4s'`, handles: 'query_canceled' }],
+  ])('lets a function handle the timeout of %s', (_name, routine) =>
+    withRoutine({ setup: `SET statement_timeout = '30s'`, ...routine }, (result) =>
+      expect(result).resolves.toBe('busy'),
+    ),
+  );
+
+  it.each([
+    ['PREPARE', { first: 'PREPARE q AS SELECT 1;' }, 'done'],
+    ['DEALLOCATE', { setup: 'PREPARE q AS SELECT 1', first: 'DEALLOCATE q;' }, 'done'],
+    ['a hidden PREPARE', { first: `EXECUTE reverse('ERAPERP') || ' q AS SELECT 1';` }, '40001'],
+  ])('does not repeat %s in a function', (_name, routine, expected) =>
+    withRoutine(routine, async (result) => {
+      await holder.query('COMMIT');
+      expect(await result).toBe(expected);
+    }),
+  );
 
   it('ends by a timeout or a cancellation, and keeps the savepoints of the client', async () => {
     const timed = await session(2, 'BEGIN', byKey(3), 'SAVEPOINT own', `SET LOCAL lock_timeout = '3s'`);

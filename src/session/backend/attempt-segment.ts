@@ -6,17 +6,20 @@ import { ClientSegment } from './segments.ts';
 /** A client's statement that the proxy may cancel and run again (features/step-back.ts). */
 export class AttemptSegment extends ClientSegment {
   readonly #client: Outbox;
-  readonly #earlierNotices: number;
-  /** The RowDescription, which is withheld until the first row because a later attempt may have other columns. */
-  #description: Buffer | undefined;
+  /**
+   * The RowDescription and the notices. They are withheld until the first row, because a later attempt may have other
+   * columns, and may report other values.
+   */
+  readonly #withheld: Buffer[] = [];
+  #room: number;
   #hasResult = false;
   #isDiscarded = false;
 
-  /** `earlierNotices` is the number of notices that the client has received from earlier attempts. */
-  constructor(client: Outbox, offset: number, earlierNotices: number) {
-    super({ release: (buffered) => client.push(...buffered), offset, skip: { left: 0, notices: earlierNotices } });
+  /** If more than `limit` bytes are withheld, they are sent, and count as a result. */
+  constructor(client: Outbox, offset: number, limit: number) {
+    super({ release: (buffered) => client.push(...buffered), offset });
     this.#client = client;
-    this.#earlierNotices = earlierNotices;
+    this.#room = limit;
     this.closed = true;
   }
 
@@ -32,16 +35,27 @@ export class AttemptSegment extends ClientSegment {
   /** Drops the rest of the reply, including an error. */
   discard(): void {
     this.#isDiscarded = true;
-    this.#description = undefined;
     this.buffered = [];
   }
 
-  next(): AttemptSegment {
-    return new AttemptSegment(this.#client, this.offset, this.#earlierNotices + this.notices);
+  /** Sends the withheld notices of a discarded attempt, when the statement fails instead of running again. */
+  sendNotices(): void {
+    for (const message of this.#withheld.splice(0)) if (message[0] === Backend.notice) this.#client.push(message);
+  }
+
+  /** Sends what was withheld, because the attempt is the last one. */
+  reveal(): void {
+    if (this.#isDiscarded || this.#hasResult) return;
+    this.#hasResult = true;
+    for (const message of this.#withheld.splice(0)) this.#client.push(message);
+  }
+
+  #withholds(type: number): boolean {
+    return !this.#hasResult && (type === Backend.rowDescription || type === Backend.notice);
   }
 
   override wants(type: number): boolean {
-    return (type === Backend.rowDescription && !this.#hasResult) || super.wants(type);
+    return this.#withholds(type) || super.wants(type);
   }
 
   override stream(type: number): boolean {
@@ -50,16 +64,16 @@ export class AttemptSegment extends ClientSegment {
 
   override whole(type: number, message: Buffer): boolean {
     if (this.#isDiscarded) return false;
-    if (type !== Backend.rowDescription) return super.whole(type, message);
-    this.#description = Buffer.from(message);
+    if (!this.#withholds(type)) return super.whole(type, message);
+    this.#withheld.push(Buffer.from(message));
+    if (type === Backend.notice) this.#room -= message.length;
+    if (this.#room < 0) this.reveal();
     return false;
   }
 
   /** Called before every row, completion and error. */
   override release(): void {
-    this.#hasResult = true;
-    if (this.#description !== undefined) this.#client.push(this.#description);
-    this.#description = undefined;
+    this.reveal();
     super.release();
   }
 }

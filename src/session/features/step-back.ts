@@ -1,7 +1,6 @@
 // A statement that waits for a lock keeps its scopes, and so delays other nodes' writers of unrelated rows. Under a
 // savepoint, such a statement can be undone and can wait in the proxy instead. See docs/internals/lease.md.
 
-import { UNREPEATABLE } from '../../sql/unrepeatable.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { AttemptSegment } from '../backend/attempt-segment.ts';
 import { bindAgain, type Style } from '../backend/injected.ts';
@@ -12,17 +11,12 @@ import { takeAbort } from '../commit/rollback.ts';
 import { answered, awaitOwnCancel, CANCELLED, settled, type Context, type Coroutine } from '../context.ts';
 import { failTransaction } from '../query/fail.ts';
 import { canStepBack } from '../query/repeatable.ts';
+import { AttemptChecks } from './attempt-checks.ts';
 import { awaitLease } from './lease.ts';
 
 const SAVEPOINT = 'SAVEPOINT "multimaster statement"';
 const RELEASE = `RELEASE ${SAVEPOINT}`;
 const UNDO = [`ROLLBACK TO ${SAVEPOINT}`, RELEASE];
-/** Counts the client's named portals. A function may fetch from them, and no rollback restores their positions. */
-const CURSORS = `SELECT pg_catalog.count(*) FROM pg_catalog.pg_cursor() c
-WHERE c.name OPERATOR(pg_catalog.<>) ALL ('{"",_pgmm}'::pg_catalog.text[])`;
-/** Finds the prepared statements that must not run twice. The proxy does not know the text behind an EXECUTE. */
-const UNREPEATABLE_PREPARED = `SELECT FROM pg_catalog.pg_prepared_statement() p
-WHERE p.name OPERATOR(pg_catalog.<>) '_pgmm' AND p.statement OPERATOR(pg_catalog.~*) '${UNREPEATABLE.source}'`;
 
 interface ContendedStatement {
   readonly style: Style;
@@ -64,7 +58,11 @@ class Attempts {
     this.#context = context;
     this.#claim = claim;
     this.#statement = statement;
-    this.#segment = new AttemptSegment(context.client, statement.offset ?? 0, 0);
+    this.#segment = this.#newSegment();
+  }
+
+  #newSegment(): AttemptSegment {
+    return new AttemptSegment(this.#context.client, this.#statement.offset ?? 0, this.#context.retryBytes);
   }
 
   *run(): Coroutine<ClientSegment> {
@@ -75,6 +73,7 @@ class Attempts {
     this.#claim.endAttempt();
     if (error !== undefined) {
       this.#segment.discard();
+      this.#segment.sendNotices();
       this.#segment.failed = error;
       context.client.push(error);
     }
@@ -88,34 +87,35 @@ class Attempts {
     const beganAt = performance.now();
     while (context.link.status === 'T' && this.#claim.isContended) {
       const saved = context.injectFixed(this.#statement.style, SAVEPOINT);
-      const stepBack = context.phase.isAborted() ? undefined : yield* this.#attempt();
+      if (context.phase.isAborted()) return yield* this.#finish(saved);
+      const checks = new AttemptChecks(context, this.#statement);
+      const stepBack = yield* this.#attempt(checks);
       if (stepBack === undefined) return yield* this.#finish(saved);
-      const error = (yield* this.#inject(UNDO)) ?? (yield* this.#awaitBlockers(stepBack, beganAt));
+      const error =
+        (yield* this.#inject(UNDO)) ??
+        (yield* checks.verifyUndone()) ??
+        (yield* this.#awaitBlockers(stepBack, beganAt));
       if (error !== undefined) return error;
       // PostgreSQL ignores a cancel request that arrives between two of the proxy's statements.
       if (context.activity.isCancelledSince(this.#cancelsSince)) return errorResponse(CANCELLED);
       context.hooks.count('repeated');
-      this.#segment = this.#segment.next();
+      this.#segment = this.#newSegment();
     }
+    this.#segment.reveal();
     yield* answered(context.link.add(this.#segment, ...this.#statement.messages));
     return undefined;
   }
 
   /** Runs the statement once. If it has to step back, cancels it and drops its reply, whatever that reply is. */
-  *#attempt(): Coroutine<StepBack | undefined> {
+  *#attempt(checks: AttemptChecks): Coroutine<StepBack | undefined> {
     const context = this.#context;
     const claim = this.#claim;
-    const { style, demand, messages, portal = '' } = this.#statement;
-    const cursors = context.injectFixed(style, CURSORS);
-    const mayExecute = /\bexecute\b/i.test(demand.source?.text.toString('latin1') ?? '');
-    const prepared = mayExecute ? context.injectFixed(style, UNREPEATABLE_PREPARED) : undefined;
-    const segment = context.link.add(this.#segment, ...messages);
+    const segment = context.link.add(this.#segment, ...this.#statement.messages);
     claim.beginAttempt();
     while (!segment.done && claim.stepBack === undefined) yield;
     const { stepBack } = claim;
-    const hasCursors = cursors.rows.at(0)?.[0] !== (portal === '' ? '0' : '1');
-    const isRepeatable = prepared === undefined || prepared.tag === 'SELECT 0';
-    if (segment.hasResult || hasCursors || !isRepeatable || context.phase.isAborted()) {
+    if (segment.hasResult || !checks.allowStepBack || context.phase.isAborted()) {
+      segment.reveal();
       claim.endAttempt();
       yield* answered(segment);
       return undefined;

@@ -7,7 +7,7 @@ import { parseBytes } from '../parser.ts';
 import { charsetOf } from '../reading.ts';
 import type { LexicalSettings } from '../reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
-import { UNREPEATABLE } from '../unrepeatable.ts';
+import { catchesLockTimeout, UNREPEATABLE } from '../unrepeatable.ts';
 import type { Database } from './effects.ts';
 import { existingRowsOf, type ExistingRows } from './existing-rows.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
@@ -149,6 +149,13 @@ export class ScopeAnalyzer {
     if (hasTemporary || UNREPEATABLE.test(bind?.toString('latin1') ?? '')) return false;
     const { routines, tables, typeUses } = this.#database;
     return routines.unrepeatable.size === 0 && !tables.hasUnrepeatable && typeUses?.isUnrepeatable !== true;
+  }
+
+  /** Whether a statement may handle the error of lock_timeout. True if the statement may run unknown code. */
+  mayCatchLockTimeout({ text }: StatementSource, reading: LexicalSettings): boolean {
+    const plan = this.#generalPlan(text, reading);
+    if (plan === undefined || plan.isUnbounded || plan.unknownTables.size > 0) return true;
+    return plan.catchesLockTimeout || catchesLockTimeout(text.toString('latin1'));
   }
 
   hasRelation(name: string): boolean {

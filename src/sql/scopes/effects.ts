@@ -1,3 +1,4 @@
+import { catchesLockTimeout } from '../unrepeatable.ts';
 import type { Scope, ScopeMode } from '../core/scopes.ts';
 import { Budget } from './budget.ts';
 import { ANY_ROWS } from './conditions.ts';
@@ -104,6 +105,7 @@ export class Effects {
     if (routines.unrepeatable.has(oid) || routines.get(oid)?.language === 'c') this.plan.isRepeatable = false;
     const [routine, body] = [routines.get(oid), routines.bodyOf(oid, this.budget)];
     if (routine === undefined || body === undefined) return this.lockWholeDatabase(manner, 'dynamic_sql');
+    this.plan.catchesLockTimeout ||= catchesLockTimeout(routine.body);
     const { isDeferred } = manner;
     // The search path may change before a deferred call runs.
     const outer: Manner = { isUncertain: true, isDeferred, path: isDeferred === true ? undefined : manner.path };

@@ -50,6 +50,8 @@ export const NULL_VALUE = 'NULL ';
 export class Plan {
   /** False if the statement is known to call a routine that must not run twice. */
   isRepeatable = true;
+  /** True if the statement is known to call a routine that may handle the error of lock_timeout. */
+  catchesLockTimeout = false;
   writes = false;
   isUnbounded = false;
   /** Why `isUnbounded` is set, unless the cause is an unknown object. */
