@@ -20,10 +20,10 @@ it('fails at a row of nearly 1 GB, but passes on a logical message of that size'
   const reader = { message: vi.fn(), closed: vi.fn(), received: vi.fn() };
   type Reader = ConstructorParameters<typeof Walsender>[1];
   await new Walsender({ connection: {} } as WalsenderOptions, reader as unknown as Reader).start();
-  streams[0].message(Buffer.of(Message.message), 0, MAX_CHANGE_BYTES + 1);
-  streams[0].message(Buffer.of(Message.insert), 0, MAX_CHANGE_BYTES);
+  streams[0].message(Buffer.of(Message.message), 0, MAX_CHANGE_BYTES + 1, 0);
+  streams[0].message(Buffer.of(Message.insert), 0, MAX_CHANGE_BYTES, 0);
   expect(reader.closed).not.toHaveBeenCalled();
-  streams[0].message(Buffer.of(Message.insert), 0, MAX_CHANGE_BYTES + 1);
+  streams[0].message(Buffer.of(Message.insert), 0, MAX_CHANGE_BYTES + 1, 0);
   expect(reader.closed).toHaveBeenCalledWith(CHANGE_TOO_LONG);
   expect(reader.message).toHaveBeenCalledTimes(2);
 });
