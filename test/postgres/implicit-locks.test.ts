@@ -78,4 +78,21 @@ describe('row locks that no locking clause names', () => {
     await c.on(1, sql);
     expect(await commitBeside(lock)).toBeUndefined();
   });
+
+  it('makes a transaction wait for the lock of a trigger that is newer than its first statement', async () => {
+    await c.on(1, 'CREATE TABLE log (n int); CREATE TABLE note (n int); COMMIT');
+    const clients = [await c.connect(1), await c.connect(2)];
+    for (const client of clients)
+      for (const sql of ['SET multimaster.write_lease = on', 'BEGIN', 'INSERT INTO note VALUES (1)'])
+        await client.query(sql);
+    await c.on(
+      1,
+      `CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE t SET v = v + 1; RETURN NEW; END'`,
+      'CREATE TRIGGER g BEFORE INSERT ON log FOR EACH ROW EXECUTE FUNCTION tally()',
+    );
+    await Promise.all(
+      clients.map((client) => client.query('INSERT INTO log VALUES (1); COMMIT').finally(() => client.end())),
+    );
+    expect(await c.rows('SELECT v FROM t')).toEqual([['2']]);
+  });
 });

@@ -11,6 +11,8 @@ export class TransactionLease {
   #ticket: LeaseTicket | undefined;
   #claim: SessionClaim | undefined;
   #analysis: Analysis | undefined;
+  #edition: object | undefined;
+  #isAnalysisUsed = false;
   #hasPriority = false;
   #needsOneTerm = false;
   #leaseTerm: LogIndex | undefined;
@@ -73,9 +75,23 @@ export class TransactionLease {
     return (this.#claim = new SessionClaim(claims, request, wake));
   }
 
-  /** Returns the analysis that all statements of the transaction share, and creates it on first use. */
+  /**
+   * Returns the analysis of the current schema: a statement may have waited for its scopes behind CREATE TRIGGER, and
+   * then needs those of the trigger too. Each analysis is used at least once, so a series of changes cannot starve it.
+   */
   analyze(...schema: Parameters<typeof Analysis.of>): Analysis {
-    return (this.#analysis ??= Analysis.of(...schema));
+    const [{ edition }] = schema;
+    if (this.#analysis === undefined || (this.#isAnalysisUsed && edition !== this.#edition)) {
+      this.#analysis = Analysis.of(...schema);
+      this.#edition = edition;
+      this.#isAnalysisUsed = false;
+    }
+    return this.#analysis;
+  }
+
+  /** Records that the analysis has yielded the scopes of a statement. */
+  scopesFound(): void {
+    this.#isAnalysisUsed = true;
   }
 
   /** Returns the reason, if any, why a SERIALIZABLE write must not commit; see `Lease.admit`. */

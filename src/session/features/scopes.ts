@@ -49,6 +49,7 @@ function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Sc
     WHOLE_DATABASE,
   ];
   if (searchPath.isWanted) return undefined;
+  transaction.lease.scopesFound();
   if (scopes.some(({ isWeak }) => isWeak === true)) analysis.invalidateIfOld();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;
   if (isParse) searchPath.resetAnalysis();
