@@ -33,6 +33,9 @@ import type { VersusOptions } from './versus.ts';
 import { WORKLOAD_NAMES } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
+// Measure the product's default. A test cluster would audit every commit.
+process.env['PGMM_WAL_AUDIT'] ??= 'auto';
+
 const DEFAULT_WORKLOADS: WorkloadName[] = ['select', 'select-prepared', 'simple-update', 'insert', 'update', 'tpcb'];
 const CONTENDED_WORKLOADS = ['tpcb', 'for-update', 'queue', 'simple-update', ...BLOCK_NAMES] as const;
 /** The settings of `--quick`, a smoke test whose figures are not reliable. */

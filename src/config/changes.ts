@@ -98,6 +98,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'session.drain_delay': 'reload',
   'session.drain_timeout': 'reload',
   'session.readmission_timeout': 'reload',
+  'session.wal_audit': 'reload',
   'session.unlisted_clients': 'restart',
   'access[].addresses': 'reload',
   'access[].users': 'reload',

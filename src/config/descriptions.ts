@@ -182,6 +182,10 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'session.readmission_timeout':
     'How long a write waits for this node to rejoin the cluster, before its session ends with 57P03. `pgmm init` ' +
     'sets `5s`. If not set, the write fails at once and the session stays. A change applies to new sessions.',
+  'session.wal_audit':
+    'Which commits are checked against their WAL, and fail if the other nodes would miss a change. `auto` checks ' +
+    'those outside the fast path, such as schema changes and calls of functions. If not set, the environment ' +
+    'variable `PGMM_WAL_AUDIT` applies, or else `auto`. A change applies to new sessions. See docs/internals/audit.md.',
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
     "password that the proxy's line requires. If not set, `refuse` applies, unless `data_dir` was created by a " +

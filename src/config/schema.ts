@@ -18,6 +18,7 @@ import {
   size,
   text,
 } from './values.ts';
+import { WAL_AUDIT_LEVELS } from './wal-audit.ts';
 
 /**
  * The schema of the configuration file: the settings and their allowed values. `descriptions.ts` explains their
@@ -108,6 +109,7 @@ const session = group({
   drain_delay: duration('0s', '10min').prefault(DEFAULTS.session.drain_delay),
   drain_timeout: duration('1s', '24h').optional(),
   readmission_timeout: duration('0s', '10min').optional(),
+  wal_audit: choice(WAL_AUDIT_LEVELS).optional(),
   unlisted_clients: choice(['refuse', 'password']).optional(),
 });
 

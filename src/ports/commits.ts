@@ -127,6 +127,8 @@ export interface PossibleLocks {
   readonly onlyRows: boolean;
   /** True if only foreign key checks can have locked rows FOR KEY SHARE. A replay repeats those checks. */
   readonly omitsKeyShare?: boolean;
+  /** True if the search also audits the transaction's writes (docs/internals/audit.md). */
+  readonly isAudited?: boolean;
 }
 
 /** Replicates the locks that a transaction has taken without changing rows, as with SELECT FOR UPDATE. */

@@ -67,9 +67,12 @@ export const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 /** The message states that a subscription wrote the rows that follow, up to the next UNCHECKED_PREFIX message. */
 export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
 
+/** A non-transactional message that accounts for catalog writes (catalog/sql/commit/explained-writes.sql). */
+export const EXPLAINED_PREFIX = 'pgmm:explained';
+
 /** The complete list, for output plugins that can filter messages only by their exact prefix. */
 export const ALL_PREFIXES: readonly string[] = [
   ...[GID_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
   ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX, TYPE_PREFIX, EFFECTS_PREFIX],
-  ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX],
+  ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX, EXPLAINED_PREFIX],
 ];

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { encryptsSessions, type Config } from '../config/schema.ts';
+import { defaultWalAudit } from '../config/wal-audit.ts';
 import type { Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
@@ -28,6 +29,7 @@ export function sessionServer({ postgres }: Pick<Config, 'postgres'>, log: Logge
 
 /** Returns the session limits. Reloadable limits are getters, so that they always reflect the current configuration. */
 export function sessionLimits(session: Config['session']): NonNullable<ListenerOptions['limits']> {
+  const walAudit = defaultWalAudit();
   return {
     get maxConnections() {
       return session.maxConnections;
@@ -43,6 +45,9 @@ export function sessionLimits(session: Config['session']): NonNullable<ListenerO
     },
     get readmissionTimeout() {
       return session.readmissionTimeout;
+    },
+    get walAudit() {
+      return session.walAudit ?? walAudit;
     },
     get retryBytes() {
       return session.retryBuffer;

@@ -1,3 +1,4 @@
+import type { WalAudit } from '../config/wal-audit.ts';
 import type { RetrySlot } from '../commit/retry-queue.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Gid } from '../runtime/ids.ts';
@@ -85,6 +86,7 @@ export interface ContextParts {
   readonly retryBytes: number;
   /** The value of `session.readmission_timeout`; see features/readmission.ts. */
   readonly readmissionTimeout?: number | undefined;
+  readonly walAudit?: WalAudit | undefined;
   /** Resumes the session after an event that came from neither socket, such as a timer or a reply from the cluster. */
   readonly wake: () => void;
   /** Terminates the session with this error, for example when it has lost its advisory locks in the cluster. */
@@ -106,6 +108,7 @@ export class Context implements ContextParts {
   readonly hooks: SessionHooks;
   readonly statementRetries: number;
   readonly retryBytes: number;
+  readonly walAudit: WalAudit;
   readonly readmissionTimeout: number | undefined;
   readonly wake: () => void;
   readonly activity = new Activity();
@@ -135,6 +138,7 @@ export class Context implements ContextParts {
     this.statementRetries = parts.statementRetries;
     this.retryBytes = parts.retryBytes;
     this.readmissionTimeout = parts.readmissionTimeout;
+    this.walAudit = parts.walAudit ?? 'auto';
     this.wake = parts.wake;
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;
@@ -302,9 +306,10 @@ export class Context implements ContextParts {
     if (from === undefined) return undefined;
     // Side-effect analysis omits temporary objects, so it cannot rule out their locks.
     const onlyRows = !temporary.any && !temporary.hidesLocks && transaction.fastPath.qualifies(classifier.sideEffects);
-    if (!onlyRows || transaction.isMarked('may have locked')) return { from, onlyRows };
+    const isAudited = this.walAudit === 'all' || (this.walAudit === 'auto' && !onlyRows);
+    if (!onlyRows || transaction.isMarked('may have locked')) return { from, onlyRows, isAudited };
     const mayLock = transaction.fastPath.locksBeyondChanges || transaction.isMarked('changed no row');
-    return mayLock ? { from, onlyRows, omitsKeyShare: true } : undefined;
+    return mayLock || isAudited ? { from, onlyRows, isAudited, omitsKeyShare: true } : undefined;
   }
 
   /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. `command` is its name or its text. */

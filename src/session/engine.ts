@@ -1,3 +1,4 @@
+import type { WalAudit } from '../config/wal-audit.ts';
 import { PgError } from '../runtime/errors.ts';
 import { editError, errorResponse, readError } from '../wire/backend-messages.ts';
 import { Frontend } from '../wire/codes.ts';
@@ -80,6 +81,7 @@ export interface EngineOptions {
   readonly onLost: (error: PgError) => void;
   readonly statementRetries: number;
   readonly readmissionTimeout?: number | undefined;
+  readonly walAudit?: WalAudit | undefined;
 }
 
 /**

@@ -104,6 +104,14 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
   });
 
   it.each([
+    `DROP TABLE t; RESET ALL; ${ERASE_TABLE}`,
+    `SET LOCAL track_counts = off; DROP TABLE t; ${ERASE_TABLE}`,
+    `BEGIN; COMMENT ON TABLE t IS ''; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s; ${ERASE_TABLE}; COMMIT`,
+  ])('cannot hide a drop behind other statements: %s', async (sql) => {
+    expect((await c.refusal(1, sql))?.message).toMatch(/^a change of relation "pg_catalog.pg_\w+" cannot be repeated/);
+  });
+
+  it.each([
     'DROP TABLE spare; RESET ALL',
     'BEGIN; DROP TABLE spare; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s; COMMIT',
     `BEGIN; SAVEPOINT s; ${ERASE_TABLE}; ROLLBACK TO s; DROP TABLE spare; COMMIT`,

@@ -32,6 +32,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'changed_event_triggers()',
     'changed_shared_objects(bigint)',
     'explain_locks(regclass[])',
+    'explain_writes(pg_lsn,regclass[])',
     'future_xid()',
     'note_catalog_locks()',
     'note_owners()',

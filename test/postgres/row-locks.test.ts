@@ -66,7 +66,9 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ withoutLease: true, asSuperuser: true, postgresBin });
+    // An audit of every commit would find the locks even if the fast path overlooked them.
+    const env = { PGMM_WAL_AUDIT: 'auto' };
+    c = await ReplayCluster.start({ env, withoutLease: true, asSuperuser: true, postgresBin });
     await c.run(
       'CREATE TABLE t (id int PRIMARY KEY, v int DEFAULT 0)',
       'CREATE TABLE child (id int, parent int REFERENCES t)',

@@ -36,6 +36,7 @@ export interface ClusterOptions {
   /** An existing directory to reuse. The default is a new directory, which `stop` removes. */
   readonly dir?: string;
   readonly firstPort?: number;
+  /** Every commit is audited, unless PGMM_WAL_AUDIT is set here or in the environment. */
   readonly env?: NodeJS.ProcessEnv | undefined;
   /** Settings of the proxies that differ from the playground's. */
   readonly settings?: Readonly<Record<string, unknown>> | undefined;
@@ -131,7 +132,7 @@ export class TestCluster extends RunningCluster {
     const [command, ...words] = [...(options.within ?? []), process.execPath, ...pgmm, ...args];
     const child = spawn(command, words, {
       cwd: ROOT,
-      env: { ...process.env, ...(options.stub === true ? stub : {}), ...other, ...options.env },
+      env: { PGMM_WAL_AUDIT: 'all', ...process.env, ...(options.stub === true ? stub : {}), ...other, ...options.env },
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     return new TestCluster(child, dir, firstPort, nodes, options.dir === undefined, role);

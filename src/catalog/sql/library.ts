@@ -12,6 +12,7 @@ const FILES: readonly string[] = [
   'base/latest-snapshot.sql',
   'security/proxy-calls.sql',
   'base/messages.sql',
+  'commit/explained-writes.sql',
   'replay/replica-identity.sql',
   'sequences/setval.sql',
   'sequences/steps.sql',

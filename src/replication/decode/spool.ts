@@ -263,6 +263,23 @@ export class TransactionSpool {
     }
   }
 
+  /** Yields the bytes that have been appended so far, even if the transaction is not complete. */
+  async *appended(gid: Gid): AsyncIterable<Buffer> {
+    const t = this.#transactions.get(gid);
+    if (t === undefined) throw new Error('its changes are no longer stored');
+    const parts = [...t.parts];
+    const spilled = parts.reduce((rest, { length }) => rest - length, t.length);
+    await this.settled(gid);
+    for (let at = 0; at < spilled;) {
+      const bytes = Buffer.allocUnsafe(Math.min(WRITE_SIZE, spilled - at));
+      const { bytesRead = 0 } = (await t.file?.read(bytes, 0, bytes.length, at)) ?? {};
+      if (bytesRead === 0) throw new PgError('58030', 'the spool file is truncated');
+      at += bytesRead;
+      yield bytes.subarray(0, bytesRead);
+    }
+    yield* parts;
+  }
+
   #changed(t: Spooled): Promise<void> {
     return new Promise((resolve) => {
       const timer = t.offered === undefined ? undefined : setTimeout(() => this.#wake(t), EMPTY_PIECE_DELAY);

@@ -3,6 +3,8 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
+import { AuditFailure } from '../audit/audit.ts';
+import { readSentChanges } from '../audit/sent-changes.ts';
 import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
@@ -17,8 +19,8 @@ export interface LockCompletionOptions {
   readonly spool: TransactionSpool;
   /** The key of the database in the decision log. */
   readonly key: string;
-  readonly own: Pick<OwnTransactions, 'onDecoded'>;
-  readonly events: Pick<ReplicaEvents, 'decoding'>;
+  readonly own: Pick<OwnTransactions, 'onDecoded' | 'mayCommit'>;
+  readonly events: Pick<ReplicaEvents, 'decoding' | 'undecodable'>;
   /** Called with the connection that `LockCompletion` opens. The receiver is responsible for closing it. */
   readonly connected: (connection: ServerConnection) => void;
   readonly isClosed: () => boolean;
@@ -27,6 +29,7 @@ export interface LockCompletionOptions {
 
 /**
  * Appends a list of row and table locks to decoded transactions of one database, so that peers take those locks too.
+ * Also runs their audit, which reads the same WAL.
  */
 export class LockCompletion {
   readonly #options: LockCompletionOptions;
@@ -42,10 +45,12 @@ export class LockCompletion {
    * fails, because it must not be replayed without them. `decoded` is the checksum of its changes.
    */
   async complete(gid: Gid, decoded: Checksum, target: SurveyTarget): Promise<void> {
-    const { spool, key, own, events, isClosed, log } = this.#options;
+    const { spool, key, own, events, isClosed } = this.#options;
     try {
       const survey = await this.#opened();
-      const records = await survey.findLocks(target, () => events.decoding(key));
+      const isAudited = target.isAudited === true && own.mayCommit(gid) && spool.failureOf(gid) === undefined;
+      const sent = isAudited ? await readSentChanges(spool.appended(gid)) : undefined;
+      const records = await survey.findLocks(target, () => events.decoding(key), sent);
       // It is safe to stop here: after a reconnect, the transaction is decoded again and this method runs again.
       if (isClosed()) return;
       let checksum = decoded;
@@ -58,10 +63,22 @@ export class LockCompletion {
       spool.append(gid, checksumRecord(gid, checksum));
     } catch (error) {
       if (isClosed()) return;
-      log.error({ err: error, gid }, 'could not determine the locks of a transaction');
-      spool.fail(gid, locksUnknown(error as Error));
+      this.#fail(gid, error as Error);
     }
     own.onDecoded(gid, key, spool.complete(gid));
+  }
+
+  #fail(gid: Gid, error: Error): void {
+    const { spool, own, events, log } = this.#options;
+    const isRefused = error instanceof AuditFailure;
+    const failure = isRefused ? error : locksUnknown(error);
+    spool.fail(gid, failure);
+    // A transaction that was aborted meanwhile may have lost its locks, its tables and a part of its changes.
+    if (!own.mayCommit(gid)) return log.debug({ err: error, gid }, 'could not examine the WAL of an ended transaction');
+    if (!isRefused) return log.error({ err: error, gid }, 'could not determine the locks of a transaction');
+    log.warn({ err: error, gid }, 'the WAL audit refused a transaction');
+    // A sole member has no peer that would find the failure in the spool.
+    events.undecodable(gid, failure);
   }
 
   #opened(): Promise<LockSurvey> {

@@ -4,6 +4,9 @@ import { PgError } from '../../runtime/errors.ts';
 import { lruCache } from '../../runtime/lru.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
+import { audit, PREPARE_AUDIT } from '../audit/audit.ts';
+import { HeapWrites } from '../audit/heap-writes.ts';
+import type { SentChanges } from '../audit/sent-changes.ts';
 import { GeneralKeyReader, nameOf, PreparedKeyReader } from './key-readers.ts';
 import type { KeyReader, LockHolder, TableDescription } from './key-readers.ts';
 import { encodeLocks, type TableLock } from './lock-record.ts';
@@ -106,19 +109,23 @@ export class LockSurvey {
    * server was built with a nondefault WAL page size.
    */
   static async open(connection: ServerConnection, slot: string, index = new SharedWalIndex()): Promise<LockSurvey> {
-    await connection.query(`${PLANNING}; ${PREPARED}; ${PREPARE_TABLE_LOCKS}`);
+    await connection.query(`${PLANNING}; ${PREPARED}; ${PREPARE_TABLE_LOCKS}; ${PREPARE_AUDIT}`);
     return new LockSurvey(connection, await WalScanner.open(connection, slot, index));
   }
 
   /**
    * Returns a transaction's locks, encoded as records to append to its changes. The result is empty if replaying the
    * changes takes all of those locks anyway. `progress` is called after each chunk of WAL and after each record.
+   * With `sent`, the same scan also audits the transaction, and can reject with AuditFailure.
    */
-  async findLocks(target: SurveyTarget, progress: () => void = () => undefined): Promise<Buffer[]> {
+  async findLocks(target: SurveyTarget, progress: () => void = () => undefined, sent?: SentChanges): Promise<Buffer[]> {
     const { xid, from, to, isUnprepared = false, onlyRows = false, omitsKeyShare = false } = target;
     const found = new TransactionLocks(xid);
     const listing = onlyRows ? Promise.resolve([]) : this.#tables.of(xid, isUnprepared);
-    const [tables] = await Promise.all([listing, this.read(found, from, to, { progress })]);
+    const writes = new HeapWrites((one) => found.includes(one));
+    const hooks = { progress, observe: sent && writes.observe };
+    const [tables] = await Promise.all([listing, this.read(found, from, to, hooks)]);
+    if (sent !== undefined) await audit(this.#connection, writes, sent);
     const transferred = isUnprepared ? undefined : (): Promise<void> => this.#tables.transferred(xid);
     const choice = { ...BEYOND_CHANGES, omitsKeyShare };
     // An older transaction can still update a row that is locked FOR KEY SHARE, and the locked version can be pruned

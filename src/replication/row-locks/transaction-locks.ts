@@ -1,3 +1,18 @@
+import {
+  DELETE_IS_SUPER,
+  HEAP,
+  HEAP2,
+  HEAP2_LOCK_UPDATED,
+  HEAP2_MULTI_INSERT,
+  HEAP_CONFIRM,
+  HEAP_DELETE,
+  HEAP_HOT_UPDATE,
+  HEAP_INSERT,
+  HEAP_LOCK,
+  HEAP_UPDATE,
+  INSERT_IS_SPECULATIVE,
+  OPERATION,
+} from './heap-codes.ts';
 import { LEFT_PARTITION, LockedFile, ctid, type Ctid, type LockStrength } from './locked-file.ts';
 import type { RecordPlace } from './wal-reader.ts';
 import type { Block, WalRecord } from './wal-record.ts';
@@ -5,17 +20,6 @@ import { fileKey, readWalRecord, readXid } from './wal-record.ts';
 
 /** Constants from PostgreSQL's access/rmgrlist.h, heapam_xlog.h and xact.h. */
 const XACT = 1;
-const HEAP2 = 9;
-const HEAP = 10;
-const OPERATION = 0x70;
-const HEAP_INSERT = 0x00;
-const HEAP_DELETE = 0x10;
-const HEAP_UPDATE = 0x20;
-const HEAP_HOT_UPDATE = 0x40;
-const HEAP_CONFIRM = 0x50;
-const HEAP_LOCK = 0x60;
-const HEAP2_MULTI_INSERT = 0x50;
-const HEAP2_LOCK_UPDATED = 0x60;
 const XACT_ABORT = 0x20;
 const XACT_HAS_INFO = 0x80;
 const XINFO_HAS_DBINFO = 0x1;
@@ -24,8 +28,6 @@ const IS_MULTI = 0x01;
 const EXCLUSIVE = 0x04;
 const KEY_SHARE = 0x08;
 const KEYS_UPDATED = 0x10;
-const INSERT_IS_SPECULATIVE = 0x04;
-const DELETE_IS_SUPER = 0x08;
 const IS_PARTITION_MOVE = 0x10;
 
 export const isAbort = (resourceManager: number, info: number): boolean =>

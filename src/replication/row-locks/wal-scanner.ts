@@ -5,7 +5,8 @@ import { formatLsn, lsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { byteRows } from './byte-rows.ts';
 import type { TransactionLocks } from './transaction-locks.ts';
-import { entriesBetween, ExtentBuilder, forRecordsOf, LOCKERS, type LoadedExtent } from './wal-extent.ts';
+import { entriesBetween, ExtentBuilder, forRecordsOf, LOCKERS, observeEntries } from './wal-extent.ts';
+import type { LoadedExtent, RecordObserver } from './wal-extent.ts';
 import type { SharedWalIndex, WalIndex } from './wal-index.ts';
 import { WAL_PAGE, WalReader } from './wal-reader.ts';
 
@@ -14,6 +15,8 @@ export interface ScanHooks {
   readonly progress?: () => void;
   /** Stops the scan if it returns true. */
   readonly isEnough?: () => boolean;
+  /** Receives each of the transaction's records once, in order. Those that were rolled back may be missing. */
+  readonly observe?: RecordObserver | undefined;
 }
 
 const PAGE = BigInt(WAL_PAGE);
@@ -85,7 +88,7 @@ export class WalScanner {
     found: TransactionLocks,
     from: bigint,
     to: Lsn,
-    { progress, isEnough }: ScanHooks,
+    { progress, isEnough, observe }: ScanHooks,
   ): Promise<Lsn | undefined> {
     const isOwn = (xid: number): boolean => (xid === LOCKERS ? found.allowsUpdates : found.includes(xid));
     const add = (record: Buffer, owner: number): void => (owner === LOCKERS ? found.follow(record) : found.add(record));
@@ -98,7 +101,9 @@ export class WalScanner {
         const extent = this.#cached(at, isOwn) ?? (await this.#queueRead(at, isOwn));
         // No extent means that `to` is inside a record, which therefore belongs to another transaction.
         if (extent === undefined) break;
-        if (extent.xids.some(isOwn)) forRecordsOf(entriesBetween(extent, at, to), isOwn, add);
+        const entries = extent.xids.some(isOwn) ? entriesBetween(extent, at, to) : NO_ENTRIES;
+        forRecordsOf(entries, isOwn, add);
+        if (observe !== undefined) observeEntries(entries, extent.start, (xid) => found.includes(xid), observe);
         at = extent.end;
         if (at - pausedAt < CHUNK / 2n) continue;
         pausedAt = at;
@@ -168,6 +173,6 @@ export class WalScanner {
     request.bindPortal('', '', BINARY_RESULT).execute().sync();
     const [[bytes]] = await byteRows(this.#connection, request.take(), true);
     if (bytes !== null && BigInt(bytes.length) === length) return bytes;
-    throw new PgError('58030', 'the WAL of a transaction that locked rows ends before the transaction does');
+    throw new PgError('58030', 'the WAL of a transaction ends before the transaction does');
   }
 }

@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
+import type { WalAudit } from '../../config/wal-audit.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, tolerateSlowReader } from '../../runtime/sockets.ts';
@@ -49,6 +50,7 @@ interface ListenerLimits {
   readonly statementRetries: number;
   /** Milliseconds for which a write waits for the node to rejoin the cluster, before its session ends. */
   readonly readmissionTimeout?: number | undefined;
+  readonly walAudit?: WalAudit | undefined;
   /** The number of statement texts per database whose classification is cached. */
   readonly statementCache?: number;
 }
@@ -342,6 +344,7 @@ export class Reception {
       retryBytes: this.#limits.retryBytes,
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
+      walAudit: this.#limits.walAudit,
       readmissionTimeout: this.#limits.readmissionTimeout,
       onKey: ({ pid, key }) => {
         // The session may already have ended. The proxy can refuse a client on receiving AuthenticationOk, and

@@ -7,6 +7,9 @@ import { killDescendants } from '../processes.ts';
 import { numberFrom } from '../seed.ts';
 import { removeTempDir, tempDirs } from '../temp-dir.ts';
 
+// For the proxies that a test starts without `startCluster`.
+process.env['PGMM_WAL_AUDIT'] ??= 'all';
+
 declare module 'vitest' {
   interface TaskMeta {
     /** The directory with the logs of a file that has failed. */

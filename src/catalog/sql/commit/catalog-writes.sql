@@ -26,6 +26,7 @@ SELECT multimaster.set_comment('multimaster.begun', NULL,
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
+  PERFORM multimaster.explain_writes(NULL, catalogs);
   IF cardinality(catalogs) = 1 AND has_table_privilege(catalogs[1], 'UPDATE') THEN
     EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', catalogs[1]);
   END IF;
@@ -73,9 +74,13 @@ BEGIN
   IF is_counted AND {{all_changed_rows}} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
   {{mark_unattributed_changes}}
+  IF pg_my_temp_schema() <> 0 THEN
+    IF {{has_discarded}} THEN PERFORM multimaster.explain_writes('0/0', NULL); END IF;
+  END IF;
   -- Refuse the transaction if a C function has dropped an object without firing an event trigger. The only trace is a
   -- lock on an object that no longer exists. DROP statements leave such locks too, so the check applies only if the
   -- transaction has run no schema statement, or if catalog rows were deleted after its last schema statement.
+  -- The audit is more exact, but does not see a transaction that appears to have changed only temporary tables.
   IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
     THEN {{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
       AND {{statements_begun}} = current_setting('multimaster.begun', true)
@@ -151,6 +156,8 @@ BEGIN
   IF NOT {{is_client}} THEN RETURN; END IF;
   IF tg_event = 'ddl_command_start' THEN
     {{begin_statement}}
+  ELSE
+    {{end_statement}}
   END IF;
   {{track_written_rows}}
   IF tg_event = 'ddl_command_end' THEN PERFORM multimaster.note_catalog_locks(); END IF;
@@ -178,6 +185,7 @@ BEGIN
   {{begin_locked_writes}}
   EXECUTE statement;
   {{end_locked_writes}}
+  {{end_statement}}
   PERFORM set_config('event_triggers', 'on', true), multimaster.note_catalog_locks();
 END
 $function$;
@@ -224,6 +232,7 @@ IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
   PERFORM multimaster.refuse_catalog_writes();
 END IF;
 PERFORM FROM multimaster.begun;
+{{push_statement_start}}
 
 -- @define dropped_rows
 -- A counter that increases whenever an object is dropped.

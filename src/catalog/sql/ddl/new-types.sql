@@ -75,6 +75,7 @@ BEGIN
   PERFORM multimaster.tell_owners(), multimaster.renumber_labels(type, labels);
   -- This lock mode is the mark that explain_locks() describes. That function would also explain locks on the indexes.
   EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', array_to_string(multimaster.renumber_type(type, chosen), ', '));
+  {{end_statement}}
   PERFORM multimaster.note_catalog_locks(), multimaster.set_sealed('repeated_writes', transaction_timestamp(),
     ARRAY(SELECT u.total - u.other FROM unnest({{renumberable_writes}}, others) u (total, other))::text);
   -- The update of pg_shdepend would otherwise be taken for a REASSIGN OWNED (roles/owners.sql).

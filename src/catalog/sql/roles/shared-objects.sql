@@ -249,8 +249,11 @@ BEGIN
   END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known),
     multimaster.tell_comments(known);
-  PERFORM multimaster.tell_event_triggers(known);
-  IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known); END IF;
+  PERFORM multimaster.tell_event_triggers(known), multimaster.explain_writes(NULL, '{pg_authid, pg_auth_members,
+    pg_db_role_setting, pg_database, pg_shdescription, pg_shseclabel, pg_event_trigger, pg_depend, pg_description,
+    pg_seclabel}');
+  -- The session calls shared_rows() next, after which a REASSIGN OWNED would count as sent.
+  IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known), multimaster.tell_owners(); END IF;
 END
 $function$;
 
