@@ -427,6 +427,9 @@ BEGIN
   {{return_if_unobserved}}
   -- Wait for the writers first, because their replays need the lock that is taken next.
   IF tg_tag IN ('ALTER SCHEMA', 'ALTER TYPE', 'ALTER TABLE') THEN PERFORM multimaster.protect_stored_names(); END IF;
+  IF tg_tag ~ '^(CREATE FUNCTION|ALTER (FUNCTION|ROUTINE|TEXT SEARCH))' THEN
+    PERFORM multimaster.protect_expressions();
+  END IF;
   -- These statements can rename a schema or type, or add a user's expression to a table. Take a lock that keeps them
   -- from overlapping with a replay that relies on the old state. Do so before the early return below, or any role could
   -- skip the lock by setting multimaster.quiet.

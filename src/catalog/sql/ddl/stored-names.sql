@@ -88,3 +88,26 @@ BEGIN
   END LOOP;
 END
 $function$;
+
+-- Called by an event trigger after a change of a function, or of a text search configuration or dictionary. A replay
+-- evaluates generated columns and CHECK constraints again, so this locks the tables in which those use the object.
+CREATE OR REPLACE FUNCTION multimaster.protect_expressions() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+BEGIN
+  PERFORM multimaster.exclude_writers(ARRAY(
+    WITH RECURSIVE users (catalog, object) AS (
+      SELECT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.schema_name <> 'multimaster'
+      UNION
+      SELECT d.* FROM users u, LATERAL (
+        SELECT x.classid, x.objid FROM pg_depend x WHERE x.refclassid = u.catalog AND x.refobjid = u.object OFFSET 0) d
+      WHERE u.catalog = ANY ('{pg_proc,pg_operator,pg_ts_config,pg_ts_dict}'::regclass[])
+    )
+    SELECT CASE u.catalog
+      WHEN 'pg_constraint'::regclass THEN (
+        SELECT k.conrelid FROM pg_constraint k WHERE k.oid = u.object AND k.contype = 'c')
+      WHEN 'pg_attrdef'::regclass THEN (
+        SELECT d.adrelid FROM pg_attrdef d WHERE d.oid = u.object
+          AND (SELECT a.attgenerated FROM pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum) <> '')
+    END FROM users u));
+END
+$function$;
