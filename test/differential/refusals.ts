@@ -39,6 +39,11 @@ export const REFUSALS: readonly Refusal[] = [
     words: 'A permanent object cannot depend on a temporary one',
   },
   {
+    error: /^0A000 values of a row type cannot be written in the transaction that creates or alters it/,
+    page: 'limits.md',
+    words: 'Writing values of a composite type in the transaction that creates or alters the type',
+  },
+  {
     error: /^0A000 a cursor WITH HOLD whose query may write is not supported/,
     page: 'procedures.md',
     words: 'the transaction has changed a table with a deferrable trigger or constraint',

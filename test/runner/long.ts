@@ -15,6 +15,7 @@ const SEARCHES: readonly Step[] = [
   vitestStep('properties', matching(/^test\/unit\//), { PGMM_FUZZ_RUNS: '5000', SEEDS: '5000' }),
   vitestStep('differential', ['test/postgres/differential.test.ts']),
   vitestStep('schedules', ['test/postgres/schedules.test.ts'], { PGMM_SCHEDULES: '200' }),
+  vitestStep('pairs', ['test/postgres/pairs.test.ts'], { PGMM_PAIRS: '400' }),
   vitestStep('consistency', matching(/^test\/consistency\//), {
     PGMM_CONSISTENCY_SECONDS: '8',
     PGMM_CONSISTENCY_ROUNDS: '8',

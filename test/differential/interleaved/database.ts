@@ -9,7 +9,7 @@ export interface Client {
   readonly asSuperuser: boolean;
 }
 
-/** One database of a target, which runs one pair at a time. It reuses sessions, because a new one costs more than a pair. */
+/** One database of a target, which runs one pair at a time. It reuses sessions, because new ones are slow. */
 export class Database {
   readonly #target: Target;
   readonly #observers = new Map<number, Session>();
@@ -56,7 +56,7 @@ export class Database {
   }
 
   /**
-   * Tries to drop the objects of a run, to keep the catalogs small. That can fail after a run that left a reference to a
+   * Tries to drop the objects of a run, to keep the catalogs small. That can fail if the run left a reference to a
    * dropped object. No later run uses the same names.
    */
   async remove(prefix: string): Promise<void> {

@@ -75,7 +75,7 @@ export const lockWaits = (plain: Database): WaitTest => ({
   },
 });
 
-/** Tries the possible orders on `plain`. If none gives `history` and `contents`, returns how the closest one differs. */
+/** Tries the possible orders on `plain`. If none gives `history` and `contents`, returns how the closest differs. */
 export async function compareWithOneServer(
   plain: Database,
   pair: Pair,

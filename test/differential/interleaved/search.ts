@@ -17,7 +17,7 @@ function add(seeds: Map<string, number[]>, kind: string, seed: number): number {
   return known.push(seed);
 }
 
-/** Runs the pairs of consecutive seeds. It starts the servers, and replaces them when a pair leaves the cluster stuck. */
+/** Runs the pairs of consecutive seeds. It starts the servers, and replaces them when the cluster is stuck. */
 export async function searchPairs(options: TestbedOptions, search: Search): Promise<PairsResult> {
   const { firstSeed, continues, without, shown, report } = search;
   const result = { programs: 0, seeds: new Map<string, number[]>(), conflicts: new Map<string, number[]>() };
@@ -34,8 +34,8 @@ export async function searchPairs(options: TestbedOptions, search: Search): Prom
     for (const [at, outcome] of (await testbed.round(restOfRound(), away)).entries()) {
       const { difference, run, pair } = outcome;
       const lease = pair.transactions.some(({ withoutLease }) => withoutLease === true) ? 'without' : 'with';
-      for (const { result: error } of run.history.flat().filter(isConflict))
-        add(result.conflicts, `${error} ${lease} the lease`, first + at);
+      for (const { error } of run.history.flat().filter(isConflict))
+        add(result.conflicts, `"${error}" ${lease} the lease`, first + at);
       if (difference !== undefined && add(result.seeds, difference.kind, first + at) <= shown)
         report([`seed ${first + at}: ${difference.kind}`, ...describeOutcome(outcome)].join('\n  '));
     }
