@@ -53,6 +53,7 @@ const FILES: readonly string[] = [
   'temporary/dependencies.sql',
   'ddl/extensions.sql',
   'ddl/call-stack.sql',
+  'ddl/outdated-snapshot.sql',
   'ddl/stored-names.sql',
   'ddl/ddl.sql',
   'ddl/imported-tables.sql',

@@ -1,6 +1,7 @@
 -- Reads the system catalogs as PostgreSQL itself sees them. Above READ COMMITTED, a query uses the transaction's
 -- snapshot, whereas PostgreSQL's own lookups see every committed change. The snapshot lacks newer rows. It also shows
--- two versions of a row that first another transaction and then this one has updated.
+-- two versions of a row that first another transaction and then this one has updated. If both are in one HOT chain, an
+-- index scan returns only the older one.
 --
 -- SQL cannot ask for a new snapshot, but the action of a foreign key takes one, and a STABLE function uses the snapshot
 -- of the query that calls it. The query therefore runs in a STABLE trigger of a table to which a DELETE cascades.
@@ -61,3 +62,8 @@ $function$;
 -- @define keeps_snapshot
 -- Whether all queries of the transaction use one snapshot.
 (current_setting('transaction_isolation') IN ('repeatable read', 'serializable'))
+
+-- @define newest_version(row)
+-- Ends a query for one catalog row. If the snapshot shows two versions of it, this transaction wrote the newer one. A
+-- plain LIMIT 1 is enough for a column that never changes.
+ORDER BY {{is_own_row({{row}})}} DESC LIMIT 1

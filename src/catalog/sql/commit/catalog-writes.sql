@@ -98,7 +98,7 @@ BEGIN
           -- Raise no error after DROP EVENT TRIGGER or CLUSTER, which legitimately drop objects without firing an event
           -- trigger.
           WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
-            OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
+            OR (SELECT bool_or(i.indisclustered) FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
       FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
     ) AND NOT {{has_discarded}}
       AND EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND {{IS_UNKNOWN_CODE}})
@@ -203,7 +203,8 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_catalog_writes() TO PUBLIC;
 -- @define locked_catalogs
 -- The catalogs and catalog indexes that the transaction has locked for writing.
 SELECT l.relation, k.catalog FROM pg_locks l,
-  LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
+  LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation LIMIT 1), l.relation))
+    k (catalog)
 WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384
   AND k.catalog = ANY ({{SCHEMA_CATALOGS}})
 

@@ -21,7 +21,7 @@ BEGIN
     WITH RECURSIVE types (oid, locked) AS (
       SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
       WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND c.reltype <> 0
-        AND l.database = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database())
+        AND l.database = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database() LIMIT 1)
       UNION
       SELECT coalesce(c.reltype, d.objid), t.locked
       FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid

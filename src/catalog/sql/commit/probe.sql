@@ -72,6 +72,9 @@ BEGIN
     IF multimaster.has_pending_triggers() THEN RETURN NULL; END IF;
     held := multimaster.held_mark(false);
   END IF;
+  IF pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'repeatable read' THEN
+    IF pg_catalog.cardinality(multimaster.invisible_sequences()) OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
+  END IF;
   IF looks_after_sequences AND coalesce(pg_catalog.cardinality(used), 1) OPERATOR(pg_catalog.>) 0 THEN
     IF used IS NULL THEN
       used := ARRAY(

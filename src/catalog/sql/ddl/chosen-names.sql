@@ -21,7 +21,7 @@ BEGIN
     -- OFFSET 0 and the scalar subqueries force index lookups. The planner expects hundreds of rows from
     -- pg_event_trigger_ddl_commands(), and would otherwise scan whole catalogs.
     WITH named AS (
-      SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
+      SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid LIMIT 1), c.objid) AS oid
       FROM pg_event_trigger_ddl_commands() c
       WHERE c.classid = 'pg_class'::regclass AND c.schema_name <> 'pg_temp'
     ), touched AS (
@@ -29,7 +29,8 @@ BEGIN
         SELECT n.oid FROM named n
         UNION SELECT t.relid FROM named n, pg_partition_tree(coalesce(only_partition, n.oid)) t
       ) t, LATERAL (
-        SELECT (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace), c.relname FROM pg_class c
+        SELECT (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace LIMIT 1), c.relname
+        FROM pg_class c
         WHERE c.oid = t.oid AND c.relkind IN ('r', 'p', 'f', 'm') OFFSET 0
       ) r
     )

@@ -112,7 +112,10 @@ BEGIN
   WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't'
     AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema())
     AND c.oid = ANY ({{relations_locked_here}})
-    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary OFFSET 0) AND {{is_own_row(c)}};
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary OFFSET 0)
+    -- Only the creation of a table writes this system column's row. An old snapshot can hide an existing table's key.
+    AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = -1 AND {{is_own_row(a)}} OFFSET 0)
+    AND {{is_own_row(c)}};
 END
 $function$;
 

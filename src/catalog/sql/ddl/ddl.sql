@@ -233,14 +233,14 @@ BEGIN
     SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop())
     FROM pg_class c
     WHERE c.oid = CASE catalog
-      WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
-      WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
+      WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object LIMIT 1)
+      WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object LIMIT 1)
       WHEN 'pg_proc'::regclass
         THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
-      WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object)
-      WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
-      WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
-    END
+      WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object LIMIT 1)
+      WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object LIMIT 1)
+      WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object LIMIT 1)
+    END LIMIT 1
   ), false);
 END
 $function$;
@@ -259,6 +259,9 @@ BEGIN
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
   IF state = 'e' THEN RETURN; END IF;
+  {{refuse_outdated_snapshot(ARRAY(
+    SELECT c.objid FROM pg_event_trigger_ddl_commands() c
+    WHERE (c.classid = 'pg_class'::regclass OR tg_tag = 'ALTER DOMAIN') AND c.schema_name <> 'pg_temp'))}}
   GET DIAGNOSTICS called = PG_CONTEXT;
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
   IF state IN ('a', '') THEN
@@ -358,9 +361,10 @@ BEGIN
   ELSIF tg_tag = 'ALTER TYPE' THEN
     PERFORM multimaster.check_stored_defaults(typed.objid) FROM pg_event_trigger_ddl_commands() c, LATERAL (
       SELECT d.objid FROM pg_depend d
-      WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = (SELECT t.reltype FROM pg_class t WHERE t.oid = c.objid)
+      WHERE d.refclassid = 'pg_type'::regclass
+        AND d.refobjid = (SELECT t.reltype FROM pg_class t WHERE t.oid = c.objid LIMIT 1)
         AND d.classid = 'pg_class'::regclass AND d.objsubid = 0
-        AND d.refobjid = (SELECT r.reloftype FROM pg_class r WHERE r.oid = d.objid) OFFSET 0
+        AND d.refobjid = (SELECT r.reloftype FROM pg_class r WHERE r.oid = d.objid {{newest_version(r)}}) OFFSET 0
     ) typed
     WHERE c.object_type = 'composite type';
   ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
@@ -493,7 +497,7 @@ BEGIN
       WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't'
         AND r.relnamespace <> pg_my_temp_schema()
         -- An upgrade must not alter the proxy's own tables: prepared transactions may hold locks on them.
-        AND r.relnamespace <> 'multimaster'::regnamespace
+        AND r.relnamespace <> 'multimaster'::regnamespace LIMIT 1
     ) AS relkind
     FROM (
       SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass
@@ -547,10 +551,15 @@ BEGIN
       -- Dropping a type or a function can cascade to a table's primary key. pg_event_trigger_ddl_commands() does not
       -- report the table in that case, so its replica identity is fixed here.
       relation := to_regclass(format('%I.%I', dropped.address_names[1], dropped.address_names[2]));
-      IF relation IS NOT NULL THEN PERFORM multimaster.fix_identity(relation); END IF;
+      CONTINUE WHEN relation IS NULL;
+      {{refuse_outdated_snapshot(ARRAY[relation::oid])}}
+      PERFORM multimaster.fix_identity(relation);
     END IF;
   END LOOP;
   IF tg_tag = 'DROP INDEX' THEN
+    {{refuse_outdated_snapshot(ARRAY(
+      SELECT l.relation FROM pg_locks l
+      WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = 'AccessExclusiveLock'))}}
     -- The index may have been a table's replica identity. The event does not name the table, so search the locked
     -- tables for those whose replica identity index is missing.
     PERFORM multimaster.fix_identity(c.oid) FROM {{relations_of({{relations_locked_here}})}}

@@ -17,7 +17,7 @@ BEGIN
     RAISE EXCEPTION 'tablespace "%" does not exist', source USING ERRCODE = 'undefined_object';
   END IF;
   -- Relations in the database's default tablespace have reltablespace = 0.
-  place := nullif(place, (SELECT d.dattablespace FROM pg_database d WHERE d.datname = current_database()));
+  place := nullif(place, (SELECT d.dattablespace FROM pg_database d WHERE d.datname = current_database() LIMIT 1));
   moved := ARRAY(
     SELECT c.oid::regclass FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE c.reltablespace = coalesce(place, 0) AND c.relkind::text = ANY (kinds) AND NOT c.relisshared

@@ -51,7 +51,7 @@ BEGIN
   IF called ~ (chr(10) || '[^ ]+ function ') OR multimaster.is_restricted() THEN
     RAISE EXCEPTION 'permission denied for function refresh_concurrently' USING ERRCODE = 'insufficient_privilege';
   END IF;
-  SELECT * INTO found_view FROM pg_class WHERE oid = view;
+  found_view := multimaster.current_class(view);
   IF found_view.relkind <> 'm' THEN
     RAISE EXCEPTION '"%" is not a materialized view', found_view.relname USING ERRCODE = 'feature_not_supported';
   ELSIF NOT pg_has_role(caller, found_view.relowner, 'USAGE') THEN

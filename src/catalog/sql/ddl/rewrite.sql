@@ -9,7 +9,7 @@
 CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH called AS (
-    SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid)
+    SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid LIMIT 1)
       ELSE m[2]::oid END AS oid
     FROM regexp_matches(expression, ':(funcid|opfuncid|aggfnoid|winfnoid|opno) (\d+)', 'g') m
     UNION ALL
@@ -59,6 +59,8 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_
 DECLARE
   found_any boolean;
 BEGIN
+  -- ALTER TABLE also changes the rows that are newer than the snapshot.
+  IF {{keeps_snapshot}} THEN RETURN pg_relation_size(relation) > 0; END IF;
   -- Query the table in a subtransaction that is rolled back, to release the query's locks.
   {{begin_rolled_back}}
     IF multimaster.role_to_read(relation) IS NULL THEN
@@ -237,8 +239,9 @@ BEGIN
   IF reason & 1 <> 0 AND persistence = 'u'
     -- A rewrite for a change of type also copies the stored defaults (attmissingval) of new columns into the rows.
     OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
-    OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable({{running_text}})
-    OR reason & 4 <> 0 AND multimaster.may_read_moments({{running_text}})
+    OR reason & 4 <> 0 AND multimaster.ask_latest(format(
+      'SELECT NOT multimaster.text_is_predictable(%L) OR multimaster.may_read_moments(%1$L)', {{running_text}}
+    ))::boolean
   THEN
     PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
       ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));

@@ -69,8 +69,9 @@ DECLARE
   columns text;
   source record;
 BEGIN
-  SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
-  WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+  columns := multimaster.ask_latest(format($query$
+    SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') FROM pg_attribute a
+    WHERE a.attrelid = %L AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''$query$, relation::oid));
   -- The message below tells replay which relation the rows after it belong to. No user code may run between the two,
   -- because it could redirect the rows to another relation. So if reading the relation can run user code, the rows are
   -- first copied to a scratch table, as the relation's owner.
@@ -83,7 +84,7 @@ BEGIN
     IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
   END IF;
   PERFORM pg_logical_emit_message(true, 'pgmm:rows', multimaster.to_utf8(json_build_array(n.nspname, c.relname)::text))
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation LIMIT 1;
   PERFORM multimaster.execute_quietly(
     format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));

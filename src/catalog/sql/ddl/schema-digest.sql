@@ -93,8 +93,8 @@ CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind tex
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off
 {{plan_once}} AS $function$
 DECLARE
-  -- Above READ COMMITTED, the snapshot may miss columns or constraints that other transactions have added since.
-  sees_all boolean := current_setting('transaction_isolation') = 'read committed';
+  -- In this case ask_latest() may miss columns or constraints that other transactions have added since the snapshot.
+  sees_all boolean := NOT ({{keeps_snapshot}} AND current_setting('transaction_read_only') = 'on');
   locked oid[];
   redefined oid[];
   classes oid[];
@@ -148,10 +148,11 @@ BEGIN
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
     WHERE t.oid = ANY (types) AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined
     UNION ALL
-    SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n WHERE n.oid = ANY (schemas)
+    SELECT 'schema', n.oid::regnamespace::text, n.tableoid, n.oid, n.oid FROM pg_namespace n
+    WHERE n.oid = ANY (schemas)
     OFFSET 0
   ) o (kind, name, catalog, object, schema)
-  WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
+  WHERE o.object >= 16384 AND o.schema::regnamespace::text !~ '^("?pg_|multimaster$)'
     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
       OFFSET 0);
 END
@@ -170,9 +171,11 @@ BEGIN
   -- Send no digests after a change of an extension. Each node runs its own copy of the script, whose version may
   -- differ.
   IF {{changedRows('pg_extension'::regclass)}} > 0 OR NOT multimaster.is_active() THEN RETURN; END IF;
-  SELECT json_agg(json_build_array(o.kind, o.name, md5(multimaster.describe_object(o.kind, o.name)))) INTO objects
-  FROM multimaster.changed_objects() o;
+  SELECT json_agg(json_build_array(o.kind, o.name)) INTO objects FROM multimaster.changed_objects() o;
   IF objects IS NULL THEN RETURN; END IF;
+  objects := multimaster.ask_latest(format($query$
+    SELECT json_agg(json_build_array(o ->> 0, o ->> 1, md5(multimaster.describe_object(o ->> 0, o ->> 1))))
+    FROM json_array_elements(%L) o$query$, objects));
   {{mark_message}};
   PERFORM pg_logical_emit_message(true, '{{DIGEST_PREFIX}}',
     multimaster.to_utf8(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text));

@@ -21,6 +21,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra
         OFFSET 0) x
       WHERE d.object_type IN ('table', 'foreign table') ORDER BY command DESC OFFSET 0
     ) p WHERE {{is_own_row(p)}} ORDER BY p.command DESC LIMIT 1)
+  {{newest_version(c)}}
 $function$;
 
 -- Returns the definitions that this transaction has stored for an object, except for column and domain defaults.

@@ -24,14 +24,31 @@ BEGIN
 END
 $function$;
 
+-- Returns the relations in a schema, or the tables that store a type or a relation's row type.
+CREATE OR REPLACE FUNCTION multimaster.relations_naming(catalog oid, object oid) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+BEGIN
+  CASE catalog
+    WHEN 'pg_namespace'::regclass THEN RETURN ARRAY(
+      SELECT d.objid FROM pg_depend d WHERE d.refclassid = catalog AND d.refobjid = object
+        AND d.classid::bigint = 'pg_class'::regclass::bigint);
+    WHEN 'pg_type'::regclass THEN RETURN multimaster.tables_storing(object);
+    WHEN 'pg_class'::regclass THEN
+      RETURN multimaster.tables_storing((SELECT c.reltype FROM pg_class c WHERE c.oid = object));
+    ELSE RETURN '{}';
+  END CASE;
+END
+$function$;
+
 -- Locks the replicated tables among `relations`. A writer may use them in any order, and must not get a deadlock error
 -- from locks that one server would not take. So this function waits without limit only while it holds none of them. If
 -- it cannot get the others within half of deadlock_timeout, it releases all, and begins with the table that was in use.
 CREATE OR REPLACE FUNCTION multimaster.exclude_writers(relations oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
-  tables regclass[] := ARRAY(
-    SELECT c.oid FROM {{relations_of(relations)}} WHERE c.relkind = 'r' AND c.relpersistence = 'p' ORDER BY 1);
+  tables regclass[] := multimaster.ask_latest(format($query$SELECT ARRAY(
+    SELECT c.oid FROM {{relations_of(%L::oid[])}} WHERE c.relkind = 'r' AND c.relpersistence = 'p' ORDER BY 1)
+  $query$, relations));
   client_timeout text := current_setting('lock_timeout');
   relation regclass := tables[1];
   deadline timestamptz;
@@ -68,15 +85,8 @@ DECLARE
   called text;
 BEGIN
   FOR altered IN SELECT DISTINCT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c LOOP
-    CASE altered.classid
-      WHEN 'pg_namespace'::regclass THEN relations := ARRAY(
-        SELECT d.objid FROM pg_depend d WHERE d.refclassid = altered.classid AND d.refobjid = altered.objid
-          AND d.classid::bigint = 'pg_class'::regclass::bigint);
-      WHEN 'pg_type'::regclass THEN relations := multimaster.tables_storing(altered.objid);
-      WHEN 'pg_class'::regclass THEN
-        relations := multimaster.tables_storing((SELECT c.reltype FROM pg_class c WHERE c.oid = altered.objid));
-      ELSE CONTINUE;
-    END CASE;
+    relations :=
+      multimaster.ask_latest(format('SELECT multimaster.relations_naming(%L, %L)', altered.classid, altered.objid));
     CONTINUE WHEN relations = '{}';
     GET DIAGNOSTICS called = PG_CONTEXT;
     -- The call stack lacks the text of an SQL function, and of an extension's script.

@@ -131,7 +131,7 @@ BEGIN
       UNION SELECT tableoid, ctid FROM pg_depend WHERE {{is_moved(classid, objid)}}
       UNION SELECT tableoid, ctid FROM pg_depend WHERE {{is_moved(refclassid, refobjid)}}
       UNION SELECT tableoid, ctid FROM pg_shdepend WHERE {{is_moved(classid, objid)}}
-        AND dbid = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database())
+        AND dbid = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database() LIMIT 1)
     ) r GROUP BY 1
   LOOP
     -- Planning an UPDATE locks the catalog's indexes, and those locks are how commit/catalog-writes.sql recognizes a

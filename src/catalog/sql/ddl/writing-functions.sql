@@ -13,7 +13,7 @@ BEGIN
   IF tg_tag NOT IN ('ALTER TABLE', 'CREATE INDEX', 'ALTER DOMAIN') THEN RETURN; END IF;
   FOR made IN
     SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i
-      WHERE c.classid = 'pg_class'::regclass AND i.indexrelid = c.objid), c.objid) AS oid
+      WHERE c.classid = 'pg_class'::regclass AND i.indexrelid = c.objid LIMIT 1), c.objid) AS oid
     FROM pg_event_trigger_ddl_commands() c
     WHERE c.classid IN ('pg_class'::regclass, 'pg_type'::regclass) AND c.schema_name <> 'pg_temp' AND NOT c.in_extension
   LOOP
@@ -66,7 +66,7 @@ pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.
   SELECT pg_catalog.min((
     SELECT p.oid::pg_catalog.regprocedure::pg_catalog.text FROM pg_catalog.pg_proc p
     WHERE p.oid = r.oid AND p.oid >= 16384 AND p.provolatile = 'v' AND p.probin IS NULL
-      AND {{function_body}} ~* '{{write_pattern}}'
+      AND {{function_body}} ~* '{{write_pattern}}' LIMIT 1
   )) FROM reached r)
 
 -- @export checks_of(table)

@@ -36,7 +36,7 @@ DECLARE
   is_needed boolean := false;
 BEGIN
   PERFORM multimaster.fix_exact(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
-    AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
+    AND (SELECT bool_or(c.relkind = 'r' AND c.relpersistence = 'p') FROM pg_class c WHERE c.oid = i.inhrelid);
   -- Most tables have only built-in types. This cheap test saves them the planning of the query below.
   IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
     is_needed := {{has_inexact_column(relation)}};

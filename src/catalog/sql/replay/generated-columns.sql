@@ -81,7 +81,7 @@ DECLARE
   firing "char" := (SELECT t.tgenabled FROM pg_trigger t WHERE t.tgrelid = relation AND {{adds_checksums}} LIMIT 1);
 BEGIN
   PERFORM multimaster.fix_generated(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
-    AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
+    AND (SELECT bool_or(c.relkind = 'r' AND c.relpersistence = 'p') FROM pg_class c WHERE c.oid = i.inhrelid);
   IF NOT multimaster.has_doubtful_column(relation) THEN
     {{drop_triggers({{adds_checksums}})}}
     RETURN;
@@ -121,7 +121,8 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_checksums() TO PUBLIC;
 -- declared IMMUTABLE.
 EXISTS (
   SELECT FROM pg_catalog.regexp_matches({{tree}}::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
-  WHERE (SELECT p.oid >= 16384 AND p.probin IS NULL FROM pg_catalog.pg_proc p WHERE p.oid = m[1]::pg_catalog.oid))
+  WHERE (SELECT pg_catalog.bool_or(p.oid >= 16384 AND p.probin IS NULL) FROM pg_catalog.pg_proc p
+    WHERE p.oid = m[1]::pg_catalog.oid))
 
 -- @define checksum_settings
 -- SET clauses that give a value the same text, and thus the same checksum, in every session.

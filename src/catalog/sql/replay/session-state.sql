@@ -9,6 +9,14 @@
 
 -- @install
 
+-- Returns the row of the query session_dependence for the given tables.
+CREATE OR REPLACE FUNCTION multimaster.dependence_of(tables oid[]) RETURNS json
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT to_json(d) FROM ({{session_dependence(e.relation = ANY (tables))}}) d);
+END
+$function$;
+
 -- Sends the session's settings, search path and role in a logical message. The other nodes use them to replay the rows
 -- written before the message.
 --
@@ -38,7 +46,9 @@ BEGIN
     ) THEN RETURN NULL; END IF;
     tables := {{relations_in_use}};
     tables := tables || ARRAY(SELECT pg_partition_ancestors(t)::oid FROM unnest(tables) t) || 0::oid;
-    SELECT d.names, d.of_user INTO names, of_user FROM ({{session_dependence(e.relation = ANY (tables))}}) d;
+    SELECT d.names, d.of_user INTO names, of_user
+    FROM json_to_record(multimaster.ask_latest(format('SELECT multimaster.dependence_of(%L)', tables))::json)
+      d (names text[], of_user boolean);
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
   PERFORM pg_logical_emit_message(true, 'pgmm:session', multimaster.to_utf8(json_build_object(

@@ -247,6 +247,18 @@ BEGIN
       'a DO block or another statement'
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';
   END IF;
+  -- The functions below would omit or misname a role that was created or renamed after the snapshot.
+  IF {{keeps_snapshot}} AND EXISTS (
+    SELECT FROM (
+      SELECT unnest(ARRAY[m.roleid, m.member, m.grantor]) FROM pg_auth_members m WHERE {{is_own_row(m)}}
+      UNION SELECT s.setrole FROM pg_db_role_setting s WHERE {{is_own_row(s)}}
+      UNION SELECT (aclexplode(d.datacl)).grantee FROM pg_database d WHERE {{is_own_row(d)}}
+    ) r (oid)
+    WHERE r.oid <> 0 AND ARRAY(SELECT a.rolname FROM pg_authid a WHERE a.oid = r.oid) <> ARRAY[pg_get_userbyid(r.oid)]
+  ) THEN
+    RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent change of a role',
+      HINT = 'The transaction might succeed if retried.';
+  END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known),
     multimaster.tell_comments(known);
   PERFORM multimaster.tell_event_triggers(known), multimaster.explain_writes(NULL, '{pg_authid, pg_auth_members,

@@ -176,7 +176,7 @@ DECLARE
   results refcursor := 'pgmm results';
   index oid;
   has_run boolean := false;
-  is_superuser boolean := (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = owner);
+  is_superuser boolean := {{is_superuser(owner)}};
   nothing text;
 BEGIN
   IF NOT is_superuser THEN index := multimaster.run_as_index(owner, slot); END IF;

@@ -27,7 +27,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   owner oid := (multimaster.current_class(relation)).relowner;
 BEGIN
-  IF (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = owner) THEN RETURN NULL; END IF;
+  IF {{is_superuser(owner)}} THEN RETURN NULL; END IF;
   RETURN pg_get_userbyid(owner);
 END
 $function$;

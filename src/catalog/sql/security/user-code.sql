@@ -21,7 +21,7 @@ CREATE OR REPLACE FUNCTION multimaster.true_owner(owner oid) RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF owner <> 'pg_database_owner'::regrole THEN RETURN owner; END IF;
-  RETURN (SELECT d.datdba FROM pg_database d WHERE d.datname = current_database());
+  RETURN (SELECT d.datdba FROM pg_database d WHERE d.datname = current_database() {{newest_version(d)}});
 END
 $function$;
 
@@ -45,8 +45,8 @@ BEGIN
     OR EXISTS (
       SELECT FROM regexp_matches(tree, ':(?:op)?funcid ([0-9]+)', 'g') m
       WHERE coalesce((
-        SELECT p.provolatile <> 'i' OR NOT has_function_privilege('public', p.oid, 'EXECUTE')
-          OR p.oid >= 16384 AND (l.lanname NOT IN ('c', 'internal') OR NOT r.rolsuper)
+        SELECT bool_or(p.provolatile <> 'i' OR NOT has_function_privilege('public', p.oid, 'EXECUTE')
+          OR p.oid >= 16384 AND (l.lanname NOT IN ('c', 'internal') OR NOT r.rolsuper))
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_authid r ON r.oid = p.proowner
         WHERE p.oid = m[1]::oid), true))
     OR EXISTS (
@@ -165,9 +165,9 @@ BEGIN
       SELECT CASE c.object_type WHEN 'type' THEN 'multimaster.type_names' ELSE 'multimaster.schema_names' END
       FROM pg_event_trigger_ddl_commands() c
       WHERE NOT multimaster.is_superuser(multimaster.true_owner(CASE c.object_type
-        WHEN 'schema' THEN (SELECT n.nspowner FROM pg_namespace n WHERE n.oid = c.objid)
-        WHEN 'extension' THEN (SELECT e.extowner FROM pg_extension e WHERE e.oid = c.objid)
-        WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
+        WHEN 'schema' THEN (SELECT n.nspowner FROM pg_namespace n WHERE n.oid = c.objid {{newest_version(n)}})
+        WHEN 'extension' THEN (SELECT e.extowner FROM pg_extension e WHERE e.oid = c.objid {{newest_version(e)}})
+        WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid {{newest_version(t)}}) END))
         -- Adding a label to an enum does not change its pg_type row, and needs no lock.
         AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
           SELECT FROM pg_type t WHERE t.oid = c.objid AND t.typtype = 'e' AND {{is_own_row(t)}}))
@@ -192,7 +192,7 @@ BEGIN
   LOOP
     CONTINUE WHEN (
       SELECT c.relkind NOT IN ('r', 'p') OR multimaster.is_superuser(c.relowner) FROM pg_class c
-      WHERE c.oid = relation);
+      WHERE c.oid = relation {{newest_version(c)}});
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
   END LOOP;
 END

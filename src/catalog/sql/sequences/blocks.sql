@@ -274,7 +274,7 @@ BEGIN
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved
     AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
   IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
-    WHERE c.oid = relation)
+    WHERE c.oid = relation LIMIT 1)
   THEN
     RETURN NULL;
   END IF;

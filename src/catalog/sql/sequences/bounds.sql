@@ -31,7 +31,9 @@ BEGIN
   END IF;
   SELECT * INTO run FROM multimaster.sequence_run k
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
-  IF run.first IS NULL OR NOT pg_has_role(caller, (SELECT c.relowner FROM pg_class c WHERE c.oid = relation), 'USAGE')
+  IF run.first IS NULL
+    OR NOT pg_has_role(caller,
+      (SELECT c.relowner FROM pg_class c WHERE c.oid = relation {{newest_version(c)}}), 'USAGE')
     OR EXISTS (SELECT FROM multimaster.sequence_block b
       WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used)
   THEN RETURN; END IF;

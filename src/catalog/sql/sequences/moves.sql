@@ -188,7 +188,7 @@ upper({{block}}) - now.next >= greatest({{min_margin}}, {{min_margin_values}} * 
 -- FROM and WHERE clauses for the locks `l` of other transactions on the sequence in the variable `sequence_oid`. They
 -- include the locks of prepared transactions, whose pid is null.
 pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
-  AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+  AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database() LIMIT 1)
 
 -- @define await_moves
 -- PL/pgSQL for an event trigger. It makes GRANT, REVOKE and DROP OWNED wait while the proxy moves a sequence to another

@@ -180,4 +180,4 @@ GRANT EXECUTE ON FUNCTION multimaster.take_subscription_everywhere(name) TO PUBL
 GRANT EXECUTE ON FUNCTION multimaster.is_enabled(oid, boolean) TO PUBLIC;
 
 -- @define is_in_this_database
-s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database() LIMIT 1)

@@ -316,7 +316,7 @@ BEGIN
       AND l.mode = 'RowExclusiveLock'))
       AND t.tgdeferrable AND NOT {{is_final_check}}
       AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
-        WHERE c.oid = t.tgrelid) = pg_my_temp_schema()));
+        WHERE c.oid = t.tgrelid LIMIT 1) = pg_my_temp_schema()));
 END
 $function$;
 
