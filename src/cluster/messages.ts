@@ -320,10 +320,10 @@ export interface Heartbeat {
 }
 
 /**
- * A number that increases with each release that fixes a privilege escalation (docs/security.md). It is used only to
- * warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
+ * A number that increases with each release that fixes a privilege escalation. docs/security.md lists what each level
+ * closes. It is used only to warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
  */
-export const SECURITY_LEVEL = 2;
+export const SECURITY_LEVEL = 3;
 
 /** Formats node IDs in sorted order, so that two sets can be compared as strings. */
 export const formatNodeIds = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

@@ -101,7 +101,7 @@ export function diagnoseVersions({ insecurePeers: ids = [] }: ClusterStatus): Fi
       'old-proxy',
       ids,
       `${subject(ids, 'runs', 'run')} an older proxy with known security gaps`,
-      `Upgrade pgmm on ${named(ids)}. Through an older proxy, any role can gain a superuser's privileges.`,
+      `Upgrade pgmm on ${named(ids)}. Through an older proxy, a role can gain privileges, up to a superuser's.`,
     ),
   ];
 }
