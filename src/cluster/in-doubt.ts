@@ -26,6 +26,7 @@ const REMOTE_STATES = {
   waiting: 'preparing',
   applying: 'preparing',
   failed: 'preparing',
+  displaced: 'decided',
   missing: 'decided',
   prepared: 'prepared',
   decided: 'decided',

@@ -240,7 +240,10 @@ export class LocalData implements ReplicaEvents {
   }
 
   blocked(gid: Gid, holder: Blocker, table: string | undefined): void {
-    this.#options.node().step({ type: 'blocked', gid, holder, table });
+    const { catchUp, node } = this.#options;
+    catchUp.onBlocked(gid, holder, table);
+    const isFetched = holder.type === 'transaction' && catchUp.hasFetched(holder.gid);
+    node().step({ type: 'blocked', gid, holder: isFetched ? { ...holder, isFetched } : holder, table });
   }
 
   replayed(rows: number, seconds: number): void {
@@ -261,6 +264,7 @@ export class LocalData implements ReplicaEvents {
 
   /** Reports a replay's progress to the transaction's origin, which then extends its timeout for this node's vote. */
   progress(gid: Gid): void {
+    this.#options.catchUp.onProgress(gid);
     const origin = parseGid(gid)?.node;
     const now = performance.now();
     if (origin === undefined || now - (this.#progressSent.get(gid) ?? 0) < PROGRESS_INTERVAL) return;

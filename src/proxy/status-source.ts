@@ -10,6 +10,7 @@ import type { ClusterStatus, Lag, NodeStatus, Readiness, StatusSource } from '..
 import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { CatchUpProgress } from '../cluster/catch-up/catch-up-progress.ts';
+import type { Stall } from '../cluster/catch-up/catch-up-stall.ts';
 import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { NO_LEADER } from '../commit/core/reports.ts';
@@ -97,6 +98,7 @@ export class NodeStatusSource implements StatusSource {
   readonly #parts: Parts;
   readonly #startedAt = new Date().toISOString();
   readonly #progress = new CatchUpProgress();
+  #stall: Stall | undefined;
   #reported = 0;
   #cause: { readonly reason: string; readonly headline: string } | undefined;
   /** The findings at the last sample. */
@@ -252,6 +254,7 @@ export class NodeStatusSource implements StatusSource {
       proxyConnections: { used: listener.sessions, limit: config.session.maxConnections },
       failure: logRefusal === undefined ? serverFailure : { code: logRefusal.code, message: logRefusal.reason },
       unreadyDatabases: [...replica.unready].map(([key, reason]) => ({ database: databases.nameOf(key), reason })),
+      catchUpStall: this.#stall,
       replayFailure: catchUp.replayFailure,
       isHistoryLost: catchUp.lostHistory !== undefined,
       historyFrom: this.#historyFrom,
@@ -317,7 +320,7 @@ export class NodeStatusSource implements StatusSource {
 
   /** Samples the progress of catch-up, and logs it periodically until this node has caught up. */
   #watchCatchUp(): void {
-    const { node, raft, catchUp, log } = this.#parts;
+    const { node, raft, catchUp, replica, log } = this.#parts;
     const now = performance.now();
     const { core } = node;
     const position = {
@@ -328,6 +331,7 @@ export class NodeStatusSource implements StatusSource {
     };
     const hasCaughtUp = this.#progress.sample({ ...position, bytes: catchUp.bytesRead });
     const { progress } = this.#progress;
+    this.#stall = catchUp.sampleStall(progress !== undefined && replica.isUp);
     if (hasCaughtUp) log.info({ committed: core.committed }, 'caught up with the cluster');
     if (progress === undefined || now - this.#reported < REPORT_EVERY) return;
     this.#reported = now;

@@ -614,6 +614,10 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
+    name: 'lets a later entry block an earlier one in catch-up',
+    edits: [[PARTICIPANT, 'holder.isFetched === true) this.#displace(other);', 'false) this.#displace(other);']],
+  },
+  {
     name: 'takes writes while its live slot is being made',
     edits: [
       [

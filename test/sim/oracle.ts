@@ -327,10 +327,24 @@ export class Oracle {
    * prepared after the commit because an announcement came late.
    */
   rolledBack(node: number, gid: Gid): void {
+    if (this.#isDisplaced(node, gid)) return;
     this.clientPrepared.rolledBack(node, gid);
     const done = this.#nodes()[node - 1].postgres.history.some((entry) => gidsIn(entry).includes(gid));
     if (this.commits.has(gid) && !done)
       throw new Violation('I1', `node ${node} rolls back ${gid}, which the log commits at ${this.commits.get(gid)}`);
+  }
+
+  isCommittedAnywhere(gid: Gid): boolean {
+    const index = this.commits.get(gid);
+    return index !== undefined && this.#nodes().some(({ postgres }) => postgres.has(index as LogIndex));
+  }
+
+  /** Whether catch-up may roll back a decided transaction: a donor has it, and the node lacks an earlier one. */
+  #isDisplaced(node: number, gid: Gid): boolean {
+    const { postgres, world } = this.#nodes()[node - 1];
+    if (!world.settings.hasIdenticalRows || !this.isCommittedAnywhere(gid)) return false;
+    world.count('displaced transactions');
+    return !this.hasAll(postgres, (this.commits.get(gid)! - 1) as LogIndex);
   }
 
   /** I4: a node votes yes only for a transaction that would survive a crash. */

@@ -316,7 +316,7 @@ export class PostgresModel {
   }
 
   /** Replays a peer's transaction as one command: changes its rows in order, and then prepares it. */
-  replay(backend: Backend, gid: Gid, writes: readonly Write[], reply: Reply<Tx>): void {
+  replay(backend: Backend, gid: Gid, writes: readonly Write[], reply: Reply<Tx>, extraLock?: string): void {
     this.begin(backend, 'replay', gid);
     const next = (position: number): void => {
       const write = writes.at(position);
@@ -330,7 +330,13 @@ export class PostgresModel {
         this.#loop.in(this.process, this.#rng.between(0.02, 0.3), () => next(position + 1));
       });
     };
-    next(0);
+    if (extraLock === undefined || backend.tx === undefined) return next(0);
+    this.locks.acquire(
+      backend.tx,
+      extraLock,
+      () => next(0),
+      (sqlstate) => reply({ ok: false, sqlstate }),
+    );
   }
 
   // ---- two-phase commit

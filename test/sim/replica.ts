@@ -12,6 +12,8 @@ import { damageInTransfer } from './transfers.ts';
 
 /** The number of fetches of client-prepared transactions that are slow in each run of a proxy. */
 const SLOW_FETCHES = 20;
+/** Later entries change no identical rows, because replays that all conflict may be slower than the clients. */
+const LAST_CONFLICTING_ENTRY = 300;
 
 interface CatchUp {
   readonly gid: Gid;
@@ -259,11 +261,11 @@ export class Replica {
     });
   }
 
-  #replay(backend: Backend, gid: Gid, decoded: readonly Write[], reply: Reply<Tx>): void {
+  #replay(backend: Backend, gid: Gid, decoded: readonly Write[], reply: Reply<Tx>, extraLock?: string): void {
     const { world, postgres } = this.#node;
     const writes = decoded.length > 0 && world.damagesTransfer() ? damageInTransfer(world.rng, gid, decoded) : decoded;
     if (writes === undefined) reply({ ok: false, sqlstate: 'XX001' });
-    else postgres.replay(backend, gid, writes, reply);
+    else postgres.replay(backend, gid, writes, reply, extraLock);
   }
 
   cancelApply(gid: Gid): void {
@@ -301,7 +303,11 @@ export class Replica {
         world.count('blocked replays seen');
         const isNamed = holder.kind === 'replay' || holder.state === 'prepared' || holder.isUnprepared;
         const who = isNamed
-          ? ({ type: 'transaction', gid: holder.gid! } as const)
+          ? ({
+              type: 'transaction',
+              gid: holder.gid!,
+              isFetched: world.oracle.isCommittedAnywhere(holder.gid!),
+            } as const)
           : ({ type: 'backend', pid: holder.pid, precedence: this.#node.clients.precedence(holder.pid) } as const);
         world.loop.in(process, 0.5, () => {
           this.#node.feed({ type: 'blocked', gid, holder: who });
@@ -564,9 +570,11 @@ export class Replica {
     const { world, postgres } = this.#node;
     const backend = this.#connect();
     one.backend = backend;
+    const isConflicting = world.settings.hasIdenticalRows && one.index <= LAST_CONFLICTING_ENTRY;
+    const extraLock = isConflicting ? `identical row ${one.index % 2}` : undefined;
     this.call(
       backend,
-      (reply) => this.#replay(backend, one.gid, writes, reply),
+      (reply) => this.#replay(backend, one.gid, writes, reply, extraLock),
       (result) => {
         postgres.close(backend);
         one.backend = undefined;

@@ -46,14 +46,17 @@ export interface SimSettings {
   readonly groups: GroupLimits;
   /** The possible numbers of committers. A proxy picks one at each start. */
   readonly lanes: readonly number[];
+  /** Whether replays of catch-up conflict although their transactions did not, as in a table without a key. */
+  readonly hasIdenticalRows: boolean;
 }
 
-export function drawSettings(rng: Rng): SimSettings {
+export function drawSettings(rng: Rng, seed: number): SimSettings {
   const nodes = rng.pick([1, 2, 3, 3, 3, 3, 3, 3, 4, 5]);
   const majority = Math.floor(nodes / 2) + 1;
   const beatInterval = rng.pick([20, 40, 60]);
   return {
     nodes,
+    hasIdenticalRows: seed % 8 === 4,
     begins: rng.chance(0.3),
     clientsPerNode: rng.pick([1, 2, 3, 6]),
     thinkTime: rng.pick([5, 20, 60]),

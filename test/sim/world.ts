@@ -54,7 +54,7 @@ export class World {
   constructor(seed: number, verbose = false) {
     this.seed = seed;
     this.rng = new Rng(seed);
-    this.settings = drawSettings(this.rng);
+    this.settings = drawSettings(this.rng, seed);
     this.trace = new Trace(verbose);
     this.oracle = new Oracle(() => this.nodes);
     this.nodeIds = Array.from({ length: this.settings.nodes }, (_, i) => nodeId(i + 1));

@@ -32,6 +32,7 @@ export const SEVERITIES = {
   'proxy-connections': 'warning',
   'postgres-connections': 'warning',
   'copy-blocked': 'warning',
+  'catch-up-stalled': 'warning',
   'peer-refuses': 'warning',
   'peer-rolled-back': 'warning',
   'peer-problem': 'warning',

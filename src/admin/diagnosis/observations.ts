@@ -1,3 +1,4 @@
+import type { Stall } from '../../cluster/catch-up/catch-up-stall.ts';
 import type { HandshakeFailure } from '../../cluster/links/handshake.ts';
 import type { ReportedProblem } from '../../cluster/messages.ts';
 
@@ -66,6 +67,8 @@ export interface Observations {
   readonly unreadyDatabases?: readonly { readonly database: string; readonly reason: string }[] | undefined;
   /** The error with which catch-up repeatedly fails to replay a log entry. */
   readonly replayFailure?: (Failure & { readonly index: number }) | undefined;
+  /** Set while catch-up makes no progress. */
+  readonly catchUpStall?: Stall | undefined;
   /** Whether donors have discarded history that this node needs. */
   readonly isHistoryLost?: boolean | undefined;
   /** The log index after which this node has history. */

@@ -2,6 +2,7 @@
 import { COPY_REQUESTED } from '../../runtime/command-text.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { ClusterStatus } from '../status.ts';
+import { diagnoseStall } from './catch-up.ts';
 import { runHere } from './facts.ts';
 import { command, finding, type Finding, type SuggestedCommand } from './finding.ts';
 import { fresh, STALE_AFTER, type Failure } from './observations.ts';
@@ -100,7 +101,7 @@ export function diagnoseReturn(status: ClusterStatus): Finding[] {
       ),
     ];
   const replay = observed?.replayFailure;
-  if (replay === undefined) return [];
+  if (replay === undefined) return diagnoseStall(status);
   const needsCopy = !NOT_ABOUT_DATA.test(replay.code);
   return [
     finding(

@@ -1,5 +1,6 @@
 import { isChecksumFailure } from '../../commit/checksum.ts';
 import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
+import type { Holder } from '../../commit/core/participant.ts';
 import type { ErrorReport } from '../../commit/core/types.ts';
 import type { RecordSource } from '../../replication/apply/pieces.ts';
 import { CHECK_VIOLATION } from '../../replication/apply/waived-checks.ts';
@@ -8,8 +9,9 @@ import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpProblems, type LostHistory } from './catch-up-problems.ts';
+import { StallTimer, type Stall, type StallCause } from './catch-up-stall.ts';
 
-/** Stores fetched transactions until they are replayed; see replication/decode/spool.ts. */
+/** Stores fetched transactions until they are committed; see replication/decode/spool.ts. */
 interface CatchUpSpool {
   begin(key: Gid): void;
   append(key: Gid, bytes: Buffer): boolean;
@@ -72,6 +74,8 @@ interface Wanted {
   mustBeNext?: true;
   /** The number of failed replays, and the last error. */
   failed?: { readonly times: number; readonly error: ErrorReport };
+  /** The lock for which the replay was last found waiting, and the monotonic time of that check. */
+  blocked?: { readonly at: number; readonly cause: StallCause };
 }
 
 /** The read position in one database's history. */
@@ -87,7 +91,7 @@ interface Cursor {
 
 /** The approximate size of one reply of a donor, in bytes. */
 const ANSWER_SIZE = 1024 * 1024;
-/** Reading pauses when more than this many fetched transactions wait to be replayed. */
+/** Reading pauses when more than this many fetched transactions wait to be committed. */
 const READ_AHEAD = 1000;
 /** Milliseconds between checks whether a postponed replay can start. */
 const IN_ORDER_DELAY = 3;
@@ -95,6 +99,9 @@ const IN_ORDER_DELAY = 3;
 const RETRY_DELAY = 500;
 /** If a history has not been read for this many milliseconds, the next read restarts at this node's committed index. */
 const STALE_AFTER = 10_000;
+
+/** Milliseconds for which a replay counts as blocked after a report. Reports are repeated several times a second. */
+const STILL_BLOCKED = 5000;
 
 /** The number of failed replays of one transaction from which the status reports them. */
 const REPORTED_FAILURES = 5;
@@ -106,6 +113,9 @@ const IO_ERROR = '58030';
  * Applies the transactions that the cluster committed without this node. It reads a donor's history, and replays each
  * transaction when the core requests it, which is as soon as the transaction's dependencies are committed. Independent
  * transactions are therefore replayed in parallel, while the commits still run in log order.
+ *
+ * The core requests a transaction again if it had to roll it back for an earlier one (commit/core/participant.ts), so
+ * the changes are kept until the commit.
  */
 export class CatchUp {
   readonly #options: CatchUpOptions;
@@ -117,6 +127,8 @@ export class CatchUp {
   readonly #damaged = new Set<string>();
   readonly #running = new Set<string>();
   #postponed: NodeJS.Timeout | undefined;
+  #sweep: NodeJS.Timeout | undefined;
+  readonly #stallTimer = new StallTimer();
   #stopped = false;
   #bytesRead = 0;
   readonly #problems: CatchUpProblems;
@@ -142,6 +154,47 @@ export class CatchUp {
       if (failed !== undefined && failed.times >= REPORTED_FAILURES)
         return { index, code: failed.error.sqlstate, message: failed.error.message };
     return undefined;
+  }
+
+  /**
+   * Returns the stall, if catch-up makes no progress. Call it periodically. `isReturning` is true while this node is
+   * behind the log and not a member; a member is behind only while it lacks a transaction.
+   */
+  sampleStall(isReturning: boolean): Stall | undefined {
+    const committed = this.#options.committed();
+    const ageMs = this.#stallTimer.sample(performance.now(), committed, isReturning || this.#wanted.size > 0);
+    return ageMs === undefined ? undefined : { index: this.#next, ageMs, cause: this.#stallCause() };
+  }
+
+  /** The first log entry that is not committed here. */
+  get #next(): LogIndex {
+    return (this.#options.committed() + 1) as LogIndex;
+  }
+
+  #stallCause(): StallCause {
+    const { problem } = this;
+    const wanted = this.#wanted.get(this.#next);
+    if (wanted === undefined) return problem === undefined ? { type: 'unknown' } : { type: 'donor', problem };
+    if (!this.#available.has(this.#next)) return { type: 'donor', problem };
+    const { blocked } = wanted;
+    return blocked !== undefined && performance.now() - blocked.at < STILL_BLOCKED ? blocked.cause : { type: 'replay' };
+  }
+
+  /** Called repeatedly while any replay waits for a lock. */
+  onBlocked(gid: Gid, holder: Holder, table: string | undefined): void {
+    const wanted = this.#wanted.get(this.#next);
+    if (wanted?.gid === gid) wanted.blocked = { at: performance.now(), cause: { type: 'lock', holder, table } };
+  }
+
+  /** Called repeatedly while any long replay makes progress. */
+  onProgress(gid: Gid): void {
+    if (this.#applying.get(gid) === this.#next && this.#stallCause().type === 'replay') this.#stallTimer.progressed();
+  }
+
+  /** Whether a donor has sent all changes of this transaction. */
+  hasFetched(gid: Gid): boolean {
+    for (const available of this.#available.values()) if (available.gid === gid) return true;
+    return false;
   }
 
   /** Bytes of changes read from donors since the program started. */
@@ -186,7 +239,7 @@ export class CatchUp {
     if (error !== undefined) wanted.failed = { times: (wanted.failed?.times ?? 0) + 1, error };
     if (error === undefined) {
       this.#wanted.delete(index);
-      this.#release(index);
+      this.#sweepLater();
       this.#options.caughtUp(gid, index, wanted.database);
     } else if (isChecksumFailure(error) || error.sqlstate === IO_ERROR) {
       this.#options.log.warn({ gid, index, error }, 'reading a committed transaction again, from the next donor');
@@ -351,6 +404,7 @@ export class CatchUp {
     this.#bytesRead += piece.bytes.byteLength;
     const key = keyOf(database, index);
     const isNeeded = index > committed() && !this.#available.has(index);
+    if (isNeeded && index === this.#next) this.#stallTimer.progressed();
     if (isNeeded) await this.#spoolPiece(key, piece, cursor);
     if (!piece.last) return;
     if (isNeeded) {
@@ -380,6 +434,15 @@ export class CatchUp {
       throw new Error(`part of log entry ${index} is missing before byte ${offset}`);
     partial.length += bytes.byteLength;
     if (bytes.byteLength > 0 && !spool.append(key, Buffer.from(bytes))) await spool.settled(key);
+  }
+
+  /** Frees the changes of the transactions that commit after the last read of a history. */
+  #sweepLater(): void {
+    this.#sweep ??= setTimeout(() => {
+      this.#sweep = undefined;
+      this.#forgetCommitted();
+      if (this.#available.size > 0) this.#sweepLater();
+    }, RETRY_DELAY).unref();
   }
 
   #forgetCommitted(): void {
@@ -460,6 +523,7 @@ export class CatchUp {
       }
       after = answer.after ?? after;
       if (pieces.length === 0) await pause(RETRY_DELAY / 10);
+      else if (this.problem === undefined) this.#stallTimer.progressed();
     }
     return [...entries.values()];
   }
@@ -473,6 +537,7 @@ export class CatchUp {
 
   stop(): void {
     this.#stopped = true;
+    clearTimeout(this.#sweep);
   }
 
   /**

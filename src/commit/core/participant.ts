@@ -12,10 +12,12 @@ import * as reports from './reports.ts';
  *                                       └──▶ failed (voted no)
  *
  *   missing ──dependsOn committed, then replayed from a donor──▶ decided
+ *      ▲                                                           │ blocks the replay of an earlier entry
+ *      └──────────────────rolled back─────────────── displaced ◀───┘
  *
  * A transaction is `missing` if the log has its COMMIT, but this node was not a member and has not prepared it.
  *
- * The participant votes yes only after PREPARE is durable (I4). After a yes vote, it rolls back in only two cases: the
+ * The participant votes yes only after PREPARE is durable (I4). After a yes vote, it aborts in only two cases: the
  * origin's epoch has ended, or the origin reports that the transaction is no longer in progress and the log up to that
  * report has no COMMIT. A client-prepared transaction stays `prepared`, also on its origin, until a log entry ends it
  * (client-prepared.ts).
@@ -101,6 +103,8 @@ export type Holder =
       readonly gid: Gid;
       /** The process IDs of the backends in the wait chain between the replay and this transaction. */
       readonly between?: readonly number[];
+      /** Whether a donor has committed this transaction and sent its changes, so that catch-up can replay it. */
+      readonly isFetched?: boolean;
     };
 
 export type ParticipantEffect =
@@ -140,7 +144,7 @@ export type ParticipantEffect =
   /** Free the transaction's spooled changes, which this node no longer needs. */
   | { readonly type: 'release'; readonly gid: Gid };
 
-type State = 'waiting' | 'applying' | 'prepared' | 'failed' | 'missing' | 'decided' | 'rolling-back';
+type State = 'waiting' | 'applying' | 'prepared' | 'failed' | 'missing' | 'decided' | 'displaced' | 'rolling-back';
 
 type CancelReason =
   /** The replay lost a conflict. Vote no, unless PREPARE succeeded before the cancel took effect. */
@@ -192,6 +196,12 @@ export interface ParticipantView {
   unitOf(gid: Gid): Gid;
 }
 
+/**
+ * The number of log entries after a displaced transaction that are replayed one at a time. They are likely to conflict
+ * too, and finding a conflict costs more than a parallel replay saves.
+ */
+const IN_ORDER_ENTRIES = 100;
+
 export class Participant {
   readonly #self: NodeId;
   readonly #transactions = new Map<Gid, RemoteTransaction>();
@@ -210,6 +220,8 @@ export class Participant {
    */
   readonly #pendingDrops = new Set<RemoteTransaction>();
   #committed = 0 as LogIndex;
+  /** Up to this log index, a missing transaction is replayed only when it is the next to commit. */
+  #inOrderUpTo = 0;
   #logApplied = 0 as LogIndex;
   #effects: ParticipantEffect[] = [];
 
@@ -311,6 +323,7 @@ export class Participant {
         this.#pendingDrops.add(t);
         return;
       case 'rolled-back':
+        if (t.state === 'displaced') return this.#markMissing(t);
         if (t.state !== 'rolling-back') throw new Error(`${t.gid} was rolled back while ${t.state}`);
         this.#transactions.delete(t.gid);
     }
@@ -501,6 +514,8 @@ export class Participant {
    *   is client-prepared.
    * - `holder` itself, if it is local and undecided. This conflict is possible if `t` was client-prepared when this
    *   node was not a member, because `t` then held no locks here.
+   *
+   * A holder that the log commits after `t` is displaced.
    */
   #abortBlockers(
     t: RemoteTransaction,
@@ -510,6 +525,21 @@ export class Participant {
     for (const pid of holder.between ?? []) this.#abortBackend(t, pid, table);
     if (!this.#view.isSettled(holder.gid))
       this.#emit({ type: 'abort', gid: holder.gid, error: reports.lostToClientPrepared(t.gid, table) });
+    const other = this.#transactions.get(holder.gid);
+    if (other?.state === 'decided' && other.index > t.index && holder.isFetched === true) this.#displace(other);
+  }
+
+  /**
+   * Rolls back a decided transaction that blocks an earlier log entry, and so could never commit. It is replayed again
+   * when all earlier entries are committed. Replays can conflict although their transactions did not: in a table
+   * without a key, for example, two replays may choose the same one of several identical rows.
+   *
+   * No commit can be lost. This node needs a donor for the earlier entry anyway, and a donor has committed `t`.
+   */
+  #displace(t: RemoteTransaction): void {
+    t.state = 'displaced';
+    this.#inOrderUpTo = Math.max(this.#inOrderUpTo, t.index + IN_ORDER_ENTRIES);
+    this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
   }
 
   #abortBackend({ gid, gidParts, database }: RemoteTransaction, pid: number, table: string | undefined): void {
@@ -557,6 +587,7 @@ export class Participant {
       return this.#decideMembers(gid, index, database, members);
     if (t?.state === 'rolling-back')
       throw new Error(`I6 violated: COMMIT(${gid}) at ${index}, and it is being rolled back`);
+    if (t !== undefined) t.members = members;
     if (t?.state === 'prepared') return this.#decide(t, index);
     if (member) return this.#emit({ type: 'missing', gid, index, database, member });
     const missing = t ?? this.#add(gid, database, dependsOn, 'missing');
@@ -603,6 +634,7 @@ export class Participant {
 
   #requestFromDonor(t: RemoteTransaction): void {
     if (t.isRequested) return;
+    if (t.index <= this.#inOrderUpTo) t.dependsOn = (t.index - 1) as LogIndex;
     if (t.dependsOn > this.#committed) return this.#dependent.push(t.dependsOn, t);
     t.isRequested = true;
     const { gid, index, database, members } = t;
@@ -613,6 +645,8 @@ export class Participant {
   #leave(t: RemoteTransaction): void {
     if (t.state === 'missing') {
       if (t.isRequested) this.#emit({ type: 'cancel-apply', gid: t.gid });
+      this.#forget(t);
+    } else if (t.state === 'displaced') {
       this.#forget(t);
     } else if (t.state === 'applying') {
       this.#cancelReplay(t, 'left');
@@ -642,6 +676,7 @@ export class Participant {
         return this.#rollBack(t);
       case 'missing':
       case 'decided':
+      case 'displaced':
       case 'rolling-back':
         return;
     }
@@ -677,6 +712,7 @@ function waitsFor({ state, gidParts, dependsOn, index }: RemoteTransaction): str
       return `its changes from another node's history, to commit log entry ${index}`;
     case 'decided':
       return `the commit of log entry ${index}`;
+    case 'displaced':
     case 'rolling-back':
       return 'ROLLBACK PREPARED on this node';
   }

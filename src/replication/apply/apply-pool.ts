@@ -47,7 +47,7 @@ interface Running {
    * Whether the replay may be cancelled to free its session, and restarted later. False in two cases:
    *
    * - The replay runs in a stand-in's transaction, whose locks must be kept.
-   * - The transaction is already decided, so later commits wait for it.
+   * - The transaction is the next to commit, so all later commits wait for it.
    */
   readonly mayBePostponed: boolean;
   /** When the replay was last seen waiting for a lock that may be held for a long time. */
@@ -149,6 +149,14 @@ export class ApplyPool {
   markWaiting(gid: Gid): void {
     for (const running of this.#running.values()) if (running.gid === gid) running.waitedAt = performance.now();
     this.#next();
+  }
+
+  /**
+   * Called repeatedly while a replay waits for another transaction of the cluster. Such a wait is normally short. But
+   * during catch-up, the blocker's commit may wait for an earlier log entry whose replay has no session.
+   */
+  markBlocked(gid: Gid): void {
+    if (this.#queue.some(({ source }) => source.isDecided === true)) this.markWaiting(gid);
   }
 
   get busy(): number {
@@ -349,7 +357,7 @@ export class ApplyPool {
       done: false,
       isTakingOver: successor !== undefined,
       isCancelled: false,
-      mayBePostponed: standIn === undefined && source.isDecided !== true,
+      mayBePostponed: standIn === undefined && source.isNext !== true,
       waitedAt: -Infinity,
       isPostponed: false,
       cancelling: undefined,

@@ -195,6 +195,7 @@ export class ReplayWatch {
         ? (holder.gid as Gid)
         : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.unpreparedGid);
     if (other === gid) return;
+    if (other !== undefined) database.pool.markBlocked(gid);
     // Any backend ahead of the replay can block it, so consider the whole lock queue and not only the holder.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
     // A repair soon gives up a wait for a lock. A replay that queues behind it has no conflict with the lock's holder.

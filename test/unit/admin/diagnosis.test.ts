@@ -27,6 +27,7 @@ const ALONE = { ...REFUSES, leader: null, nodes: [node(1), node(2, away), node(3
 const ONE_AWAY = { nodes: [node(1), node(2), node(3, away)] };
 const NO_SERVER = { ...REFUSES, postgres: { ...HEALTHY.postgres, state: 'down' } } as const;
 const FULL = { path: '/disk', free: 0, size: 1e10 };
+const STALL = { catchUpStall: { index: 7, ageMs: 30_000, cause: { type: 'donor', problem: undefined } } } as const;
 const SECRET = { handshake: dated('wrong-secret') };
 const PROBLEM = { problems: [{ code: 'bypassed', headline: 'A write bypassed the proxy of node 3' }] };
 
@@ -43,6 +44,8 @@ describe('the diagnosis', () => {
     ['a full disk', facts(NO_SERVER, { ...failure('ENOENT'), postgresDisk: dated(FULL) }), 'postgres-disk-full', [1]],
     ['a replay without space', facts(REFUSES, replay('53100')), 'postgres-disk-full', [1]],
     ['a failing replay', facts(REFUSES, replay('XX001')), 'replay-failing', [1]],
+    ['a stalled catch-up', facts(REFUSES, STALL), 'catch-up-stalled', [1]],
+    ['a stalled catch-up of a member', facts({}, STALL), 'catch-up-stalled', [1]],
     ['a full data_dir', facts({}, { dataDir: dated(FULL) }), 'data-dir-full', [1]],
     ['a stale measurement', facts({}, { dataDir: dated(FULL, 20_000) }), 'unknown', [1]],
     ['a stale handshake', facts(ONE_AWAY, peers([3], { handshake: dated('refused', 9000) })), 'node-silent', [3]],

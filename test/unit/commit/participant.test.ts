@@ -47,6 +47,22 @@ test('after a restart the origin of a group commits what is left of it', () => {
   expect(origin.list()).toEqual([]);
 });
 
+test('a later entry that blocks an earlier one is rolled back once it is fetched, and replayed in its turn', () => {
+  const earlier = formatGid({ cluster: 'test', node: one, epoch: epoch(1), sequence: 4, clock: 1 });
+  const node = participant(two, [group]);
+  node.step({ ...decided, gid: earlier, members: undefined, index: logIndex(7) });
+  node.step(decided);
+  const blocked = (isFetched: boolean) =>
+    node.step({ type: 'blocked', gid: earlier, holder: { type: 'transaction', gid: group, isFetched } });
+  expect(blocked(false)).toEqual([]);
+  expect(blocked(true)).toEqual([{ type: 'rollback-prepared', gid: group, database: 'app' }]);
+  expect(blocked(true)).toEqual([]);
+  expect(node.step({ type: 'rolled-back', gid: group })).toEqual([]);
+  expect(node.step({ type: 'committed', index: logIndex(8) })).toMatchObject([
+    { type: 'missing', gid: group, members },
+  ]);
+});
+
 test('what was never here comes as a whole', () => {
   expect(participant(one, []).step(decided)).toMatchObject([{ type: 'missing', gid: group, members }]);
 });
