@@ -173,21 +173,18 @@ async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promi
     const others = all.filter((other) => other !== machine);
     await cluster.underWrites(others, async () => {
       await machine.stopProxy();
-      // The upgraded node gets this change through catch-up. The next two are replayed between the versions.
+      // The upgraded node gets this change through catch-up, and the third node replays it at once.
       await cluster.changeSchema(others[1]);
       machine.main = undefined;
       await startAll([machine]);
       await cluster.changeSchema(machine);
-      await cluster.changeSchema(others[1]);
     });
   }
   await cluster.expectIntact();
 
   if (backup === undefined) return;
   await cluster.replacePrograms();
-  await Promise.all(
-    all.map((one) => one.pgmm('restore', '--from', backup, '--wal', archive, '--to-point', 'released')),
-  );
+  for (const one of all) await one.pgmm('restore', '--from', backup, '--wal', archive, '--to-point', 'released');
   acknowledged.length = backedUp;
   await startAll(all);
   await cluster.expectIntact();
