@@ -28,7 +28,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['hands the lease over while tickets run', 'assertion: lease invariant violated'],
   ['keeps a granted request open', 'assertion: lease invariant violated'],
   ['relies on stand-ins from before a grant', 'assertion: lease invariant violated'],
-  ['lets a later entry block an earlier one in catch-up', 'liveness', 4],
+  ['lets a later entry block an earlier one in catch-up', 'catch-up', 36],
   ['salvages without naming what is in doubt', 'salvage'],
   ['counts the vote of a removed node', 'liveness', 4],
   ['excludes every member when one has stopped', 'blame'],

@@ -14,12 +14,15 @@ import { damageInTransfer } from './transfers.ts';
 const SLOW_FETCHES = 20;
 /** Later entries change no identical rows, because replays that all conflict may be slower than the clients. */
 const LAST_CONFLICTING_ENTRY = 300;
+const MOST_WAITS_FOR_LATER = 10;
 
 interface CatchUp {
   readonly gid: Gid;
   readonly index: LogIndex;
   readonly database: string;
   cancelled: boolean;
+  /** How often the replay was found waiting for a later entry that stayed prepared. */
+  waitsForLater: number;
   backend: Backend | undefined;
 }
 
@@ -311,10 +314,20 @@ export class Replica {
           : ({ type: 'backend', pid: holder.pid, precedence: this.#node.clients.precedence(holder.pid) } as const);
         world.loop.in(process, 0.5, () => {
           this.#node.feed({ type: 'blocked', gid, holder: who });
+          if (who.type === 'transaction' && who.isFetched) this.#countWait(gid, who.gid);
         });
       }
       this.#watch();
     });
+  }
+
+  /** Detects a replay that keeps waiting for a later log entry, much sooner than the check of liveness would. */
+  #countWait(gid: Gid, holder: Gid): void {
+    const { core, world, id } = this.#node;
+    const one = this.#catchUps.get(gid);
+    if (one === undefined || core.participant.state(holder) !== 'decided') return;
+    if (world.oracle.commits.get(holder)! > one.index && ++one.waitsForLater > MOST_WAITS_FOR_LATER)
+      throw new Violation('catch-up', `log entry ${one.index} waits for the later ${holder} on node ${id}`);
   }
 
   // ---- commits and rollbacks
@@ -545,7 +558,7 @@ export class Replica {
 
   catchUp(gid: Gid, index: LogIndex, database: string): void {
     if (this.#catchUps.has(gid)) throw new Violation('catch-up', `${gid} is asked for twice on node ${this.#node.id}`);
-    const one: CatchUp = { gid, index, database, cancelled: false, backend: undefined };
+    const one: CatchUp = { gid, index, database, cancelled: false, waitsForLater: 0, backend: undefined };
     this.#catchUps.set(gid, one);
     this.#fetch(one);
   }

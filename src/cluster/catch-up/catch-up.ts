@@ -538,6 +538,7 @@ export class CatchUp {
   stop(): void {
     this.#stopped = true;
     clearTimeout(this.#sweep);
+    this.#forgetCommitted();
   }
 
   /**
