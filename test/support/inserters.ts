@@ -8,9 +8,11 @@ export class Inserters {
   readonly ids: number[] = [];
   readonly #failures: unknown[] = [];
   readonly #running: readonly Promise<unknown>[];
+  readonly #pause: () => Promise<void>;
   #isOver = false;
 
-  constructor(machines: readonly Machine[]) {
+  constructor(machines: readonly Machine[], pause: () => Promise<void> = pace) {
+    this.#pause = pause;
     this.#running = machines.map((one) => this.#insert(one).catch((error: unknown) => this.#failures.push(error)));
   }
 
@@ -23,7 +25,7 @@ export class Inserters {
       } catch (error) {
         if ((error as { code?: string }).code !== '40001') throw error;
       }
-      await pace();
+      await this.#pause();
     }
     await client.end();
   }

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import type { StatusAnswer } from '../../../src/admin/status.ts';
 import { errorCode } from '../../../src/postgres/errors.ts';
@@ -14,6 +15,8 @@ import { buildCommit } from './build.ts';
 const DIRECT = { direct: true };
 const TEMPLATE = { database: 'template1' };
 const MOST_ATTEMPTS = 100;
+/** Milliseconds between a client's inserts. More writes would mainly slow down the restarts and the catch-up. */
+const WRITE_PAUSE = 200;
 
 /** Besides the inserters' table, objects that the proxy alters or adds triggers to. */
 const SCHEMA = [
@@ -75,7 +78,7 @@ class Installation {
 
   /** Inserts on the machines before, during and after `work`. */
   async underWrites(machines: readonly Machine[], work: () => Promise<unknown>): Promise<void> {
-    const load = new Inserters(machines);
+    const load = new Inserters(machines, () => sleep(WRITE_PAUSE));
     try {
       await load.advance(5);
       await work();
