@@ -59,7 +59,7 @@ interface Parts {
   readonly jobs: JobCenter;
   readonly comparison: Comparison;
   readonly events: EventLog;
-  readonly databases: Pick<Databases, 'profile' | 'usage'>;
+  readonly databases: Pick<Databases, 'nameOf' | 'profile' | 'usage'>;
   readonly peerLogs: PeerLogs;
   readonly logRefusal: Refusal | undefined;
   readonly conflicts: ConflictLog;

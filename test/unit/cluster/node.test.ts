@@ -23,6 +23,7 @@ function setUp({ isBulkUp = true } = {}) {
   const log = pino({ level: 'silent' });
   const replica: Replica = {
     problem: undefined,
+    unready: new Map(),
     databases: [],
     commit: unused,
     cancelApply: unused,
