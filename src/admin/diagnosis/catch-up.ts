@@ -35,7 +35,7 @@ function describeCause(cause: StallCause): string {
     case 'replay':
       return "Its replay has not finished. Check the server's load and disk, and the proxy's rows in pg_stat_activity.";
     case 'unknown':
-      return 'No cause was found. Check pg_stat_activity for a job or a commit that waits. Restarting the proxy is safe.';
+      return 'No cause was found. Check pg_stat_activity for a waiting job or commit. Restarting the proxy is safe.';
   }
 }
 
