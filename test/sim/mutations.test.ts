@@ -14,6 +14,8 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['blames members for what they have not heard of', 'blame', 15],
   ['the only member proposes what is not decoded', 'decoded'],
   ['upgrades the log before all nodes can read it', 'readable log', 7],
+  ['commits overlapping schema changes while a node is absent', 'schema order', 50],
+  ['the only member commits a schema change that began before another', 'schema order', 135],
   ['admits transactions after the slice', 'lease starvation'],
   ['hands the lease over without stand-ins', 'lease'],
   ['finds no deadlock between nodes', 'liveness'],
