@@ -3,6 +3,7 @@ import { isChecksumFailure } from '../commit/checksum.ts';
 import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import { parseGid } from '../commit/gid.ts';
 import { tableOf } from '../commit/core/reports.ts';
+import type { SchemaUse } from '../commit/core/schema-order.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import type { ChangedTables } from '../replication/decode/transaction-records.ts';
@@ -280,8 +281,8 @@ export class LocalData implements ReplicaEvents {
     this.#options.node().step({ type: 'decoding', database });
   }
 
-  changesSchema(gid: Gid, database: string, isNested: boolean): void {
-    this.#options.node().step({ type: 'schema-change', gid, database, isNested });
+  usesSchema(gid: Gid, database: string, use: SchemaUse): void {
+    this.#options.node().step({ type: 'schema-use', gid, database, use });
   }
 
   partlyDecoded(gid: Gid, database: string): void {

@@ -64,7 +64,7 @@ export type PeerMessage =
   | { readonly t: 'committed'; readonly index: LogIndex }
   | LeaseMessage
   | TableUsersMessage
-  | SchemaUseMessage
+  | OpenSchemaMessage
   | HandoverMessage
   | ComparisonMessage
   | NodeReport
@@ -152,7 +152,7 @@ export type TableUsersMessage =
   | { readonly t: 'table-users'; readonly id: number; readonly users: readonly TableUser[] };
 
 /** The reports of open schema changes (lease/schema-waits.ts). Sent from protocol version 17 on. */
-export type SchemaUseMessage =
+export type OpenSchemaMessage =
   ({ readonly t: 'schema-statement' } & SchemaStatement) | { readonly t: 'schema-end'; readonly gid: Gid };
 
 /** The messages that hand over a sequence block (sequences/handovers.ts). Sent from protocol version 8 on. */

@@ -401,10 +401,10 @@ export class DatabaseReplica {
       log,
       requiresChecksums: () => this.#options.protocolVersion() >= CHECKSUMS_SINCE,
       // Updates of the job queue are replayed like schema statements, but do not change the schema.
-      onDdl: (gid) => {
+      onDdl: (gid, mayRename) => {
         if (this.#jobs.has(gid)) return;
         this.#schema.add(gid);
-        events.changesSchema(gid, this.key, false);
+        events.usesSchema(gid, this.key, mayRename ? 'rename' : 'statement');
       },
       onRoles: (gid) => this.#schema.addRoleChange(gid),
       cancelBackend: async (pid) => {

@@ -1,4 +1,5 @@
 import type { CommitProgress } from '../commit/core/commit-progress.ts';
+import type { SchemaUse } from '../commit/core/schema-order.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
@@ -30,8 +31,8 @@ export interface ReplicaEvents {
    */
   readiness(problem: string | undefined): void;
 
-  /** The decoder or a replay has found a schema statement, which may have run inside a function. */
-  changesSchema(gid: Gid, database: string, isNested: boolean): void;
+  /** The decoder or a replay has found that a transaction changes the schema, or depends on its names. */
+  usesSchema(gid: Gid, database: string, use: SchemaUse): void;
 
   /** The decoder is making progress with a large transaction. */
   decoding(database: string): void;

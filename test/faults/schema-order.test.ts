@@ -112,6 +112,17 @@ describe('a schema change beside an open transaction', () => {
     expect([waits, await outcome(open, `${INSERT}; COMMIT`), await end]).toEqual([true, 'done', 'done']);
   });
 
+  it.each([1, 2])('fails the writer of a regclass value whose name node %i gives to another table', async (node) => {
+    await c.on(1, 'CREATE TABLE types.names (relation regclass)');
+    const insert = `INSERT INTO types.names VALUES ('live.t')`;
+    const open = await session(1, 'BEGIN', insert);
+    await c.on(node, SWAP);
+    expect(await outcome(open, 'COMMIT')).toBe('40001');
+    await open.query(`BEGIN; ${insert}`);
+    await c.on(node, CREATE);
+    expect(await outcome(open, 'COMMIT')).toBe('done');
+  });
+
   it('runs after its lock_timeout, and the other transaction then gets 40001', async () => {
     const open = await session(1, 'BEGIN', CREATE);
     await session(1, 'SET lock_timeout = 500', 'ALTER FUNCTION types.one RENAME TO uno');

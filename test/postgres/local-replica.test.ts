@@ -88,7 +88,7 @@ describe('the local PostgreSQL', () => {
         readiness: nothing,
         replayed: nothing,
         jobsChanged: nothing,
-        changesSchema: nothing,
+        usesSchema: nothing,
         sequencesChanged: nothing,
         ...events,
       },

@@ -336,7 +336,7 @@ export class SimNode implements Endpoint {
   /** Reports the transaction to the core if it changes the schema, as the decoder and a replay do. */
   reportSchemaChange(gid: Gid): boolean {
     if (!this.world.oracle.schemaChanges.has(gid)) return false;
-    this.feed({ type: 'schema-change', gid, database: DATABASE, isNested: false });
+    this.feed({ type: 'schema-use', gid, database: DATABASE, use: 'statement' });
     return true;
   }
 

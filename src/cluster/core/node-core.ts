@@ -209,7 +209,7 @@ export class NodeCore {
         return origin.onPartlyDecoded(event);
       case 'decoded':
         return origin.onDecoded(event);
-      case 'schema-change':
+      case 'schema-use':
         if (!origin.coordinator.isInternal(event.gid)) this.#parts.schemaOrder.add(event);
         return;
       case 'begin':

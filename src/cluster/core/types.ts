@@ -6,7 +6,7 @@ import type { ParticipantEffect, ParticipantEvent } from '../../commit/core/part
 import type { LogCommand, LogEntry } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
-import type { SchemaChangeEvent } from '../../commit/core/schema-order.ts';
+import type { SchemaUseEvent } from '../../commit/core/schema-order.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
@@ -119,7 +119,7 @@ export type NodeEvent =
     }
   | Omit<From<CoordinatorEvent, 'begin'>, 'dependsOn' | 'now'>
   | LeaseAgentEvent
-  | SchemaChangeEvent
+  | SchemaUseEvent
   | FinishRequest
   | { readonly type: 'prepared'; readonly gid: Gid }
   | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost' | 'abort'>

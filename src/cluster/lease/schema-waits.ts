@@ -5,7 +5,7 @@ import { parseGid } from '../../commit/gid.ts';
 import type { SchemaStatement, SchemaWaits } from '../../ports/migrations.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { NameUse } from '../../sql/name-use.ts';
-import type { SchemaUseMessage } from '../messages.ts';
+import type { OpenSchemaMessage } from '../messages.ts';
 import type { Replica } from '../ports.ts';
 import type { TableWaitStatus } from './migrations.ts';
 import type { TableUsersOptions } from './table-users.ts';
@@ -91,7 +91,7 @@ export class OpenSchemaChanges implements SchemaWaits {
     );
   }
 
-  onMessage(message: SchemaUseMessage): void {
+  onMessage(message: OpenSchemaMessage): void {
     this.#expire();
     if (message.t === 'schema-end') return void this.#open.delete(message.gid);
     const { gid, database, backend, words, changes } = message;
@@ -102,7 +102,7 @@ export class OpenSchemaChanges implements SchemaWaits {
     if (open.changes.length < MAX_NAMES) for (const name of changes) open.changes.push(name);
   }
 
-  #publish(message: SchemaUseMessage): void {
+  #publish(message: OpenSchemaMessage): void {
     const { self, node, links } = this.#options;
     const { version, members } = node().core.logState;
     this.onMessage(message);

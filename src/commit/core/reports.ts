@@ -32,7 +32,13 @@ export const concurrentSchemaChange = ({ message }: ErrorReport): ErrorReport =>
 /** The error for a schema change that has overlapped with another, while a node is absent. */
 export const uncheckedSchemaChange = (): ErrorReport => ({
   ...SCHEMA_CONFLICT,
-  detail: 'A node that is not a member might be unable to repeat both changes when it returns.',
+  detail: 'A node that is not a member might be unable to repeat both transactions when it returns.',
+});
+
+/** The error for a transaction whose values of a type such as regclass may denote other objects by now. */
+export const concurrentRename = (): ErrorReport => ({
+  ...SCHEMA_CONFLICT,
+  detail: 'The transaction has written a table that stores names of objects, and another has renamed an object.',
 });
 
 /** The error for a deadlock in which each transaction of `cycle` waits for the next. */

@@ -1,15 +1,23 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import type { OwnTransaction } from './own-transaction.ts';
+import { clientsOf, type OwnTransaction } from './own-transaction.ts';
 import * as reports from './reports.ts';
 import type { ErrorReport } from './types.ts';
 
-/** The decoder or a replay has found a schema statement in a transaction. */
-export interface SchemaChangeEvent {
-  readonly type: 'schema-change';
+/** What the decoder or a replay has found in a transaction. */
+export type SchemaUse =
+  | 'statement'
+  /** A schema statement inside a function, whose time the session does not know. */
+  | 'nested statement'
+  /** A schema statement that may change the qualified name of an object. */
+  | 'rename'
+  /** A row with a value that is sent as the name of an object, such as a regclass. */
+  | 'stored name';
+
+export interface SchemaUseEvent {
+  readonly type: 'schema-use';
   readonly gid: Gid;
   readonly database: string;
-  /** Whether the statement ran inside a function, so that the session does not know its time. */
-  readonly isNested: boolean;
+  readonly use: SchemaUse;
 }
 
 export interface SchemaOrderView {
@@ -20,9 +28,9 @@ export interface SchemaOrderView {
   readonly isCommitting: (gid: Gid) => boolean;
 }
 
-interface SchemaChange {
+interface Pending {
   readonly database: string;
-  isNested: boolean;
+  readonly uses: Set<SchemaUse>;
   /** The index of the COMMIT entry, once there is one. */
   index?: LogIndex;
 }
@@ -38,26 +46,28 @@ const DEPENDS_ON_SCHEMA = /^(0[LP]|22|2B|3F|42|55000|XX00[01])/;
  */
 export class SchemaOrder {
   readonly #view: SchemaOrderView;
-  /** The schema changes of all nodes whose commit is in progress on this node. */
-  readonly #pending = new Map<Gid, SchemaChange>();
-  /** The last schema change of each database that this node has committed, and the time of that commit. */
+  /** The transactions of all nodes that use the schema, and whose commit is in progress on this node. */
+  readonly #pending = new Map<Gid, Pending>();
+  /** For each use and database, the last such transaction that this node has committed, and the time of that. */
   readonly #last = new Map<string, { readonly index: LogIndex; readonly at: number }>();
 
   constructor(view: SchemaOrderView) {
     this.#view = view;
   }
 
-  add({ gid, database, isNested }: SchemaChangeEvent): void {
+  add({ gid, database, use }: SchemaUseEvent): void {
     this.#forgetAborted();
-    const known = this.#pending.get(gid);
-    if (known === undefined) this.#pending.set(gid, { database, isNested });
-    else known.isNested ||= isNested;
+    const pending = this.#pending.get(gid) ?? { database, uses: new Set() };
+    this.#pending.set(gid, pending);
+    pending.uses.add(use);
+    if (use !== 'stored name') pending.uses.add('statement');
   }
 
   /** Counts the transactions that were found prepared as schema changes, because their contents are unknown. */
   recovered(prepared: ReadonlyMap<Gid, string>): void {
     for (const [gid, database] of prepared)
-      if (!this.#pending.has(gid) && !this.#view.isOwn(gid)) this.#pending.set(gid, { database, isNested: false });
+      if (!this.#pending.has(gid) && !this.#view.isOwn(gid))
+        this.#pending.set(gid, { database, uses: new Set(['statement', 'rename']) });
   }
 
   decided(gid: Gid, index: LogIndex): void {
@@ -67,24 +77,29 @@ export class SchemaOrder {
 
   /** Records that this node has committed the log up to `upTo`. */
   committed(upTo: LogIndex, now: number): void {
-    for (const [gid, { database, index }] of this.#pending) {
+    for (const [gid, { database, uses, index }] of this.#pending) {
       if (index === undefined || index > upTo) continue;
       this.#pending.delete(gid);
-      if (index > (this.#last.get(database)?.index ?? 0)) this.#last.set(database, { index, at: now });
+      for (const key of [...uses].map((use) => `${use} ${database}`))
+        if (index > (this.#last.get(key)?.index ?? 0)) this.#last.set(key, { index, at: now });
     }
   }
 
-  /** Returns the reason, if any, why a transaction that has the votes of all members must not be proposed. */
-  refusal(t: OwnTransaction): ErrorReport | undefined {
-    const own = this.#pending.get(t.gid);
-    if (own === undefined || t.times === undefined || t.votes.size + 1 >= this.#view.dataNodes()) return undefined;
-    const { startedAt, schemaChangedAt = startedAt } = t.times;
-    // A peer replays the transaction after the entries up to `dependsOn`.
-    const isUnchecked =
-      t.votes.size > 0
-        ? this.#hasChange(t, t.dependsOn, -Infinity)
-        : this.#hasChange(t, 0, own.isNested ? startedAt : schemaChangedAt);
-    return isUnchecked ? reports.uncheckedSchemaChange() : undefined;
+  /** Returns the reason, if any, why a transaction or group that has all members' votes must not be proposed. */
+  refusal(unit: OwnTransaction): ErrorReport | undefined {
+    for (const t of clientsOf(unit)) {
+      const uses = this.#pending.get(t.gid)?.uses;
+      if (uses === undefined || t.times === undefined) continue;
+      const { startedAt, schemaChangedAt = startedAt } = t.times;
+      // A vote proves only that some object has the name.
+      if (uses.has('stored name') && this.#hasChange(t, 0, startedAt, 'rename')) return reports.concurrentRename();
+      if (unit.votes.size + 1 >= this.#view.dataNodes()) continue;
+      const since = uses.has('nested statement') || uses.has('stored name') ? startedAt : schemaChangedAt;
+      // A peer replays the transaction after the entries up to `dependsOn`.
+      if (unit.votes.size > 0 ? this.#hasChange(t, t.dependsOn, -Infinity) : this.#hasChange(t, 0, since))
+        return reports.uncheckedSchemaChange();
+    }
+    return undefined;
   }
 
   /** Returns the client's error for a failed replay. If a concurrent schema change can explain it, that is 40001. */
@@ -94,12 +109,13 @@ export class SchemaOrder {
   }
 
   /** Whether another schema change may follow the entry `after` in the log, and was not committed here at `since`. */
-  #hasChange({ gid, database }: OwnTransaction, after: number, since: number): boolean {
+  #hasChange({ gid, database }: OwnTransaction, after: number, since: number, use: SchemaUse = 'statement'): boolean {
     this.#forgetAborted();
-    const last = this.#last.get(database);
+    const last = this.#last.get(`${use} ${database}`);
     if (last !== undefined && last.index > after && last.at > since) return true;
     return [...this.#pending].some(
-      ([other, change]) => other !== gid && change.database === database && (change.index ?? Infinity) > after,
+      ([other, change]) =>
+        other !== gid && change.database === database && change.uses.has(use) && (change.index ?? Infinity) > after,
     );
   }
 

@@ -58,7 +58,7 @@ export interface ApplySessionOptions {
   /** Whether changes must carry a checksum. False while a peer may be an older proxy, which sends no checksums. */
   readonly requiresChecksums: () => boolean;
   /** Called when a replayed transaction has changed the schema. */
-  readonly onDdl: (gid: Gid) => void;
+  readonly onDdl: (gid: Gid, mayRename: boolean) => void;
   /** Called when a replayed transaction may have changed roles. */
   readonly onRoles: (gid: Gid) => void;
   readonly events: Pick<ReplicaEvents, 'progress'>;
@@ -395,7 +395,7 @@ export class ApplySession {
         nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
         sequences: (content) => this.#options.statements.sequences(gid, content, mode.isDecided),
         notifies: (transactions) => this.#options.notifications.addReplayed(gid, transactions),
-        schemaChanged: () => this.#options.onDdl(gid),
+        schemaChanged: (mayRename) => this.#options.onDdl(gid, mayRename),
         rolesChanged: () => this.#options.onRoles(gid),
       },
       mode,

@@ -38,7 +38,7 @@ export interface ReplayContext {
   /** Receives the notifications to deliver at commit, as one set for each transaction of a group. */
   readonly notifies: (transactions: readonly Set<string>[]) => void;
   /** Called when the transaction has changed the schema. */
-  readonly schemaChanged: () => void;
+  readonly schemaChanged: (mayRename: boolean) => void;
   /** Called when the transaction may have changed roles. */
   readonly rolesChanged: () => void;
 }

@@ -32,6 +32,7 @@ import { PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
 import { Refill } from './refill.ts';
 import { lockedRelation, lockTable } from './replayed-locks.ts';
+import { mayRename } from '../decode/object-names.ts';
 import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { ReplayRole } from './role.ts';
@@ -513,7 +514,7 @@ export class TransactionReplay {
     this.#tables.clear();
     pipeline.forget();
     if (this.#checks.size > 0) await this.#checks.reload(role.catalog, () => String(++cache.lookups));
-    this.#context.schemaChanged();
+    this.#context.schemaChanged(mayRename(content));
     if (mayChangeRoles(content)) this.#context.rolesChanged();
   }
 

@@ -58,6 +58,8 @@ interface DecoderHandlers {
   largeObjects(gid: Gid): void;
   /** The transaction may enable a trigger to fire under session_replication_role = replica. */
   firing(gid: Gid): void;
+  /** The transaction may rename an object, or has written values that name objects. */
+  names?(gid: Gid, use: 'rename' | 'stored name'): void;
   /** The transaction may change roles. */
   roles(gid: Gid): void;
   /** The transaction sends these notifications when it commits. */
@@ -609,9 +611,11 @@ export class Decoder {
 
   #reportFeatures(
     gid: Gid,
-    { notifications, changesLargeObjects, changesFiring, mayChangeRoles }: TransactionRecords,
+    { notifications, changesLargeObjects, changesFiring, mayChangeRoles, mayRename, storesNames }: TransactionRecords,
   ): void {
     if (mayChangeRoles) this.#options.handlers.roles(gid);
+    if (mayRename) this.#options.handlers.names?.(gid, 'rename');
+    if (storesNames) this.#options.handlers.names?.(gid, 'stored name');
     if (changesFiring) this.#options.handlers.firing(gid);
     if (changesLargeObjects) this.#options.handlers.largeObjects(gid);
     if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);

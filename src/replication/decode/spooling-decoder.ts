@@ -39,7 +39,7 @@ export interface SpoolingDecoderOptions extends Pick<
   readonly key: string;
   readonly own: OwnTransactions;
   readonly unprepared: UnpreparedTransactions;
-  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass' | 'changesSchema'>;
+  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass' | 'usesSchema'>;
   readonly isQuiet: boolean;
   readonly onLargeStream: () => void;
   readonly closed: (error: Error) => void;
@@ -126,12 +126,12 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
  */
 function commitEffects(
   options: SpoolingDecoderOptions,
-): Pick<DecoderOptions['handlers'], 'ddl' | 'nestedDdl' | 'roles' | 'notifies'> {
+): Pick<DecoderOptions['handlers'], 'ddl' | 'nestedDdl' | 'names' | 'roles' | 'notifies'> {
   const { own, schema, notifications, spool, protocolVersion, events, key } = options;
   const ddl = (gid: Gid, isNested = false): void => {
     if (!own.mayCommit(gid)) return;
     schema.add(gid);
-    events.changesSchema(gid, key, isNested);
+    events.usesSchema(gid, key, isNested ? 'nested statement' : 'statement');
   };
   return {
     ddl,
@@ -139,6 +139,7 @@ function commitEffects(
       ddl(gid, true);
       if (protocolVersion() < NESTED_DDL_SINCE) spool.fail(gid, NESTED_DDL_NEEDS_UPGRADE);
     },
+    names: (gid, use) => events.usesSchema(gid, key, use),
     roles: (gid) => {
       if (own.mayCommit(gid)) schema.addRoleChange(gid);
     },

@@ -11,6 +11,7 @@ import {
 import { Copier } from '../../runtime/bytes.ts';
 import { isLarge } from '../../wire/large-message.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
+import { mayRename, storesNames } from './object-names.ts';
 import { mayChangeRoles } from './role-statements.ts';
 
 /** The schema of the proxy's own tables. With the exceptions below, their rows are not replicated. */
@@ -61,6 +62,7 @@ interface Description {
   readonly bytes: Buffer;
   readonly name: string;
   readonly own: boolean;
+  readonly storesNames: boolean;
   /** Increases in the order in which the messages arrived. */
   readonly serial: number;
 }
@@ -91,6 +93,8 @@ export class TransactionRecords {
   /** The relation of the last change. Caching it saves lookups, because consecutive changes often affect one table. */
   #lastRelation: number | undefined;
   #notifications: Buffer[] = [];
+  #mayRename = false;
+  #storesNames = false;
   #changesLargeObjects = false;
   #changesFiring = false;
   #namesRoles = false;
@@ -125,6 +129,7 @@ export class TransactionRecords {
     this.#changed = new Map();
     this.#lastRelation = undefined;
     this.#notifications = [];
+    this.#mayRename = this.#storesNames = false;
     this.#changesLargeObjects = false;
     this.#changesFiring = false;
     this.#namesRoles = false;
@@ -196,6 +201,16 @@ export class TransactionRecords {
     return this.#notifications;
   }
 
+  /** Whether a schema statement may rename an object. Valid until the next `begin`. */
+  get mayRename(): boolean {
+    return this.#mayRename;
+  }
+
+  /** Whether the transaction has changed a table with a column such as regclass. Valid until the next `begin`. */
+  get storesNames(): boolean {
+    return this.#storesNames;
+  }
+
   /** Whether the transaction changes large objects. Valid until the next `begin`. */
   get changesLargeObjects(): boolean {
     return this.#changesLargeObjects;
@@ -252,6 +267,7 @@ export class TransactionRecords {
 
   #scanStatement(text: Buffer): void {
     this.#changesFiring ||= FIRES_AS_REPLICA.test(text.toString('latin1'));
+    this.#mayRename ||= mayRename(text);
     this.#namesRoles ||= mayChangeRoles(text);
   }
 
@@ -261,10 +277,17 @@ export class TransactionRecords {
   }
 
   #onRelation(bytes: Buffer): void {
-    const { id, schema, name } = readRelation(bytes);
+    const relation = readRelation(bytes);
+    const { id, schema, name } = relation;
     const own = isOwn(schema, name);
     this.#lastRelation = undefined;
-    this.#relations.set(id, { bytes, name: `${schema}.${name}`, own, serial: ++descriptions });
+    this.#relations.set(id, {
+      bytes,
+      name: `${schema}.${name}`,
+      storesNames: storesNames(relation),
+      own,
+      serial: ++descriptions,
+    });
     if (this.#described === undefined || own) return;
     this.#described.add(id);
     this.#record(bytes, 0, bytes.length);
@@ -303,6 +326,7 @@ export class TransactionRecords {
     if (relation === undefined) throw new Error(`pgoutput did not describe relation ${id}`);
     if (relation.own) return false;
     this.#changed.set(id, relation.name);
+    this.#storesNames ||= relation.storesNames;
     if (this.#described !== undefined && !this.#described.has(id)) {
       this.#described.add(id);
       this.#record(relation.bytes, 0, relation.bytes.length);
