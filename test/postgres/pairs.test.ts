@@ -8,9 +8,6 @@ import { numberFrom, RUN_SEED } from '../support/seed.ts';
 /** Two rounds, so that a node is away in one. */
 const PAIRS = numberFrom('PGMM_PAIRS', 2 * ROUND);
 
-/** docs/reference/known-problems.md describes the rename of an object beside the write of a reg* value. */
-const WITHOUT = ['names as values'];
-
 const SEARCHED = `CREATE TEXT SEARCH DICTIONARY d (TEMPLATE = simple);
   CREATE TEXT SEARCH CONFIGURATION c (PARSER = default);
   ALTER TEXT SEARCH CONFIGURATION c ADD MAPPING FOR asciiword WITH d;
@@ -61,7 +58,7 @@ describe.each([
       const report = (one: string): number => findings.push(one);
       await searchPairs(
         { witness, databases: 3 },
-        { firstSeed, continues: (done) => done < PAIRS, without: WITHOUT, shown: 3, report },
+        { firstSeed, continues: (done) => done < PAIRS, without: [], shown: 3, report },
       );
       expect(findings).toEqual([]);
     });

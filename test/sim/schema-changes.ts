@@ -3,7 +3,7 @@ import { Violation } from './trace.ts';
 
 /** Checks that an absent node can repeat every schema change in the order of the log. */
 export class SchemaChangeOracle {
-  /** For each schema change, the log index that its origin had committed at its start, and the peers that replayed it. */
+  /** For each change, the log index that its origin had committed at its start, and the peers that replayed it. */
   readonly #changes = new Map<Gid, { readonly seen: LogIndex; readonly peers: Set<number> }>();
   #lastIndex = 0;
 

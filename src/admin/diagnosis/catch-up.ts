@@ -1,7 +1,6 @@
 /** The finding about a catch-up that makes no progress, although no replay fails. */
 import type { StallCause } from '../../cluster/catch-up/catch-up-stall.ts';
 import type { Holder } from '../../commit/core/participant.ts';
-import { PREPARED_PID } from '../../ports/migrations.ts';
 import type { ClusterStatus } from '../status.ts';
 import { readLog } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
@@ -42,7 +41,8 @@ function describeCause(cause: StallCause): string {
 function describeHolder(holder: Holder): string {
   if (holder.type === 'transaction')
     return `the cluster's transaction ${holder.gid}. If that persists after a restart of the proxy, reclone this node.`;
-  return holder.pid === PREPARED_PID
+  // As in pg_blocking_pids(), zero represents a prepared transaction.
+  return holder.pid === 0
     ? 'a transaction that was prepared directly on PostgreSQL. Find it in pg_prepared_xacts there, and have its ' +
         'owner roll it back: its commit would bypass the proxy.'
     : `process ${holder.pid}, which the proxy could not end. Find it in pg_stat_activity, and end its transaction.`;

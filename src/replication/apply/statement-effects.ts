@@ -85,7 +85,7 @@ export class StatementEffects {
     if (this.#isDecided)
       throw new PgError('XX001', `could not replay a schema change with the effects that it had on its origin`, {
         detail,
-        hint: 'Undo the difference directly on the server of this node, or run "pgmm reclone".',
+        hint: 'Run "pgmm reclone" on this node.',
       });
     throw new PgError('40001', 'could not serialize access: a schema statement has other effects on another node', {
       detail,
