@@ -123,6 +123,17 @@ describe('a schema change beside an open transaction', () => {
     expect(await outcome(open, 'COMMIT')).toBe('done');
   });
 
+  it.each([1, 2])('fails the writer of a regrole value whose role a function on node %i renames', async (node) => {
+    const admin = new pg.Client(c.cluster.node(node).uri.replace(c.cluster.role, 'postgres'));
+    sessions.push(admin);
+    await admin.connect();
+    await admin.query('DROP ROLE IF EXISTS a, b, former; CREATE ROLE a; CREATE ROLE b');
+    await c.on(1, 'CREATE TABLE types.names (role regrole)');
+    const open = await session(1, 'BEGIN', `INSERT INTO types.names VALUES ('a')`);
+    await admin.query(nested('ALTER ROLE a RENAME TO former; ALTER ROLE b RENAME TO a'));
+    expect(await outcome(open, 'COMMIT')).toBe('40001');
+  });
+
   it('runs after its lock_timeout, and the other transaction then gets 40001', async () => {
     const open = await session(1, 'BEGIN', CREATE);
     await session(1, 'SET lock_timeout = 500', 'ALTER FUNCTION types.one RENAME TO uno');

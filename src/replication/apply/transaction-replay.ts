@@ -319,7 +319,9 @@ export class TransactionReplay {
     this.#role.resetSettings();
     this.changes.identity.close();
     this.#context.waived.close();
-    this.#role.runForOrigin(row?.[0] ?? null);
+    const statement = row?.[0] ?? null;
+    this.#role.runForOrigin(statement);
+    if (statement !== null && mayRename(statement)) this.#context.schemaChanged(true);
     this.#context.rolesChanged();
   }
 

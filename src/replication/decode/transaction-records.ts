@@ -18,6 +18,7 @@ import { mayChangeRoles } from './role-statements.ts';
 const OWN_SCHEMA = 'multimaster';
 /** The table in which event triggers record the schema statements that run inside functions, for the other nodes. */
 const STATEMENTS = 'multimaster.statement';
+const REPLAYED_STATEMENTS = 'multimaster.replayed_statement';
 const LARGE_OBJECTS = 'multimaster.large_object';
 /**
  * The type byte of a record, sent to peers, for a schema statement that ran inside a function
@@ -93,6 +94,8 @@ export class TransactionRecords {
   /** The relation of the last change. Caching it saves lookups, because consecutive changes often affect one table. */
   #lastRelation: number | undefined;
   #notifications: Buffer[] = [];
+  /** Whether the last change is a row of `replayed_statement`, such as a function's rename of a role. */
+  #isSentStatement = false;
   #mayRename = false;
   #storesNames = false;
   #changesLargeObjects = false;
@@ -229,7 +232,7 @@ export class TransactionRecords {
    * Valid until the next `begin`.
    */
   get mayChangeRoles(): boolean {
-    return this.#namesRoles || [...this.#changed.values()].includes(`${OWN_SCHEMA}.replayed_statement`);
+    return this.#namesRoles || [...this.#changed.values()].includes(REPLAYED_STATEMENTS);
   }
 
   /** Emits the remaining records, and returns the changed tables. */
@@ -252,6 +255,7 @@ export class TransactionRecords {
       case Message.delete:
         if (this.#useRelation(readRelationId(bytes, at))) this.#record(bytes, at, end);
         else if (bytes[at] === Message.insert) this.#onOwnRow(bytes.subarray(at, end));
+        if (this.#isSentStatement) this.#mayRename ||= mayRename(bytes.subarray(at, end));
         return;
       case Message.truncate:
         for (const id of readTruncate(bytes.subarray(at, end)).relations) this.#useRelation(id);
@@ -326,6 +330,7 @@ export class TransactionRecords {
     if (relation === undefined) throw new Error(`pgoutput did not describe relation ${id}`);
     if (relation.own) return false;
     this.#changed.set(id, relation.name);
+    this.#isSentStatement = relation.name === REPLAYED_STATEMENTS;
     this.#storesNames ||= relation.storesNames;
     if (this.#described !== undefined && !this.#described.has(id)) {
       this.#described.add(id);
