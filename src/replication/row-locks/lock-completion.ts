@@ -75,8 +75,8 @@ export class LockCompletion {
     spool.fail(gid, failure);
     // A transaction that was aborted meanwhile may have lost its locks, its tables and a part of its changes.
     if (!own.mayCommit(gid)) return log.debug({ err: error, gid }, 'could not examine the WAL of an ended transaction');
-    if (!isRefused) return log.error({ err: error, gid }, 'could not determine the locks of a transaction');
-    log.warn({ err: error, gid }, 'the WAL audit refused a transaction');
+    if (isRefused) log.warn({ err: error, gid }, 'the WAL audit refused a transaction');
+    else log.error({ err: error, gid }, 'could not determine the locks of a transaction');
     // A sole member has no peer that would find the failure in the spool.
     events.undecodable(gid, failure);
   }
