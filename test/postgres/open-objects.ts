@@ -32,7 +32,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'changed_event_triggers()',
     'changed_shared_objects(bigint)',
     'explain_locks(regclass[])',
-    'explain_writes(pg_lsn,regclass[])',
     'future_xid()',
     'note_catalog_locks()',
     'note_owners()',
@@ -193,6 +192,7 @@ export const PROXY_ONLY: Readonly<Record<string, string>> = {
 
 /** SECURITY DEFINER functions that let a role disable a check for mistakes in tables that it owns or writes. */
 export const WEAKEN_CHECKS: Readonly<Record<string, string>> = {
+  'explain_writes(pg_lsn,regclass[])': 'A writer can exempt its own catalog writes from the audit of the WAL.',
   'show_own_triggers(regclass)': "A table's owner can disable the guard, which only catches direct connections.",
   'tell_checksums()': 'A writer can skip the comparison that finds a function wrongly declared IMMUTABLE.',
 };

@@ -69,7 +69,9 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     // An audit of every commit would find the locks even if the fast path overlooked them.
     const env = { PGMM_WAL_AUDIT: 'auto' };
     c = await ReplayCluster.start({ env, withoutLease: true, asSuperuser: true, postgresBin });
-    await c.run(
+    // The first test needs node 1 without a connection for lock scans, which a schema change would open.
+    await c.on(
+      2,
       'CREATE TABLE t (id int PRIMARY KEY, v int DEFAULT 0)',
       'CREATE TABLE child (id int, parent int REFERENCES t)',
       'CREATE TABLE note (text text)',
@@ -83,7 +85,8 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
 
   beforeEach(async () => {
     for (const client of c.clients) await client.query('ROLLBACK');
-    await c.run(
+    await c.on(
+      2,
       ...['child', 't', 'note', 'bare', 'part', '"Odd ""T"'].map((table) => `DELETE FROM ${table}`),
       'INSERT INTO t SELECT i FROM generate_series(1, 10) i',
       `INSERT INTO bare VALUES (1, 'a'), (1, 'a'), (2, NULL)`,

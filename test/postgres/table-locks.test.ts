@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { installCatalog } from '../../src/catalog/install.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { resolveLocks } from '../../src/replication/apply/table-users.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
@@ -16,12 +17,17 @@ beforeAll(async () => {
   const { host, port } = server;
   client = new ControlClient({ host, port, user: 'postgres', database: 'postgres', applicationName: 'test' });
   await client.connect();
+  await installCatalog(client, { nodeId: 1, stride: 16 });
+  // As in a replay, the event triggers take their locks, but send nothing.
+  await client.ask('SET session_replication_role = replica');
   await client.ask(`CREATE ROLE stranger; CREATE SCHEMA "Shop"; CREATE TABLE public.t ();
     SET search_path = "Shop", public;
     CREATE TABLE t (id int PRIMARY KEY, n int CONSTRAINT positive CHECK (n > 0)); CREATE INDEX by_n ON t (n);
     CREATE TABLE child (id int CONSTRAINT of_t REFERENCES t); CREATE TABLE loose (id int);
     CREATE TABLE parts (id int) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parts FOR VALUES IN (1);
-    CREATE VIEW v AS SELECT 1; CREATE MATERIALIZED VIEW m AS SELECT 1; CREATE POLICY p ON t USING (true)`);
+    CREATE VIEW v AS SELECT 1; CREATE MATERIALIZED VIEW m AS SELECT 1; CREATE POLICY p ON t USING (true);
+    CREATE SCHEMA typed; CREATE TYPE typed.state AS ENUM ('a'); CREATE TYPE typed.pair AS (s typed.state[]);
+    CREATE TABLE typed.pairs (p typed.pair)`);
 });
 afterAll(() => client.end().finally(() => server.stop()));
 
@@ -87,6 +93,10 @@ it.each([
   ].map((object) => `DROP ${object}`),
   ...['ROW EXCLUSIVE', ...STRONG_MODES].map((mode) => `LOCK t, parts IN ${mode} MODE`),
   'LOCK ONLY parts',
+  'ALTER SCHEMA typed RENAME TO other',
+  `ALTER TYPE typed.state RENAME VALUE 'a' TO 'b'`,
+  `ALTER TYPE typed.state ADD VALUE 'b'`,
+  'ALTER TYPE typed.pair ADD ATTRIBUTE n int',
   'ALTER TABLE child DROP CONSTRAINT of_t',
   'ALTER TABLE loose SET SCHEMA public',
   'ALTER INDEX by_n RENAME TO i',

@@ -344,7 +344,7 @@ export class Oracle {
     const { postgres, world } = this.#nodes()[node - 1];
     if (!world.settings.hasIdenticalRows || !this.isCommittedAnywhere(gid)) return false;
     world.count('displaced transactions');
-    return !this.hasAll(postgres, (this.commits.get(gid)! - 1) as LogIndex);
+    return !this.hasAll(postgres, this.commits.get(gid)! - 1);
   }
 
   /** I4: a node votes yes only for a transaction that would survive a crash. */

@@ -56,7 +56,9 @@ class Installation {
   static async start(main: string): Promise<Installation> {
     const installation = new Installation(await Promise.all([1, 2, 3].map(() => Machine.create())));
     const { all, archive } = installation;
-    onTestFinished(async () => void (await Promise.all(all.map((machine) => machine.remove()))));
+    onTestFinished(async () => {
+      await Promise.all(all.map((machine) => machine.remove()));
+    });
     onTestFailed(() => console.log(all.map(({ log }) => log.slice(-3000)).join('\n')));
     const archiving = {
       archive_mode: 'on',
@@ -186,6 +188,8 @@ async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promi
   await cluster.expectIntact();
 
   if (backup === undefined) return;
+  // The manual's first step. Without it, the archive grows when the first restore stops the archiving server.
+  await all[0].pgmm('backup', '--point', 'now');
   await cluster.replacePrograms();
   for (const one of all) await one.pgmm('restore', '--from', backup, '--wal', archive, '--to-point', 'released');
   acknowledged.length = backedUp;
