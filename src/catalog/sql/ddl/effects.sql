@@ -15,10 +15,16 @@
 -- Returns the objects that the current statement has dropped. It omits the parts that PostgreSQL drops with their
 -- object, because these differ between versions. The same applies to the members of an extension. An index can also be
 -- the unfinished work of a job, and a statistics object can belong to a temporary table.
+--
+-- PostgreSQL follows dependencies in the order of OIDs, which differs between nodes. That order decides whether a part
+-- of a dropped relation is listed, and whether a constraint of a partition counts as `normal`.
 CREATE OR REPLACE FUNCTION multimaster.dropped_effects(tag text) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   has_extension boolean := EXISTS (SELECT FROM pg_event_trigger_dropped_objects() d WHERE d.object_type = 'extension');
+  relations jsonb := (
+    SELECT coalesce(jsonb_object_agg(d.address_names::text, true), '{}') FROM pg_event_trigger_dropped_objects() d
+    WHERE d.classid = 'pg_class'::regclass AND d.objsubid = 0 AND d.address_names IS NOT NULL);
 BEGIN
   RETURN to_jsonb(ARRAY(
     SELECT DISTINCT jsonb_build_array('drop', d.object_type, CASE
@@ -28,13 +34,14 @@ BEGIN
       ELSE d.object_identity END)
     FROM pg_event_trigger_dropped_objects() d
     WHERE NOT d.is_temporary AND {{is_on_all_nodes(d.object_type, d.object_identity)}} AND CASE
+      WHEN cardinality(d.address_names) = 3 AND relations ? d.address_names[1:2]::text THEN false
       WHEN d.object_type = 'index' THEN d.original AND tag = 'DROP INDEX'
       WHEN d.object_type = 'statistics object' THEN tag = 'DROP STATISTICS'
       WHEN d.object_type IN ('rule', 'trigger') AND d.address_names[3] ~ '^(_RETURN$|RI_Constraint|.?multimaster_)'
         THEN false
       WHEN has_extension THEN d.object_type IN ('extension', 'schema', 'table column')
         OR d.object_type = 'table' AND tag <> 'DROP EXTENSION'
-      ELSE d.original OR d.normal OR d.object_type IN ('table', 'foreign table') END));
+      ELSE d.original OR d.normal OR d.object_type IN ('table', 'foreign table', 'table constraint') END));
 END
 $function$;
 
