@@ -187,7 +187,9 @@ describe('statements that run outside a transaction', () => {
       await holder.query('BEGIN; LOCK TABLE job_s.t IN ROW EXCLUSIVE MODE');
       await client.query(`SET statement_timeout = '1100ms'; SET search_path = public, job_s`);
       await expect(client.query(sql)).rejects.toMatchObject({ code: '57014' });
-      expect((await cluster.refusal(1, 'ALTER SCHEMA job_s RENAME TO job_r'))?.code).toBe('55006');
+      // The rename waits for the locks of the job and of the writer.
+      const rename = ['SET LOCAL lock_timeout = 2000', 'ALTER SCHEMA job_s RENAME TO job_r'];
+      expect((await cluster.refusal(1, ...rename))?.code).toBe('55P03');
       await cluster.on(1, 'DROP INDEX job_bad; CREATE INDEX job_bad ON job_t (a)');
       await Promise.all([client.end(), holder.end()]);
       await jobsEnded();
