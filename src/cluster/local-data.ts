@@ -297,6 +297,7 @@ export class LocalData implements ReplicaEvents {
   }
 
   undecodable(gid: Gid, error: PgError): void {
+    if (isChecksumFailure(error)) this.#options.observer.checksumFailed();
     this.#options.node().step({ type: 'abort', gid, error: toReport(error) });
   }
 

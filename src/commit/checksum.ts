@@ -46,7 +46,7 @@ export function checksumRecord(gid: string, { records, bytes, crc }: Checksum): 
 
 const MISMATCH = 'checksum verification failed for the changes of a transaction';
 
-export const isChecksumFailure = (error: ErrorReport): boolean =>
+export const isChecksumFailure = (error: Pick<ErrorReport, 'sqlstate' | 'message'>): boolean =>
   error.sqlstate === 'XX001' && error.message === MISMATCH;
 
 export interface ExpectedChanges {

@@ -1,4 +1,10 @@
-import { checksumRecord, extendChecksum, type Checksum } from '../../commit/checksum.ts';
+import {
+  checksumRecord,
+  ChecksumVerifier,
+  extendChecksum,
+  isChecksumFailure,
+  type Checksum,
+} from '../../commit/checksum.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -49,7 +55,7 @@ export class LockCompletion {
     try {
       const survey = await this.#opened();
       const isAudited = target.isAudited === true && own.mayCommit(gid) && spool.failureOf(gid) === undefined;
-      const sent = isAudited ? await readSentChanges(spool.appended(gid)) : undefined;
+      const sent = isAudited ? await readSentChanges(verified(gid, spool.appended(gid), decoded)) : undefined;
       const records = await survey.findLocks(target, () => events.decoding(key), sent);
       // It is safe to stop here: after a reconnect, the transaction is decoded again and this method runs again.
       if (isClosed()) return;
@@ -70,7 +76,7 @@ export class LockCompletion {
 
   #fail(gid: Gid, error: Error): void {
     const { spool, own, events, log } = this.#options;
-    const isRefused = error instanceof AuditFailure;
+    const isRefused = error instanceof PgError && (error instanceof AuditFailure || isChecksumFailure(error));
     const failure = isRefused ? error : locksUnknown(error);
     spool.fail(gid, failure);
     // A transaction that was aborted meanwhile may have lost its locks, its tables and a part of its changes.
@@ -108,4 +114,15 @@ function locksUnknown({ message }: Error): PgError {
   return new PgError('58030', `could not determine the locks of the transaction: ${message}`, {
     hint: 'Retry the transaction.',
   });
+}
+
+/** Verifies spooled changes as they are read, so that damage is reported as such, and not as an unsent change. */
+async function* verified(gid: Gid, pieces: AsyncIterable<Buffer>, decoded: Checksum): AsyncIterable<Buffer> {
+  const verifier = new ChecksumVerifier({ gid, members: undefined, isRequired: true });
+  for await (const piece of pieces) {
+    verifier.push(piece);
+    yield piece;
+  }
+  verifier.push(checksumRecord(gid, decoded));
+  verifier.finish();
 }
