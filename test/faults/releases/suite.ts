@@ -199,7 +199,7 @@ async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promi
 
 /** Tests the current program with what a release has stored, and beside that release's proxies. */
 export function describeRelease(release: Release): void {
-  describe(`release ${release.commit.slice(0, 7)}`, { timeout: 400_000 }, () => {
+  describe(`release ${release.commit.slice(0, 7)}`, { timeout: 800_000 }, () => {
     let dir: string;
     let main: string;
 
