@@ -80,6 +80,8 @@ export class OwnClaim {
   #attempt: Attempt | undefined;
   /** Whether the last grant has passed a running statement of another node. */
   #hasPassed = false;
+  /** Whether an order for stand-ins may have been sent before the arbiter knew that the statement is blocked. */
+  #isNewlyBlocked = false;
 
   constructor({ gid, database, backend }: LeaseRequest, view: OwnClaimView, now: number) {
     this.claim = {
@@ -188,7 +190,10 @@ export class OwnClaim {
     const attempt = this.#attempt;
     if (attempt === undefined || attempt.isSteppingBack) return;
     const blockedIn = attempt.onWaits(waits, now, lease) ? attempt.scopes : undefined;
-    if (blockedIn !== this.claim.blockedIn) this.#change({ blockedIn });
+    if (blockedIn !== this.claim.blockedIn) {
+      this.#isNewlyBlocked = blockedIn !== undefined;
+      this.#change({ blockedIn });
+    }
     if (this.#hasPassed) this.#stepBack(now);
   }
 
@@ -199,6 +204,7 @@ export class OwnClaim {
 
   #endAttempt(): void {
     this.#attempt = undefined;
+    this.#isNewlyBlocked = false;
     if (this.claim.blockedIn !== undefined) this.#change({ blockedIn: undefined });
   }
 
@@ -248,6 +254,11 @@ export class OwnClaim {
       // Stand-ins would keep the locks that a statement releases by stepping back. A statement that has passed another
       // must step back nevertheless.
       if (this.#attempt?.defersStandIns === true) return;
+      if (this.#isNewlyBlocked) {
+        // Another report makes the arbiter decide again.
+        this.#isNewlyBlocked = false;
+        return this.#view.changed(gid);
+      }
       if (!this.#hasPassed) this.#endAttempt();
       this.#sharing = { name: 'current', since: now, kept: running };
       this.#migration = 'none';
