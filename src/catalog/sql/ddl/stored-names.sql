@@ -52,6 +52,7 @@ DECLARE
   client_timeout text := current_setting('lock_timeout');
   relation regclass := tables[1];
   deadline timestamptz;
+  name text;
 BEGIN
   IF relation IS NULL THEN RETURN; END IF;
   LOOP
@@ -59,7 +60,8 @@ BEGIN
     BEGIN
       FOREACH relation IN ARRAY relation || tables LOOP
         CONTINUE WHEN pg_relation_filenode(relation) IS NULL;
-        EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', relation);
+        name := relation;
+        EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', name);
         deadline := coalesce(deadline, clock_timestamp() + current_setting('deadlock_timeout')::interval / 2);
         PERFORM set_config('lock_timeout',
           greatest(1, 1000 * extract(epoch FROM deadline - clock_timestamp()))::int::text, true);
@@ -69,7 +71,7 @@ BEGIN
     EXCEPTION
       WHEN lock_not_available THEN IF deadline IS NULL THEN RAISE; END IF;
       -- The table was dropped or renamed during the wait. The next round skips it, or uses its new name.
-      WHEN undefined_table OR invalid_schema_name THEN CONTINUE;
+      WHEN undefined_table OR invalid_schema_name THEN IF relation::text = name THEN RAISE; END IF;
     END;
   END LOOP;
 END
