@@ -1,6 +1,6 @@
 import type { ErrorReport } from '../commit/core/types.ts';
 import { PgError } from '../runtime/errors.ts';
-import type { LogIndex } from '../runtime/ids.ts';
+import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
 import type { DatabaseReplica } from './database-replica.ts';
@@ -22,6 +22,8 @@ export interface HousekeepingOptions {
    */
   readonly unusable: () => (error: Error) => void;
   readonly abortBackend: (pid: number, error: ErrorReport) => Promise<boolean>;
+  /** Aborts a prepared transaction if it cannot commit without the local decoder. Any other ends by itself. */
+  readonly abortUndecoded: (gid: Gid, error: ErrorReport) => void;
   readonly log: Logger;
 }
 
@@ -124,12 +126,14 @@ export class Housekeeping {
   }
 
   async #unblockDecoders(): Promise<void> {
-    const { databases, abortBackend, log } = this.#options;
+    const { databases, abortBackend, abortUndecoded, log } = this.#options;
     const first = [...(databases()?.values() ?? [])].at(0);
     if (first === undefined) return;
     try {
-      for (const blocker of await first.lockQueries.decoderBlockers())
-        await abortBackend(blocker.pid, decoderDeadlock(blocker));
+      for (const blocker of await first.lockQueries.decoderBlockers()) {
+        if (blocker.pid !== 0) await abortBackend(blocker.pid, decoderDeadlock(blocker));
+        else if (blocker.gid !== null) abortUndecoded(blocker.gid, decoderDeadlock(blocker));
+      }
     } catch (error) {
       log.warn({ err: error }, 'could not query the locks that decoders wait for');
     }

@@ -5,6 +5,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { PossibleLocks, UnpreparedTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
+import { PgError } from '../runtime/errors.ts';
 import type { RecordSource } from './apply/pieces.ts';
 import { BlockingBackends } from './apply/blocking-backends.ts';
 import { CommitPauses, type PausedRead, type PausePoint } from './commit/commit-pauses.ts';
@@ -161,6 +162,10 @@ export class LocalReplica {
       neededHistory: options.neededHistory,
       persistCommitted: () => this.#commits.persistLast(),
       abortBackend: (pid, error) => this.abortBackend(pid, error),
+      abortUndecoded: (gid, { sqlstate, message, detail, hint }) => {
+        if (this.#own.isUndecoded(gid))
+          options.events.undecodable(gid, new PgError(sqlstate, message, { detail, hint }));
+      },
       unusable: () => {
         const { generation } = this.#connector;
         return (error) => this.#connector.onClosed(error, generation, false);

@@ -50,9 +50,13 @@ export class OwnTransactions {
     return this.#options.mayCommit(gid);
   }
 
+  isUndecoded(gid: Gid): boolean {
+    return this.#options.isOwn(gid) && !this.#decoded.has(gid);
+  }
+
   /** Called by a decoder that has found a transaction. True if its changes are needed. */
   wants(gid: Gid, database: string): boolean {
-    if (!this.#options.isOwn(gid) || this.#decoded.has(gid)) return false;
+    if (!this.isUndecoded(gid)) return false;
     this.#databaseOf.set(gid, database);
     return true;
   }
