@@ -32,7 +32,13 @@ groups:
         expr: min by (job, node) (pgmm_member) == 0
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: 'Node {{ $labels.node }} is no member of the cluster.' }
+        annotations: { summary: 'Node {{ $labels.node }} is not a member of the cluster.' }
+      - alert: PgmmNodeImpaired
+        expr: max by (job, node, resource) (pgmm_node_impaired) == 1
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: 'Node {{ $labels.node }} is impaired ({{ $labels.resource }}): pgmm status has the figures.'
       - alert: PgmmInDoubt
         expr: pgmm_in_doubt_seconds > 60
         for: 1m
@@ -47,7 +53,7 @@ groups:
         labels: { severity: warning }
         annotations:
           {
-            summary: 'WAL kept at {{ $labels.instance }} nears retention.wal: a node that is away has to be copied anew when it is reached.',
+            summary: 'WAL kept at {{ $labels.instance }} nears retention.wal: a node that is away needs a new copy when it is reached.',
           }
       - alert: PgmmLagging
         expr: max by (job, node) (pgmm_lag_entries) > 1000 and max by (job, node) (delta(pgmm_lag_entries[10m])) >= 0

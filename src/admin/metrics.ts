@@ -1,4 +1,5 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
@@ -126,6 +127,8 @@ export class Metrics {
   readonly #member: Gauge<'node'>;
   readonly #lag: Gauge<'node'>;
   readonly #lagBytes: Gauge<'node'>;
+  readonly #latency: Gauge<'node' | 'resource'>;
+  readonly #impaired: Gauge<'node' | 'resource'>;
   readonly #retainedWal: Gauge<'slot'>;
   readonly #aborts: Counter<'sqlstate'>;
   readonly #intercepted: Counter<'kind'>;
@@ -256,6 +259,14 @@ export class Metrics {
 
     this.#committedIndex = gauge('committed_index', 'Log index up to which a node has committed.', ['node']);
     this.#member = gauge('member', '1 if a node is a member of the cluster, as this node sees it.', ['node']);
+    this.#latency = gauge('node_latency_seconds', "Duration of a trivial operation in a node's last checks.", [
+      'node',
+      'resource',
+    ]);
+    this.#impaired = gauge('node_impaired', '1 while a resource of a node is slow, or a link of it is down.', [
+      'node',
+      'resource',
+    ]);
     this.#lag = gauge('lag_entries', 'Decided entries that a node has yet to commit.', ['node']);
     this.#lagBytes = gauge('lag_bytes', 'WAL written here since the last entry that a node committed; approximate.', [
       'node',
@@ -330,6 +341,20 @@ export class Metrics {
     this.#member.remove({ node });
     this.#lag.remove({ node });
     this.#lagBytes.remove({ node });
+  }
+
+  setHealth(nodes: readonly { id: number; latencies?: Latencies }[], impairments: readonly Impairment[]): void {
+    this.#latency.reset();
+    this.#impaired.reset();
+    for (const { id: node, latencies = {} } of nodes) {
+      this.#impaired.set({ node, resource: 'link' }, 0);
+      for (const [resource, latency] of Object.entries<number | undefined>(latencies)) {
+        this.#impaired.set({ node, resource }, 0);
+        if (latency !== undefined) this.#latency.set({ node, resource }, latency / 1000);
+      }
+    }
+    for (const { node, slowness } of impairments)
+      this.#impaired.set({ node, resource: slowness?.resource ?? 'link' }, 1);
   }
 
   setFindings(findings: readonly Finding[]): void {

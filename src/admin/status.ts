@@ -6,6 +6,7 @@ import type { Totals } from './metrics.ts';
 import type { LockStatus } from '../commit/core/advisory-locks.ts';
 import type { LinkProtection } from '../cluster/links/peer-links.ts';
 import type { LeaseStatus } from '../cluster/lease/lease-tickets.ts';
+import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';
@@ -49,6 +50,8 @@ export interface ClusterStatus {
    * proxies omit this field.
    */
   readonly insecurePeers?: readonly number[];
+  /** The nodes that are slow or lack a link, according to the leader. Witnesses and older proxies omit this field. */
+  readonly impairments?: readonly ImpairmentStatus[];
   readonly inDoubt: readonly InDoubt[];
   /** The progress of large transactions on this node. Witnesses and older proxies omit this field. */
   readonly largeTransactions?: readonly LargeTransaction[];
@@ -86,6 +89,8 @@ export interface ClusterStatus {
    * proxies omit this field.
    */
   readonly maintenance?: string | null;
+  /** Whether the maintenance keeps this node out of the membership. Witnesses and older proxies omit this field. */
+  readonly keptOut?: boolean;
   /** Null unless the node is in maintenance or drains before a shutdown. Witnesses and older proxies omit it. */
   readonly drain?: DrainStatus | null;
   readonly startedAt: string;
@@ -93,6 +98,11 @@ export interface ClusterStatus {
   readonly configFile?: string;
   /** Further input of the diagnosis, whose form may change. Older proxies omit this field. */
   readonly observed?: Observations;
+}
+
+export interface ImpairmentStatus extends Impairment {
+  /** The figures of `slowness` in words. */
+  readonly figures?: string | undefined;
 }
 
 export interface DrainStatus {
@@ -127,6 +137,8 @@ export interface NodeStatus {
   readonly lag: number | null;
   /** The address at which applications connect to the node; null if it is not configured. */
   readonly client: string | null;
+  /** The milliseconds that the node's last latency checks took. Witnesses and older proxies omit this field. */
+  readonly latencies?: Latencies;
   /** The details that the node reports about itself. Absent if the node is unreachable or runs an older proxy. */
   readonly report?: NodeDetails | undefined;
 }

@@ -76,6 +76,16 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
   nodeCommand(dev, io, 'pause', 'suspend a node with SIGSTOP');
   nodeCommand(dev, io, 'resume', 'resume a suspended node');
 
+  withDir(dev.command('slow'))
+    .description('slow a node down by suspending it several times a second')
+    .argument('<node>', 'id of the node', integer)
+    .argument('<percent>', 'share of the time in which it runs; 100 removes the limit', percentage)
+    .argument('[what]', COMPONENTS.join(', '), parseComponent, 'both')
+    .action(
+      reportingErrors(io, (node: number, percent: number, what: Component, options: DirOption) =>
+        send(io, options, { command: 'slow', node, percent, what }),
+      ),
+    );
   withDir(dev.command('delay'))
     .description("delay a node's network traffic in each direction")
     .argument('<node>', 'id of the node', integer)
@@ -98,7 +108,7 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     );
 
   withDir(dev.command('heal'))
-    .description('remove partitions and delays, and deliver the traffic that was held back')
+    .description('remove partitions, delays and slowdowns, and deliver the traffic that was held back')
     .action(reportingErrors(io, (options: DirOption) => send(io, options, { command: 'heal' })));
 
   withDir(dev.command('down'))
@@ -248,6 +258,12 @@ function describe({ phase, dir, partition, nodes }: PlaygroundStatus): string {
 function integer(text: string): number {
   if (!/^\d+$/.test(text)) throw new InvalidArgumentError('it must be a whole number');
   return Number(text);
+}
+
+function percentage(text: string): number {
+  const percent = integer(text);
+  if (percent < 1 || percent > 100) throw new InvalidArgumentError('it must be between 1 and 100');
+  return percent;
 }
 
 function nodeList(text: string): number[] {

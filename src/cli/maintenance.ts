@@ -5,7 +5,7 @@ import { Argument, Command } from 'commander';
 import type { ClusterStatus } from '../admin/status.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
-import { IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/operations/maintenance.ts';
+import { EXCLUSION_FILE, IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/operations/maintenance.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { poll } from './dev/poll.ts';
@@ -19,6 +19,7 @@ import { plural } from '../runtime/plural.ts';
 interface Options extends ForceOptions {
   readonly config: string;
   readonly dryRun?: true;
+  readonly exclude?: true;
   readonly wait: boolean;
 }
 
@@ -31,27 +32,33 @@ export function maintenanceCommand(print: (line: string) => void = console.log):
     .description('drain the clients of this node while it keeps replicating, or admit them again')
     .addArgument(new Argument('<switch>', 'start or end maintenance').choices(['on', 'off']))
     .addOption(configOption())
+    .option('--exclude', 'with "on": also exclude the node, so that commits do not wait for it')
     .option('--dry-run', 'show what would be done, but change nothing')
     .option('--no-wait', 'do not wait for clients to leave, or for the node to accept writes')
     .addOption(forceOption())
     .action(async (wanted: 'on' | 'off', options: Options) => {
       const { config: file, dryRun, wait } = options;
+      const exclude = options.exclude === true;
+      if (exclude && wanted === 'off') throw new Error('--exclude applies only to "maintenance on"');
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients`);
       const running = await runningNode(config);
+      if (exclude && running !== undefined && running.keptOut === undefined)
+        throw new Error(`the proxy of node ${config.node} runs an earlier version without --exclude: restart it`);
       if (wanted === 'on') await refuseToBreakQuorum(config, options);
-      await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, wait, print });
+      await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, exclude, wait, print });
     });
 }
 
 interface Step {
   readonly running: ClusterStatus | undefined;
   readonly dryRun: boolean;
+  readonly exclude: boolean;
   readonly wait: boolean;
   readonly print: (line: string) => void;
 }
 
-async function begin(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
+async function begin(config: Config, { running, dryRun, exclude, wait, print }: Step): Promise<void> {
   const { node, session } = config;
   if (running !== undefined) for (const line of describeAvailableMembers(running)) print(line);
   if (dryRun) {
@@ -61,9 +68,11 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
         : `node ${node} would accept no new clients, and end the sessions of ${running.clients} when their ` +
             `transactions end${session.drainTimeout === undefined ? '' : ', after session.drain_timeout'}`,
     );
+    if (exclude) print(`node ${node} would then be excluded`);
     return;
   }
   const path = join(config.dataDir, MAINTENANCE_FILE);
+  if (exclude) await replaceDurably(join(config.dataDir, EXCLUSION_FILE), '');
   // Keep an existing file, because its modification time is reported as the start of maintenance.
   if (!existsSync(path)) await replaceDurably(path, '');
   if (running === undefined) {
@@ -80,6 +89,17 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
       'new clients are refused',
   );
   if (wait) await untilDrained(config, begun, print);
+  if (wait && exclude) await untilExcluded(config, print);
+}
+
+async function untilExcluded(config: Config, print: (line: string) => void): Promise<void> {
+  const isExcluded = async (): Promise<boolean> => {
+    const { nodes, keptOut } = await statusInMaintenance(config);
+    return keptOut === true && nodes.some(({ id, state }) => id === config.node && state !== 'member');
+  };
+  const what = `node ${config.node} is excluded, which needs a leader and enough other members`;
+  await poll(what, isExcluded, { timeoutMs: 3 * PROXY_TIMEOUT_MS });
+  print(`node ${config.node} is excluded: commits do not wait for it, and it catches up in the background`);
 }
 
 async function end(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
@@ -90,6 +110,7 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
     print(isOn ? `node ${node} would accept clients again` : `node ${node} is not in maintenance`);
     return;
   }
+  await removeDurably(join(dataDir, EXCLUSION_FILE));
   if (wait && isOn && running !== undefined) await untilReady(config, print);
   await removeDurably(path);
   if (running !== undefined) await untilApplied(config, (since) => since === null);

@@ -191,6 +191,7 @@ export class LocalData implements ReplicaEvents {
 
   onLinkDown(peer: NodeId): void {
     this.#options.cloneClient.onDown(peer);
+    this.#options.history.onDown(peer);
   }
 
   onBulk(from: NodeId, message: BulkMessage): void {

@@ -3,6 +3,7 @@ import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
 import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
+import type { HealthReport } from './core/health/report.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
@@ -317,6 +318,8 @@ export interface Heartbeat {
   readonly voters?: string;
   /** The sender's SECURITY_LEVEL. Not sent by older versions, which count as level 0. */
   readonly security?: number;
+  /** Older versions omit and ignore this field. */
+  readonly health?: HealthReport | undefined;
 }
 
 /**

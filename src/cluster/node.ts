@@ -15,6 +15,7 @@ import { HeartbeatPace } from './heartbeat-pace.ts';
 import { HeartbeatTimes } from './heartbeat-times.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
+import type { CheckedEvent, CheckedResource } from './core/health/checks.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
 import {
@@ -42,6 +43,7 @@ export interface DecisionLog {
   readonly decided: LogIndex;
   /** Lets this node vote in elections from now on. */
   grantVotingRight(): void;
+  transferLeadership(to: NodeId): void;
 }
 
 export interface ClusterNodeOptions {
@@ -64,6 +66,7 @@ export interface ClusterNodeOptions {
   /** A witness omits `data` and `commits`. It is never a member, so it has no transactions to replay or commit. */
   readonly data?: LocalData;
   readonly commits?: ClientCommits;
+  readonly check?: ((resource: CheckedResource) => Promise<CheckedEvent>) | undefined;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
   readonly onComparison?: ((from: NodeId, message: ComparisonMessage) => void) | undefined;
   readonly onReport?: ((from: NodeId, report: NodeReport) => void) | undefined;
@@ -120,7 +123,7 @@ export class ClusterNode implements LocalNode {
 
   /**
    * Restores the normal tick rate, `heartbeat.interval`, if the node has slowed down because it was idle. Called for
-   * every event except ticks and heartbeats, because the event may leave work for the next tick.
+   * every event that is not periodic, because the event may leave work for the next tick.
    */
   #wake(): void {
     const wasIdle = this.#heartbeatPace.isIdle;
@@ -144,6 +147,10 @@ export class ClusterNode implements LocalNode {
     const now = performance.now();
     this.#sendHeartbeatIfDue(now);
     this.step({ type: 'tick', now, wall: Date.now() });
+    if (this.core.health.isChecking) {
+      this.#heartbeatPace.wake();
+      this.#heartbeatPace.forceNext();
+    }
     this.#options.commits?.tick(now);
   }
 
@@ -166,7 +173,13 @@ export class ClusterNode implements LocalNode {
       voters: formatNodeIds(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
     if (this.#heartbeatPace.isDue(state, now))
-      links.broadcast({ t: 'beat', clock: this.clock.next(), wall: Date.now(), ...state });
+      links.broadcast({
+        t: 'beat',
+        clock: this.clock.next(),
+        wall: Date.now(),
+        health: core.health.report(now),
+        ...state,
+      });
   }
 
   /**
@@ -183,7 +196,7 @@ export class ClusterNode implements LocalNode {
    * synchronously, that event is queued until the current one is finished.
    */
   step(event: NodeEvent): void {
-    if (event.type !== 'tick' && !(event.type === 'message' && event.message.t === 'beat')) this.#wake();
+    if (!isPeriodic(event)) this.#wake();
     this.#events.push(event);
     if (this.#stepping) return;
     this.#stepping = true;
@@ -247,6 +260,11 @@ export class ClusterNode implements LocalNode {
         clearTimeout(this.#wakeTimer);
         if (effect.after !== undefined) this.#wakeTimer = setTimeout(() => this.step({ type: 'wake' }), effect.after);
         return;
+      case 'check':
+        return void this.#check(effect.resource);
+      case 'hand-over':
+        log.warn(`this node is slow, lacks links or is in maintenance: asking node ${effect.to} to become the leader`);
+        return this.#options.raft.transferLeadership(effect.to);
       case 'members-changed': {
         if (this.core.logState.index <= this.#options.lastIndex) return;
         const members = [...this.core.logState.members].map(([node, epoch]) => ({ node, epoch }));
@@ -262,6 +280,11 @@ export class ClusterNode implements LocalNode {
       default:
         return data?.perform(effect);
     }
+  }
+
+  async #check(resource: CheckedResource): Promise<void> {
+    const result = await this.#options.check?.(resource);
+    if (result !== undefined && this.#ticker !== undefined) this.step(result);
   }
 
   // ---- elections
@@ -460,6 +483,9 @@ export class ClusterNode implements LocalNode {
     faultPoint(`${role}.decision.received`);
   }
 }
+
+const isPeriodic = (event: NodeEvent): boolean =>
+  event.type === 'tick' || event.type === 'checked' || (event.type === 'message' && event.message.t === 'beat');
 
 /**
  * Copies the payloads of received log entries. They are views into the receive buffer, and would keep that whole buffer

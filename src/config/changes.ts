@@ -64,6 +64,8 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'heartbeat.timeout': 'restart',
   'election.timeout': 'restart',
   'member.vote_timeout': 'restart',
+  'member.exclude_impaired': 'reload',
+  'member.slow_threshold': 'reload',
   'commit.decision_timeout': 'restart',
   'commit.visible': 'reload',
   'commit.order': 'restart',

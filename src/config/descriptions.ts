@@ -92,6 +92,12 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'member.vote_timeout':
     'How long a member can take to vote before it is excluded. The time starts when the whole transaction has been ' +
     'decoded, and a replay that makes progress is waited for.',
+  'member.exclude_impaired':
+    'Whether a node that is slow, or lacks a link to a member, is excluded. Otherwise it is only reported. The ' +
+    "leader's value applies, so set it on all nodes. See docs/reference/failures.md.",
+  'member.slow_threshold':
+    'How long a flush, an empty query or a network round trip can take before a node can count as slow. It must ' +
+    'also take five times as long as on the other nodes. Set the same value on all nodes.',
 
   'commit.decision_timeout':
     'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +

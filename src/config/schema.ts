@@ -175,7 +175,11 @@ export const configSchema = group({
     timeout: duration('50ms', '10min').prefault(DEFAULTS.heartbeat.timeout),
   }).prefault({}),
   election: group({ timeout: duration('50ms', '1min').prefault(DEFAULTS.election.timeout) }).prefault({}),
-  member: group({ vote_timeout: duration('100ms', '1h').prefault(DEFAULTS.member.vote_timeout) }).prefault({}),
+  member: group({
+    vote_timeout: duration('100ms', '1h').prefault(DEFAULTS.member.vote_timeout),
+    exclude_impaired: boolean().default(DEFAULTS.member.exclude_impaired),
+    slow_threshold: duration('1ms', '1min').prefault(DEFAULTS.member.slow_threshold),
+  }).prefault({}),
   commit: group({
     decision_timeout: duration('100ms', '1h').prefault(DEFAULTS.commit.decision_timeout),
     visible: choice(['everywhere', 'here']).default(DEFAULTS.commit.visible),

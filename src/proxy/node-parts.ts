@@ -27,7 +27,7 @@ import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts extends Pick<
   ClusterNodeOptions,
-  'persistVotingRight' | 'mayGrantVotingRight' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport'
+  'persistVotingRight' | 'mayGrantVotingRight' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport' | 'check'
 > {
   /** The index of the last log entry on this node's disk at startup. */
   readonly lastIndex: LogIndex;
@@ -64,6 +64,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     onHandover: parts.onHandover,
     onComparison: parts.onComparison,
     onReport: parts.onReport,
+    check: parts.check,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,
     persistVotingRight: parts.persistVotingRight,

@@ -74,6 +74,9 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
     decisionTimeout: commit.decisionTimeout,
     resendAfter: 500,
     lease: config.lease,
+    get health() {
+      return config.member;
+    },
   };
 }
 
@@ -270,6 +273,7 @@ export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
     get decided() {
       return raft.status.deliveredIndex;
     },
+    transferLeadership: (to) => raft.transferLeadership(to),
     grantVotingRight: () => {
       raft.grantVotingRight();
       // Contact the referee only once this node has its voting right. The node reports the end of its log to the

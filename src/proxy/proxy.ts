@@ -70,6 +70,7 @@ import { Maintenance } from './operations/maintenance.ts';
 import { createNode, createObserver, createReporter } from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner } from './reclone-parts.ts';
 import { serveRepairs } from './repair-parts.ts';
+import { ResourceChecks } from './resource-checks.ts';
 import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
 import { Databases } from './databases.ts';
@@ -235,7 +236,14 @@ export class Proxy {
     const data = this.#createLocalData({ history, cloneClient, observer });
     this.#replica = this.#createReplica(spool, victims, data);
     this.#cloneServer = createCloneServer(config, this.#replica, this.#databases, this.#earlyWrites);
+    const checks = new ResourceChecks({
+      config,
+      log,
+      isServerUp: () => this.#replica.isUp,
+      peerBytes: () => this.#links.traffic.sent + this.#links.traffic.received,
+    });
     const { node, commits } = createNode(config, {
+      check: (resource) => checks.run(resource),
       lastIndex: lastIndexOf(restored),
       raft: this.#raft,
       compaction: this.#compaction,
@@ -259,6 +267,7 @@ export class Proxy {
       onReport: (from, report) => this.#status.reports.receive(from, report),
     });
     this.#services.add(reporter);
+    this.#services.add(checks);
     this.#node = node;
     this.#nodes = createNodeList(config, log, { voters, node, raft: this.#raft, links: this.#links });
     this.#commits = commits;
@@ -307,6 +316,7 @@ export class Proxy {
       config,
       log,
       listener: () => this.#listener,
+      keepOut: (isKeptOut) => node.step({ type: 'keep-out', isKeptOut }),
       canMoveClients: () => commits.isWritable && node.core.logState.members.size > 1,
     });
     this.#listener = this.#createListener(log, registry, failed);
@@ -485,8 +495,8 @@ export class Proxy {
   }
 
   /**
-   * Creates the client that fetches history for catch-up. Any reachable data node can be a donor. The leader is tried
-   * last, because it already has the most work.
+   * Creates the client that fetches history for catch-up. Any reachable data node can be a donor. The leader comes
+   * after the other healthy nodes, because it already has the most work.
    */
   #createHistoryClient(): HistoryClient {
     const { member } = this.#config;
@@ -495,7 +505,8 @@ export class Proxy {
       donors: () => {
         const { leader } = this.#raft.status;
         const members = otherNodes(this.#config).filter((id) => this.#links.isUp(id));
-        return members.sort((a, b) => Number(a === leader) - Number(b === leader));
+        const rank = (id: NodeId): number => (this.#node.core.health.isResponsive(id) ? Number(id === leader) : 2);
+        return members.sort((a, b) => rank(a) - rank(b));
       },
       timeout: member.voteTimeout,
     });

@@ -12,6 +12,7 @@ import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { CatchUpProgress } from '../cluster/catch-up/catch-up-progress.ts';
 import type { Stall } from '../cluster/catch-up/catch-up-stall.ts';
 import type { ClientCommits } from '../cluster/clients/client-commits.ts';
+import { describeSlowness } from '../cluster/core/health/report.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { NO_LEADER } from '../commit/core/reports.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -87,9 +88,18 @@ const LOGGED: readonly FindingCode[] = [
   'proxy-connections',
   'postgres-connections',
   'clock-skew',
+  'node-slow',
+  'link-down',
 ];
 /** The findings that are not sent to peers, because each peer has its own finding about the same problem. */
-const UNREPORTED: readonly FindingCode[] = ['clock-skew', 'data-differs', 'wrong-secret', 'writes-refused'];
+const UNREPORTED: readonly FindingCode[] = [
+  'clock-skew',
+  'data-differs',
+  'wrong-secret',
+  'writes-refused',
+  'node-slow',
+  'link-down',
+];
 
 /** Collects the state of this node and its peers, for `/status` and for the gauges in `/metrics`. */
 export class NodeStatusSource implements StatusSource {
@@ -177,6 +187,7 @@ export class NodeStatusSource implements StatusSource {
       ...summary,
       nodes: summary.nodes.map((one) => ({
         ...one,
+        latencies: node.core.health.latenciesOf(one.id as NodeId),
         report: one.reachable ? this.#report(one.id as NodeId) : undefined,
       })),
       postgres: { ...summary.postgres, version: versionIn(this.reports.own.profile) },
@@ -220,6 +231,10 @@ export class NodeStatusSource implements StatusSource {
       voiceless: node.core.votingRightProblem ?? null,
       voicelessPeers: node.withoutVotingRight,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
+      impairments: node.core.health.impairments.map((one) => ({
+        ...one,
+        figures: one.slowness && describeSlowness(one.slowness),
+      })),
       inDoubt: [],
       advisoryLocks: [],
       postgres: {
@@ -234,6 +249,7 @@ export class NodeStatusSource implements StatusSource {
       reclone: this.#parts.recloner.status,
       clients: listener.sessions,
       maintenance: this.#parts.maintenance.since,
+      keptOut: this.#parts.maintenance.isKeptOut,
       drain: this.#parts.maintenance.drain,
       startedAt: this.#startedAt,
       configFile: currentConfigFile(),
@@ -395,7 +411,9 @@ export class NodeStatusSource implements StatusSource {
     metrics.catchUpRemaining.set(progress?.remaining ?? 0);
     metrics.catchUpSeconds.set(progress?.secondsLeft ?? 0);
     metrics.setComparison(this.#parts.comparison.status);
-    metrics.setFindings(diagnose(this.status()));
+    const status = this.status();
+    metrics.setFindings(diagnose(status));
+    metrics.setHealth(status.nodes, node.core.health.impairments);
     this.#countTraffic();
     for (const { id } of dataNodes(config)) {
       metrics.setMember(id, node.core.logState.members.has(id));

@@ -28,7 +28,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     for (const node of [1, 2, 3]) {
       const file = join(cluster.dir, `node${node}`, 'pgmm.yaml');
       const config = parse(readFileSync(file, 'utf8')) as Record<string, unknown>;
-      writeFileSync(file, stringify({ ...config, member: { vote_timeout: '1s' } }));
+      writeFileSync(file, stringify({ ...config, member: { vote_timeout: '1s', exclude_impaired: false } }));
       await cluster.dev('kill', String(node), 'proxy');
       await cluster.dev('start', String(node), 'proxy');
       await waitFor(`node ${node} is back`, () => isReady(cluster, node), PATIENCE);

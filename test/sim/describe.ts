@@ -5,6 +5,7 @@ import type { PeerMessage } from '../../src/cluster/messages.ts';
 export function describeEvent(event: NodeEvent): string | undefined {
   switch (event.type) {
     case 'tick':
+    case 'checked':
     case 'leadership':
       return undefined;
     case 'entry':
@@ -26,6 +27,7 @@ export function describeEffect(effect: NodeEffect): string | undefined {
       return `-> n${effect.to} ${describeMessage(effect.message)}`;
     case 'commit':
       return `COMMIT PREPARED ${effect.entry.gid} as ${effect.entry.index}`;
+    case 'check':
     case 'release':
     case 'answer':
       return undefined;

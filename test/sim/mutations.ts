@@ -1,3 +1,4 @@
+import { HEALTH_MUTATIONS } from './health-mutations.ts';
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { CLIENT_PREPARED_MUTATIONS } from './client-prepared-mutations.ts';
 
@@ -44,6 +45,7 @@ const TENURE = 'src/cluster/core/lease/tenure.ts';
 export const MUTATIONS: readonly Mutation[] = [
   ...CLIENT_PREPARED_MUTATIONS,
   ...LEASE_MUTATIONS,
+  ...HEALTH_MUTATIONS,
   { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
   { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },
   {

@@ -50,7 +50,9 @@ class Link {
   }
 
   #schedule(): void {
-    this.#lastArrival = Math.max(this.#lastArrival, this.#loop.now + this.#network.latency(this.#rng));
+    const { delays } = this.#network;
+    const delay = (delays.get(this.from.id) ?? 0) + (delays.get(this.to.id) ?? 0);
+    this.#lastArrival = Math.max(this.#lastArrival, this.#loop.now + delay + this.#network.latency(this.#rng));
     const connection = this.#connection;
     this.#loop.after(this.#lastArrival - this.#loop.now, () => this.#arrive(connection));
   }
@@ -118,6 +120,8 @@ class Link {
 }
 
 export class Network {
+  /** The milliseconds that are added to the traffic from and to a node. */
+  readonly delays = new Map<number, number>();
   readonly #rng: Rng;
   readonly #links = new Map<number, Link>();
   readonly #endpoints: readonly Endpoint[];

@@ -13,6 +13,7 @@ import { DEFAULT_LIMITS, type Effects, type RaftEvent } from '../../src/consensu
 import { HybridClock } from '../../src/runtime/hybrid-clock.ts';
 import { nodeId, type Gid, type NodeId } from '../../src/runtime/ids.ts';
 import { Clients } from './clients.ts';
+import { runCheck } from './health.ts';
 import { LeaseClients } from './lease-clients.ts';
 import { LockClients } from './lock-clients.ts';
 import type { Tx } from './locks.ts';
@@ -197,6 +198,7 @@ export class SimNode implements Endpoint {
       recentCommits,
       groups,
       lease: settings.lease,
+      health: this.version === FIRST_VERSION ? undefined : settings.health,
       version: this.version,
     };
     const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
@@ -255,6 +257,7 @@ export class SimNode implements Endpoint {
         votes: core.votingRightProblem === undefined,
         postgres: this.replica.isUp,
         bypassed: false,
+        health: core.health.report(this.now),
         ...(this.version !== FIRST_VERSION && { version: this.version }),
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
@@ -403,6 +406,10 @@ export class SimNode implements Endpoint {
         return this.leases.perform(effect);
       case 'wake':
         return this.#wakeAfter(effect.after);
+      case 'check':
+        return runCheck(this, effect.resource);
+      case 'hand-over':
+        return void this.stepRaft({ type: 'transferLeadership', to: effect.to });
       case 'members-changed':
       case 'fenced':
         return;

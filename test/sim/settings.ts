@@ -1,4 +1,5 @@
 import type { GroupLimits } from '../../src/cluster/core/announcements.ts';
+import type { HealthSettings } from '../../src/cluster/core/health/report.ts';
 import type { Rng } from './rng.ts';
 
 /** The size, timeouts and load of a cluster, as drawn from a seed. Times are in milliseconds. */
@@ -48,6 +49,8 @@ export interface SimSettings {
   readonly lanes: readonly number[];
   /** Whether replays of catch-up conflict although their transactions did not, as in a table without a key. */
   readonly hasIdenticalRows: boolean;
+  /** Undefined if no node measures its health, so that only the timeouts exclude a node. */
+  readonly health: HealthSettings | undefined;
 }
 
 export function drawSettings(rng: Rng, seed: number): SimSettings {
@@ -57,6 +60,7 @@ export function drawSettings(rng: Rng, seed: number): SimSettings {
   return {
     nodes,
     hasIdenticalRows: seed % 8 === 4,
+    health: seed % 3 === 2 ? { excludeImpaired: true, slowThreshold: 80 } : undefined,
     begins: rng.chance(0.3),
     clientsPerNode: rng.pick([1, 2, 3, 6]),
     thinkTime: rng.pick([5, 20, 60]),

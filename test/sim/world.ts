@@ -6,6 +6,7 @@ import { isAtWork, takeCopy } from './copies.ts';
 import { describeEffect, describeEvent } from './describe.ts';
 import { stopOnPurpose } from './departure.ts';
 import { Faults } from './faults.ts';
+import { healthScenario } from './health.ts';
 import { checkLocks } from './lock-clients.ts';
 import type { LockEnds } from './lock-clients.ts';
 import { Loop } from './loop.ts';
@@ -127,6 +128,7 @@ export class World {
     if (this.nodes.length > 1) this.#contend();
     if (this.nodes.length > 2) this.#loseOne();
     if (this.nodes.length > 1) this.#stopOne();
+    if (this.settings.health !== undefined) for (const [what, isSo] of healthScenario(this)) this.#until(what, isSo);
     for (const node of this.nodes) this.#probe(node);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();

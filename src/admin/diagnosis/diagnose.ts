@@ -12,6 +12,7 @@ import {
 } from './data.ts';
 import { isWitness, runHere, type ProxyDown } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
+import { diagnoseImpairments, isImpaired } from './impairments.ts';
 import {
   diagnoseAbsence,
   diagnoseClocks,
@@ -106,17 +107,20 @@ function withoutLeader(status: ClusterStatus, peers: readonly Peer[], own: reado
 }
 
 function withLeader(status: ClusterStatus, peers: readonly Peer[], own: readonly Finding[]): Finding[] {
+  const isCut = (id: number): boolean =>
+    (status.impairments ?? []).some(({ node, cutFrom }) => cutFrom !== undefined && (node === id || cutFrom === id));
   const isDiskFull = own.some(({ code }) => code === 'postgres-disk-full');
   const state = [...(isDiskFull ? [] : diagnoseReturn(status)), ...diagnoseMaintenance(status)];
   const isUnexplained = !status.writable && !isWitness(status) && own.length + state.length === 0;
   return [
-    ...(isUnexplained ? [diagnoseRefusal(status)] : state),
+    ...(isUnexplained && !isImpaired(status, status.node) ? [diagnoseRefusal(status)] : state),
     ...diagnoseSlots(status),
     ...diagnoseLinks(status, peers),
+    ...diagnoseImpairments(status),
     ...diagnoseBypasses(status),
     ...diagnoseReported(peers),
     ...diagnoseDifferences(status),
-    ...diagnoseAbsence(status, peers),
+    ...diagnoseAbsence(status, peers).filter(({ code, nodes }) => code !== 'node-silent' || !isCut(nodes[0])),
     ...diagnoseReferee(status),
     ...diagnoseInDoubt(status),
     ...diagnoseLoad(status),
@@ -128,8 +132,9 @@ function diagnoseMaintenance(status: ClusterStatus): Finding[] {
   const left = describeDrain(status);
   if (maintenance === null)
     return drain === null ? [] : [finding('maintenance', [node], `Node ${node} is shutting down`, left)];
+  const exclusion = status.keptOut === true ? ' It stays out of the membership, even if another node fails.' : '';
   const end = runHere(status, 'maintenance off', 'to admit clients again');
-  return [finding('maintenance', [node], `Node ${node} is in maintenance`, left, [end])];
+  return [finding('maintenance', [node], `Node ${node} is in maintenance`, left + exclusion, [end])];
 }
 
 function describeDrain({ drain, clients }: ClusterStatus): string {

@@ -37,6 +37,8 @@ export const SEVERITIES = {
   'peer-rolled-back': 'warning',
   'peer-problem': 'warning',
   'one-way-link': 'warning',
+  'link-down': 'warning',
+  'node-slow': 'warning',
   'node-silent': 'warning',
   'no-leader': 'warning',
   'referee-down': 'warning',

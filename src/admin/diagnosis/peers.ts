@@ -2,6 +2,7 @@
 import type { ClusterStatus, NodeStatus } from '../status.ts';
 import { isWitness, readLog, runHere, statusOn } from './facts.ts';
 import { command, finding, type Finding, type SuggestedCommand } from './finding.ts';
+import { isImpaired } from './impairments.ts';
 import { fresh, type PeerObservations } from './observations.ts';
 import { named, subject } from './text.ts';
 
@@ -209,6 +210,16 @@ export function noLeader({ node }: ClusterStatus): Finding {
   ]);
 }
 
+function isNoMember({ id, report }: NodeStatus): Finding {
+  if ((report?.maintenance ?? null) !== null)
+    return finding('peer-joining', [id], `Node ${id} is in maintenance, and is not a member`, 'It is running.', [
+      statusOn(id),
+    ]);
+  return finding('peer-joining', [id], `Node ${id} answers, but is not a member yet`, 'Wait.', [
+    { ...statusOn(id), condition: 'if its lag does not decrease' },
+  ]);
+}
+
 /** Returns the notices that depend on the membership, which is current only while there is a leader. */
 export function diagnoseMembers(status: ClusterStatus, peers: readonly Peer[]): Finding[] {
   const { leader, writable, referee, voicelessPeers } = status;
@@ -222,12 +233,7 @@ export function diagnoseMembers(status: ClusterStatus, peers: readonly Peer[]): 
     const explanation = `Send clients to ${where.join(' or ')} meanwhile.`;
     findings.push(finding('use-other-nodes', [], 'Other nodes are available', explanation));
   }
-  for (const { id } of healthy.filter(({ state }) => state !== 'member'))
-    findings.push(
-      finding('peer-joining', [id], `Node ${id} answers, but is not a member yet`, 'Wait.', [
-        { ...statusOn(id), condition: 'if its lag does not decrease' },
-      ]),
-    );
+  findings.push(...healthy.filter(({ id, state }) => state !== 'member' && !isImpaired(status, id)).map(isNoMember));
   const voting = reachable.filter(({ id }) => !voicelessPeers.includes(id)).length;
   const isVoteMissing = voting < peers.length || (referee !== null && referee.state !== 'active');
   if (isVoteMissing && spareVotes(status, peers, voting) <= 0) {

@@ -20,7 +20,10 @@ export interface RequiredResources {
  * conflict checks, and reading the locks of transactions. The fifth is a spare.
  */
 const CONTROL_CONNECTIONS = 5;
-/** The proxy's connections per server: one for access checks, and one that lists the databases. */
+/**
+ * The proxy's connections per server: one for access checks, and one that lists the databases. The connection for
+ * latency checks is not required, so that a server that was sized exactly for an earlier release still passes.
+ */
 const SHARED_CONNECTIONS = 2;
 
 /**

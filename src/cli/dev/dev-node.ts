@@ -53,6 +53,17 @@ export class DevNode {
     return await result;
   }
 
+  async throttle(percent: number, what: Component): Promise<string> {
+    await this.idle();
+    const services = this.#services(what);
+    for (const service of services) service.throttle(percent);
+    return `${services.map(({ name }) => name).join(' and ')} can run for ${percent}% of the time`;
+  }
+
+  unthrottle(): void {
+    for (const service of this.#services('both')) service.unthrottle();
+  }
+
   /** Resolves when all commands that are queued so far have finished. */
   async idle(): Promise<void> {
     await this.#queue;

@@ -264,22 +264,20 @@ export class Playground {
       case 'delay': {
         const { node, milliseconds } = request;
         if (!this.#options.relays) throw new DevError('this playground was started with --no-relays');
-        if (!this.#ports.ids.includes(node))
-          throw new DevError(`there is no node ${node}; the nodes are ${this.#ports.ids.join(', ')}`);
-        this.#mesh.delay(node, milliseconds);
+        this.#mesh.delay(this.#find(node).id, milliseconds);
         return `the traffic of node ${node} is delayed by ${milliseconds} ms`;
       }
+      case 'slow':
+        return await this.#find(request.node).throttle(request.percent, request.what);
       case 'heal':
+        for (const node of this.#nodes) node.unthrottle();
         this.#mesh.apply(undefined);
         return 'healed: every node reaches every other, without delay';
       case 'kill':
       case 'start':
       case 'pause':
       case 'resume': {
-        const node = this.#nodes.find(({ id }) => id === request.node);
-        if (node === undefined) {
-          throw new DevError(`there is no node ${request.node}; the nodes are ${this.#ports.ids.join(', ')}`);
-        }
+        const node = this.#find(request.node);
         try {
           return await node.run(request.command, request.what, this.#stop.signal);
         } finally {
@@ -287,6 +285,12 @@ export class Playground {
         }
       }
     }
+  }
+
+  #find(id: number): DevNode {
+    const node = this.#nodes.find((one) => one.id === id);
+    if (node === undefined) throw new DevError(`there is no node ${id}; the nodes are ${this.#ports.ids.join(', ')}`);
+    return node;
   }
 
   #reply(text: string): Reply {
@@ -305,6 +309,7 @@ export class Playground {
     // Wait for the aborted operations to finish, so that none of them starts a process during the shutdown.
     await this.#starting.catch(() => undefined);
     await Promise.all(this.#nodes.map((node) => node.idle()));
+    for (const node of this.#nodes) node.unthrottle();
     if (!starting) this.#options.print('stopping');
     const failures: unknown[] = [];
     const each = async (action: (node: DevNode) => Promise<void>): Promise<void> => {

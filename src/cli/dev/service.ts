@@ -4,6 +4,7 @@ import { DevError } from './dev-error.ts';
 import { FatalProbeError, poll } from './poll.ts';
 import { descendants, isAlive, isStopped, sendSignal } from './processes.ts';
 import type { ProcessRef } from './processes.ts';
+import { Throttle } from './throttle.ts';
 
 export type ServiceState = 'running' | 'paused' | 'stopped';
 
@@ -28,6 +29,7 @@ export abstract class Service {
   #child: Child | undefined;
   #paused = false;
   #ending = false;
+  #throttle: Throttle | undefined;
 
   constructor(name: string, logFile: string) {
     this.name = name;
@@ -79,6 +81,7 @@ export abstract class Service {
 
   /** Shuts the process down cleanly, and escalates to the next signal whenever a step times out. */
   async stop(hurry?: AbortSignal): Promise<void> {
+    this.unthrottle();
     const child = this.#child;
     if (child?.running !== true) return;
     this.#ending = true;
@@ -95,6 +98,7 @@ export abstract class Service {
 
   /** Simulates a crash: SIGKILL gives the process no chance to write or send anything more. */
   async kill(): Promise<void> {
+    this.unthrottle();
     const child = this.#assertUp();
     this.#ending = true;
     const family = descendants(child.ref.pid);
@@ -107,6 +111,7 @@ export abstract class Service {
   async pause(): Promise<void> {
     const child = this.#assertUp();
     if (this.#paused) throw new DevError(`${this.name} is already paused`);
+    this.unthrottle();
     this.#paused = true;
     sendSignal(child.ref, 'SIGSTOP');
     await poll(
@@ -129,6 +134,18 @@ export abstract class Service {
       everyMs: 5,
     });
     this.#paused = false;
+  }
+
+  /** Lets the process run for `percent` of the time, until it is suspended or ends. */
+  throttle(percent: number): void {
+    if (this.state !== 'running') throw new DevError(`${this.name} is ${this.state}`);
+    this.unthrottle();
+    if (percent < 100) this.#throttle = new Throttle(this.#assertUp().ref, percent);
+  }
+
+  unthrottle(): void {
+    this.#throttle?.end();
+    this.#throttle = undefined;
   }
 
   #assertUp(): Child {

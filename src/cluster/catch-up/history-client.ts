@@ -144,6 +144,11 @@ export class HistoryClient {
     pending.resolve({ pieces, end, ...(after !== undefined && { after }), ...(databases && { databases }) });
   }
 
+  /** Fails the requests to a donor whose link has broken, so that the next donor is tried at once. */
+  onDown(peer: NodeId): void {
+    for (const [id, { donor }] of this.#pending) if (donor === peer) this.#fail(id, new Error('no link'));
+  }
+
   #fail(id: number, reason: Error): void {
     const pending = this.#pending.get(id);
     if (pending === undefined) return;

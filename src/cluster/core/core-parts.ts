@@ -4,6 +4,7 @@ import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Decisions } from './decisions.ts';
 import { Finisher } from './finisher.ts';
+import { Health } from './health/health.ts';
 import { Inquiries } from './inquiries.ts';
 import { ADVISORY_LOCK_VALIDITY } from './leader-duties.ts';
 import { LeaseAgent } from './lease/lease-agent.ts';
@@ -21,6 +22,8 @@ import { VotingAgent } from './voting-agent.ts';
 export interface CoreParts {
   /** The node's state and epoch, and whether it accepts writes. */
   readonly membership: Membership;
+  /** Finds the nodes that are slow or lack a link, and excludes them as the leader. */
+  readonly health: Health;
   /** Compares PostgreSQL with the log after a start, a lost connection or an exclusion. */
   readonly recovery: Recovery;
   /** Applies log entries and snapshots. */
@@ -67,6 +70,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const proposals: Proposals = new Proposals(settings, {
     ...view,
     now: () => node.now,
+    mayAdmit: (id) => health.mayAdmit(id),
     rejected: (term, command, reason) => origin.onRejected(term, command, reason),
   });
   const locks = new LockAgent(
@@ -78,7 +82,19 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     },
   );
   const lostClientPrepared = (): Gid[] => peers.lostClientPrepared;
-  const membership = new Membership(node, { proposals, voting, locks, lostClientPrepared });
+  const membership: Membership = new Membership(node, {
+    proposals,
+    voting,
+    locks,
+    lostClientPrepared,
+    hasCurrentLog: () => health.hasCurrentLog,
+    impairments: () => health.impairments,
+  });
+  const health: Health = new Health(node, {
+    proposals,
+    membership,
+    oldestCommit: () => origin.coordinator.oldestBegun,
+  });
   const leases = new LeaseAgent(settings, {
     ...view,
     acceptsWrites: () => membership.refusal === undefined,
@@ -113,5 +129,5 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const decisions = new Decisions(node, { membership, origin, peers, finisher, locks, schemaOrder });
   const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
   const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting };
-  return { ...readers, inquiries, leases, schemaOrder, logReader: new LogReader(node, readers) };
+  return { ...readers, health, inquiries, leases, schemaOrder, logReader: new LogReader(node, readers) };
 }

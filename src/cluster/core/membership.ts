@@ -2,17 +2,23 @@ import { NO_LEADER } from '../../commit/core/reports.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Admission } from './admission.ts';
+import { reasonOf, type Impairment } from './health/report.ts';
 import type { LockAgent } from './lock-agent.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Proposals } from './proposals.ts';
 import type { NodeState } from './types.ts';
 import type { VotingAgent } from './voting-agent.ts';
 
+const CATCHING_UP = 'it is catching up with the cluster';
+const KEPT_OUT = 'an operator has excluded it for maintenance';
+
 interface Parts {
   readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'suspect' | 'proposeToLeader'>;
   readonly voting: Pick<VotingAgent, 'problem'>;
   readonly locks: Pick<LockAgent, 'left'>;
   readonly lostClientPrepared: () => Gid[];
+  readonly hasCurrentLog: () => boolean;
+  readonly impairments: () => readonly Impairment[];
 }
 
 /**
@@ -33,7 +39,10 @@ export class Membership {
   #unready: string | undefined;
   #isHistoryLost = false;
   #isLeaving = false;
+  #isKeptOut = false;
   #leaderLostAt = -Infinity;
+  /** Whether this member was without a leader for so long that the log may have its exclusion. */
+  #mayBeExcluded = false;
 
   constructor(node: NodeContext, parts: Parts) {
     this.#node = node;
@@ -66,6 +75,28 @@ export class Membership {
     return this.#isLeaving;
   }
 
+  get isKeptOut(): boolean {
+    return this.#isKeptOut;
+  }
+
+  /** Whether this node is a member that intends to remain one, or is on its way to an admission. */
+  get isAvailable(): boolean {
+    return this.#reasonToLeave === undefined;
+  }
+
+  get #reasonToLeave(): string | undefined {
+    if (this.#fenced !== undefined) return this.#fenced;
+    if (this.#isLeaving) return 'its proxy is being stopped';
+    if (this.#state === 'recovering') return 'its PostgreSQL is not available';
+    if (this.#isHistoryLost) return 'the other nodes no longer have the history that it lacks';
+    return this.#isKeptOut ? KEPT_OUT : undefined;
+  }
+
+  /** The impairment for which the leader would ignore this node's request for admission. */
+  get #impairment(): Impairment | undefined {
+    return this.#parts.impairments().find(({ node, isBarred }) => isBarred && node === this.#node.settings.self);
+  }
+
   /**
    * The epoch under which this proxy process was admitted, or 0. If the connection to PostgreSQL is lost, the epoch
    * remains set until the node is excluded.
@@ -96,17 +127,21 @@ export class Membership {
     if (this.#fenced !== undefined) return `fenced: ${this.#fenced}`;
     if (this.#isLeaving) return 'its proxy is being stopped';
     if (!this.hasLeader && !this.awaitsLeader) return NO_LEADER;
+    if (this.#mayBeExcluded && !this.#parts.hasCurrentLog()) return CATCHING_UP;
     // A new member accepts writes only once it has committed all log entries that precede its ADMIT, whose index is
     // `#epoch`. The transactions of those entries hold no locks on the local server yet, so a new transaction could
     // overwrite their changes.
     if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch) return this.#unready;
+    if (this.#isKeptOut) return KEPT_OUT;
+    const impairment = this.#impairment;
+    if (impairment !== undefined) return reasonOf(impairment);
     const pause = this.#admission.backoff(this.#node.now);
     if (pause > 0)
       return `its votes were repeatedly late: it will ask for admission again in ${Math.ceil(pause / 1000)} s`;
     if (this.#state === 'recovering') return 'its PostgreSQL is not available';
     if (this.#isHistoryLost)
       return 'the other nodes no longer have the history that it lacks: it needs a copy of their data';
-    return 'it is catching up with the cluster';
+    return CATCHING_UP;
   }
 
   /**
@@ -121,6 +156,10 @@ export class Membership {
 
   setReadiness(problem: string | undefined): void {
     this.#unready = problem;
+  }
+
+  setKeptOut(isKeptOut: boolean): void {
+    this.#isKeptOut = isKeptOut;
   }
 
   setHistoryLost(isLost: boolean): void {
@@ -194,22 +233,19 @@ export class Membership {
   // ---- requests to the leader
 
   tick(): void {
+    if (!this.hasLeader && !this.awaitsLeader) this.#mayBeExcluded = this.#state === 'member';
+    else if (this.#parts.hasCurrentLog()) this.#mayBeExcluded = false;
     this.#askForExclusion();
     this.#askForAdmission();
   }
 
-  /**
-   * Requests this node's exclusion if it is fenced, is being stopped, has lost PostgreSQL or cannot catch up. The other
-   * members would otherwise wait for its votes.
-   */
+  /** Requests this node's exclusion if it is not available. The other members would otherwise wait for its votes. */
   #askForExclusion(): void {
     const { self } = this.#node.settings;
     // A leaving node takes its epoch from the log: if it ignored its last ADMIT as stale, `#epoch` is not set.
     const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
-    const needsCopy = this.#isHistoryLost ? 'the other nodes no longer have the history that it lacks' : undefined;
-    const problem = this.#state === 'recovering' ? 'its PostgreSQL is not available' : needsCopy;
-    const reason = this.#fenced ?? (this.#isLeaving ? 'its proxy is being stopped' : problem);
+    const reason = this.#reasonToLeave;
     if (reason !== undefined) this.#parts.proposals.suspect(self, epoch, reason, false);
   }
 
@@ -217,6 +253,7 @@ export class Membership {
     const { proposals, voting, lostClientPrepared } = this.#parts;
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryLost || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
+    if (this.#isKeptOut || this.#impairment !== undefined) return;
     // A node that has lost its log receives its old ADMIT entries again, and could mistake one for the answer to a new
     // request. So it asks for admission only after regaining its voting right. The VOTER entry that restores the right
     // comes after all of the old ADMIT entries.

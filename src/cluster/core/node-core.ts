@@ -5,6 +5,7 @@ import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 import { createCoreParts, type CoreParts } from './core-parts.ts';
+import type { Health } from './health/health.ts';
 import type { LeaseAgent } from './lease/lease-agent.ts';
 import { LocalLog } from './local-log.ts';
 import { NodeContext } from './node-context.ts';
@@ -99,6 +100,10 @@ export class NodeCore {
     return this.#parts.peers.participant;
   }
 
+  get health(): Pick<Health, 'report' | 'isChecking' | 'impairments' | 'latenciesOf' | 'isResponsive'> {
+    return this.#parts.health;
+  }
+
   get leases(): Pick<LeaseAgent, 'has' | 'needsWaits' | 'tenure' | 'claims' | 'long' | 'migrations' | 'verify'> {
     return this.#parts.leases;
   }
@@ -187,6 +192,10 @@ export class NodeCore {
         return membership.setHistoryLost(event.isLost);
       case 'leave':
         return membership.leave();
+      case 'keep-out':
+        return membership.setKeptOut(event.isKeptOut);
+      case 'checked':
+        return this.#parts.health.onChecked(event);
       case 'committed':
         return decisions.onCommitted(event.index);
       case 'member-committed':
@@ -257,6 +266,7 @@ export class NodeCore {
     const { origin, peers, inquiries, proposals, voting, leases } = this.#parts;
     switch (message.t) {
       case 'beat':
+        this.#parts.health.onBeat(from, message);
         proposals.duties?.onBeat(from, message, this.#node.instant);
         return this.#onCommittedElsewhere(from, message.committed);
       case 'announce':
@@ -344,6 +354,7 @@ export class NodeCore {
     origin.step({ type: 'tick', now });
     membership.confirmToOwnLeader();
     proposals.tick(now);
+    this.#parts.health.tick();
     locks.tick(now);
     leases.tick();
     finisher.tick(now);

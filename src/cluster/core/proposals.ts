@@ -18,6 +18,7 @@ export interface ProposalsView {
   /** The index up to which this node has read the log without a gap. Proposals carry it as `asOf`. */
   readonly readUpTo: () => LogIndex;
   readonly now: () => number;
+  readonly mayAdmit: (node: NodeId) => boolean;
   /** Wall-clock milliseconds, used only for the timestamps of log entries. */
   readonly wall: () => number;
   readonly emit: (effect: NodeEffect) => void;
@@ -133,6 +134,7 @@ export class Proposals {
       duties.onVersion(from, proposal.version);
       this.#upgrade();
     }
+    if (command.type === 'admit' && !this.#view.mayAdmit(command.node)) return;
     const reason = duties.check(command, new Map(votes), asOf);
     if (reason === undefined)
       this.#view.emit({ type: 'append', term, index: duties.append(command, this.#view.now()), command });

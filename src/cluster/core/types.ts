@@ -10,6 +10,8 @@ import type { SchemaUseEvent } from '../../commit/core/schema-order.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
+import type { CheckedEvent, CheckEffect } from './health/checks.ts';
+import type { HealthSettings } from './health/report.ts';
 import type { LeaderSettings } from './leader-duties.ts';
 import type { LeaseAgentEffect, LeaseAgentEvent } from './lease/lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
@@ -22,6 +24,8 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
   readonly recentCommits?: number;
   /** Overrides the default limits of a group. */
   readonly groups?: GroupLimits;
+  /** Without these settings, the node behaves like an older proxy, which neither measures nor reports its health. */
+  readonly health?: HealthSettings | undefined;
 }
 
 /**
@@ -91,6 +95,9 @@ export type NodeEvent =
   | { readonly type: 'history-gone'; readonly isLost: boolean }
   /** The proxy is shutting down. The node stops accepting writes, and requests its own exclusion. */
   | { readonly type: 'leave' }
+  /** Reports whether an operator wants this node to stay out of the membership. It continues to catch up. */
+  | { readonly type: 'keep-out'; readonly isKeptOut: boolean }
+  | CheckedEvent
   | { readonly type: 'committed'; readonly index: LogIndex }
   | From<CoordinatorEvent, 'member-committed'>
   /**
@@ -168,6 +175,9 @@ export type NodeEffect =
   | LockEffect
   | LeaseAgentEffect
   | Finished
+  | CheckEffect
+  /** Transfers the Raft leadership. The transfer may fail. */
+  | { readonly type: 'hand-over'; readonly to: NodeId }
   /** Sets the timer for the event `wake` to `after` milliseconds, replacing any earlier timer. Undefined cancels it. */
   | { readonly type: 'wake'; readonly after: number | undefined }
   | { readonly type: 'members-changed' }

@@ -8,6 +8,8 @@ import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import { count } from '../../runtime/state-file.ts';
 import { CONTENTIONS } from '../../ports/lease.ts';
 import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
+import { RESOURCES } from '../core/health/report.ts';
+import type { HealthReport, Impairment, LinkReport, Slowness } from '../core/health/report.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';
 import { Unreadable } from './frames.ts';
@@ -178,6 +180,25 @@ const RAFT: Variants<Message, 'type'> = {
 const founders = z.array(z.tuple([count, text]));
 const memory = object<VoterState>({ name: text, counts: flag, founders: founders.nullable() });
 
+const health = object<HealthReport>({
+  sentAt: number,
+  links: z.array(object<LinkReport>({ peer: count, silence: number, echo: number.optional() })),
+  latencies: z.object(Object.fromEntries(RESOURCES.map((resource) => [resource, number.optional()]))),
+  allowance: number,
+  wantsChecks: flag,
+  isAvailable: flag,
+  canLead: flag,
+  impairments: z.array(
+    object<Impairment>({
+      node: count,
+      slowness: object<Slowness>({ resource: z.enum(RESOURCES), latency: number, usual: number }).optional(),
+      probation: number.optional(),
+      cutFrom: count.optional(),
+      isBarred: flag,
+    }),
+  ),
+});
+
 const MESSAGES: Variants<PeerMessage, 't'> = {
   raft: { m: openUnion(RAFT, ofTerm) },
   beat: {
@@ -195,6 +216,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     nodes: text.optional(),
     voters: text.optional(),
     security: count.optional(),
+    health: health.optional(),
   },
   announce: {
     gid: text,

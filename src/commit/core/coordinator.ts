@@ -204,6 +204,11 @@ export class Coordinator {
       }));
   }
 
+  /** The time at which the oldest transaction in progress began. */
+  get oldestBegun(): number | undefined {
+    return this.#transactions.values().next().value?.begun;
+  }
+
   has(gid: Gid): boolean {
     return this.#transactions.has(gid);
   }

@@ -1,4 +1,4 @@
-import { statSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { DrainStatus } from '../../admin/status.ts';
 import type { Config } from '../../config/schema.ts';
@@ -12,6 +12,9 @@ import { commandText } from '../../runtime/command-text.ts';
  * maintenance` creates and removes it.
  */
 export const MAINTENANCE_FILE = 'maintenance';
+
+/** If this file exists too, the node leaves the membership when its clients have left. */
+export const EXCLUSION_FILE = 'maintenance-exclude';
 
 /** During maintenance, one of the `reasons` in `/status` begins with this text. */
 export const IN_MAINTENANCE = 'it is in maintenance';
@@ -29,6 +32,7 @@ export interface MaintenanceOptions {
   readonly listener: () => Pick<Listener, 'drain' | 'sessions'>;
   /** Whether this node's sessions can write, and the cluster has another member to which they can move. */
   readonly canMoveClients: () => boolean;
+  readonly keepOut: (isKeptOut: boolean) => void;
   readonly log: Logger;
 }
 
@@ -40,19 +44,28 @@ interface Drain {
 
 /**
  * Drains the node's clients, in maintenance mode and before a shutdown (docs/reference/connections.md). The node stays
- * a member, and replays other nodes' transactions.
+ * a member unless the operator has asked for its exclusion. In both cases it replays other nodes' transactions.
  */
 export class Maintenance {
   readonly #options: MaintenanceOptions;
   /** The time at which maintenance began, in ISO 8601 format; null outside maintenance. */
   #since: string | null;
   #drain: Drain | undefined;
+  #isKeptOut = false;
   #shutdown: { readonly since: string; readonly proceed: () => void } | undefined;
 
   constructor(options: MaintenanceOptions) {
     this.#options = options;
     this.#since = this.#read();
     if (this.#since !== null) this.#drain = { phase: 'closing' };
+  }
+
+  start(): void {
+    this.#followExclusion();
+  }
+
+  get isKeptOut(): boolean {
+    return this.#isKeptOut;
   }
 
   get since(): string | null {
@@ -88,6 +101,7 @@ export class Maintenance {
   /** Acts on a change of the maintenance file, and on the completion of a drain. Called periodically. */
   poll(): void {
     this.#followFile();
+    this.#followExclusion();
     if (this.#shutdown !== undefined && this.#mayStop) this.#shutdown.proceed();
   }
 
@@ -128,6 +142,15 @@ export class Maintenance {
       log.warn('maintenance has begun: draining the clients');
       this.#beginDrain();
     }
+  }
+
+  #followExclusion(): void {
+    const { config, listener, keepOut } = this.#options;
+    const isWanted = this.#since !== null && existsSync(join(config.dataDir, EXCLUSION_FILE));
+    if (isWanted === this.#isKeptOut) return;
+    if (isWanted && (this.#drain?.phase === 'announcing' || listener().sessions > 0)) return;
+    this.#isKeptOut = isWanted;
+    keepOut(isWanted);
   }
 
   #beginDrain(): void {

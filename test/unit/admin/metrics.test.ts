@@ -47,6 +47,8 @@ describe('metrics', () => {
         'pgmm_log_leader',
         'pgmm_log_term',
         'pgmm_member',
+        'pgmm_node_impaired',
+        'pgmm_node_latency_seconds',
         'pgmm_peer_messages_total',
         'pgmm_phase_seconds',
         'pgmm_proxy_protocol_refusals_total',

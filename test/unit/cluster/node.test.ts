@@ -76,7 +76,13 @@ function setUp({ isBulkUp = true } = {}) {
     links,
     persistVotingRight: () => Promise.resolve(),
     observer: { membership: note('membership'), leader: () => undefined },
-    raft: { propose: () => undefined, receive: unused, decided: logIndex(0), grantVotingRight: unused },
+    raft: {
+      propose: () => undefined,
+      receive: unused,
+      decided: logIndex(0),
+      transferLeadership: () => undefined,
+      grantVotingRight: unused,
+    },
     outcomes: { onApplied: () => undefined } as never,
     donor: new Donor({ self, replica, cloneServer: unused, sendBulk: links.sendBulk }),
     data: new LocalData({

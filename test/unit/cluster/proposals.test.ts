@@ -14,6 +14,7 @@ it('a new cluster is upgraded before its last node is admitted, although the lea
         readUpTo: () => logIndex(0),
         now: () => 0,
         wall: () => 0,
+        mayAdmit: () => true,
         rejected: () => expect.unreachable(),
         emit: (effect) => {
           if (effect.type === 'append') appended.push(effect.command.type);

@@ -16,7 +16,13 @@ beforeEach(() => {
   drain.mockClear();
   dataDir = makeTempDir('maintenance');
   const config = { node: nodeId(1), nodes: [], dataDir, session: { drainDelay: 5000 } };
-  maintenance = new Maintenance({ config, listener: () => ({ drain, sessions: 1 }), canMoveClients: () => true, log });
+  maintenance = new Maintenance({
+    config,
+    listener: () => ({ drain, sessions: 1 }),
+    keepOut: () => undefined,
+    canMoveClients: () => true,
+    log,
+  });
   writeFileSync(join(dataDir, MAINTENANCE_FILE), '');
   maintenance.poll();
 });
@@ -52,7 +58,13 @@ describe('with session.drain_timeout', () => {
 
   function create(): Maintenance {
     const config = { node: nodeId(1), nodes: [], dataDir, session: { drainDelay: 5000, drainTimeout: 60_000 } };
-    return new Maintenance({ config, listener: () => node, canMoveClients: () => node.canMoveClients, log });
+    return new Maintenance({
+      config,
+      listener: () => node,
+      keepOut: () => undefined,
+      canMoveClients: () => node.canMoveClients,
+      log,
+    });
   }
 
   function setMaintenance(isOn: boolean): void {

@@ -1,0 +1,224 @@
+import type { Epoch, NodeId } from '../../../runtime/ids.ts';
+import type { Heartbeat } from '../../messages.ts';
+import type { NodeContext } from '../node-context.ts';
+import type { Proposals } from '../proposals.ts';
+import { Assessment, type NodeFacts } from './assessment.ts';
+import { Checks, type CheckedEvent } from './checks.ts';
+import { LinkStates } from './link-states.ts';
+import type { HealthReport, HealthSettings, Impairment, Latencies } from './report.ts';
+import { lowerMedian } from './samples.ts';
+import { SLOW_RATIO, SpeedRecord } from './speed-record.ts';
+
+interface Parts {
+  readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'exclude'>;
+  readonly membership: { readonly activeEpoch: Epoch; readonly isAvailable: boolean; readonly isKeptOut: boolean };
+  /** The time at which this node's oldest commit in progress began. */
+  readonly oldestCommit: () => number | undefined;
+}
+
+type Measurements = Pick<HealthReport, 'latencies' | 'allowance'>;
+
+/**
+ * Keeps slow and half-connected nodes out of the membership (docs/internals/health.md). Every node measures itself and
+ * assesses all nodes, so that a new leader can act at once. Only the leader acts.
+ */
+export class Health {
+  readonly #node: NodeContext;
+  readonly #parts: Parts;
+  readonly #timeout: number;
+  readonly #checks: Checks;
+  readonly #links: LinkStates;
+  readonly #speeds = new Map<NodeId, SpeedRecord>();
+  /** A clock that leaves out the stalls of this process, in which it could receive neither heartbeats nor results. */
+  #now = 0;
+  #lastInstant: number | undefined;
+  #tickedAt = 0;
+  #wantsChecksUntil = 0;
+  #isChecking = false;
+  #couldLeadAt = 0;
+  #handovers = { count: 0, at: -Infinity };
+  /** The conclusions of the last tick, if this node was the leader. */
+  #impairments: readonly Impairment[] = [];
+
+  constructor(node: NodeContext, parts: Parts) {
+    this.#node = node;
+    this.#parts = parts;
+    this.#timeout = node.settings.heartbeatTimeout;
+    this.#checks = new Checks(this.#timeout, (effect) => node.emit(effect));
+    this.#links = new LinkStates(node.settings.self, this.#timeout, () => this.#now);
+  }
+
+  /** Whether some node wants checks. Every tick must then send a heartbeat. */
+  get isChecking(): boolean {
+    return this.#isChecking;
+  }
+
+  /** The impaired nodes according to the leader. */
+  get impairments(): readonly Impairment[] {
+    const leader = this.#parts.proposals.leader?.node;
+    if (leader === undefined) return [];
+    if (leader === this.#node.settings.self) return this.#impairments;
+    return this.#links.beatOf(leader)?.health?.impairments ?? [];
+  }
+
+  /** Whether this node has read the log as far as the leader had at its last heartbeat. */
+  get hasCurrentLog(): boolean {
+    const { self, health } = this.#node.settings;
+    const leader = this.#parts.proposals.leader?.node;
+    if (health === undefined || leader === self) return true;
+    const beat = leader === undefined ? undefined : this.#links.beatOf(leader);
+    return beat !== undefined && this.#node.log.state.index >= (beat.decided ?? beat.committed);
+  }
+
+  /** Whether a request to the peer is likely to get a prompt answer. */
+  isResponsive(peer: NodeId): boolean {
+    return this.#links.isUp(this.#node.settings.self, peer) && this.#speeds.get(peer)?.slowness === undefined;
+  }
+
+  latenciesOf(node: NodeId): Latencies {
+    return this.#measurementsOf(node)?.latencies ?? {};
+  }
+
+  /** Returns the report for a heartbeat that is sent at the monotonic time `instant`. */
+  report(instant: number): HealthReport | undefined {
+    const { self, voters, health } = this.#node.settings;
+    if (health === undefined) return undefined;
+    this.#advance(instant);
+    return {
+      sentAt: this.#now,
+      links: voters.filter((peer) => peer !== self).map((peer) => this.#links.reportOn(peer)),
+      ...this.#ownMeasurements,
+      wantsChecks: this.#now < this.#wantsChecksUntil,
+      isAvailable: this.#parts.membership.isAvailable,
+      canLead: this.#couldLeadAt === this.#tickedAt,
+      impairments: this.#impairments,
+    };
+  }
+
+  mayAdmit(node: NodeId): boolean {
+    return this.#node.settings.health?.excludeImpaired !== true || !this.#assess().bars(node);
+  }
+
+  onBeat(from: NodeId, beat: Heartbeat): void {
+    this.#advance(this.#node.instant);
+    this.#links.onBeat(from, beat);
+  }
+
+  onChecked(event: CheckedEvent): void {
+    this.#advance(this.#node.instant);
+    this.#checks.onChecked(event, this.#now);
+  }
+
+  tick(): void {
+    const { self, health } = this.#node.settings;
+    if (health === undefined) return;
+    this.#advance(this.#node.instant);
+    this.#compareSpeeds(health, this.#now - this.#tickedAt);
+    this.#tickedAt = this.#now;
+    this.#scheduleChecks(health);
+    const assessment = this.#assess();
+    if (assessment.canLead) this.#couldLeadAt = this.#now;
+    this.#impairments = [];
+    if (this.#parts.proposals.leader?.node === self) this.#lead(assessment, health);
+  }
+
+  /** Ticks are at most a third of `heartbeat.timeout` apart, so any longer interval is a stall. */
+  #advance(instant: number): void {
+    this.#now += Math.min(Math.max(0, instant - (this.#lastInstant ?? instant)), this.#timeout / 3);
+    this.#lastInstant = instant;
+  }
+
+  // ---- measurements
+
+  get #ownMeasurements(): Measurements {
+    const latencies = { ...this.#checks.latencies(this.#now), network: this.#links.roundTrip };
+    return { latencies, allowance: this.#checks.allowance };
+  }
+
+  #measurementsOf(node: NodeId): Measurements | undefined {
+    return node === this.#node.settings.self ? this.#ownMeasurements : this.#links.beatOf(node)?.health;
+  }
+
+  #compareSpeeds({ slowThreshold }: HealthSettings, elapsed: number): void {
+    const { nodes } = this.#node.settings;
+    for (const node of this.#speeds.keys()) if (!nodes.includes(node)) this.#speeds.delete(node);
+    const all = nodes.map((node) => ({ node, measured: this.#measurementsOf(node) }));
+    for (const { node, measured } of all) {
+      // A peer that was downgraded reports nothing, and could never end its probation.
+      if (measured === undefined && this.#links.beatOf(node) !== undefined) this.#speeds.delete(node);
+      if (measured === undefined) continue;
+      const record = this.#speeds.get(node) ?? new SpeedRecord(this.#timeout);
+      this.#speeds.set(node, record);
+      const peers = all.filter((other) => other.node !== node && other.measured !== undefined);
+      const others = peers.flatMap((other) => other.measured?.latencies ?? []);
+      // If all machines are overloaded, each is the slowest at times. One slow peer must not raise the threshold.
+      const jitter = lowerMedian(peers.map((other) => this.#speeds.get(other.node)?.jitter ?? 0)) ?? 0;
+      const threshold = slowThreshold + Math.min(SLOW_RATIO * jitter, this.#timeout / 2);
+      const isAwaited = this.#factsOf(node).isActive || this.#parts.proposals.leader?.node === node;
+      record.update({ ...measured, others, threshold, isAwaited }, elapsed);
+      if (record.needsChecks) this.#wantsChecksUntil = this.#now + this.#timeout;
+    }
+  }
+
+  #scheduleChecks({ slowThreshold }: HealthSettings): void {
+    const { self, nodes } = this.#node.settings;
+    // A commit's start is known only to the tick, so a quick commit can appear to be one tick old.
+    const age = this.#node.now - (this.#parts.oldestCommit() ?? Infinity);
+    if (age > slowThreshold + this.#timeout / 8 && nodes.length > 1) this.#wantsChecksUntil = this.#now + this.#timeout;
+    this.#isChecking =
+      this.#now < this.#wantsChecksUntil ||
+      nodes.some((node) => this.#links.beatOf(node)?.health?.wantsChecks === true);
+    if (nodes.length > 1 && nodes.includes(self)) this.#checks.tick(this.#now, this.#isChecking);
+  }
+
+  // ---- decisions
+
+  #epochOf(node: NodeId): Epoch | undefined {
+    const { duties } = this.#parts.proposals;
+    return duties === undefined ? this.#node.log.state.members.get(node) : duties.epochOf(node);
+  }
+
+  #assess(): Assessment {
+    const { self, nodes, minimumMembers } = this.#node.settings;
+    return new Assessment(self, this.#links, new Map(nodes.map((node) => [node, this.#factsOf(node)])), minimumMembers);
+  }
+
+  #factsOf(node: NodeId): NodeFacts {
+    const { membership } = this.#parts;
+    const isSelf = node === this.#node.settings.self;
+    const [beat, epoch, speed] = [this.#links.beatOf(node), this.#epochOf(node), this.#speeds.get(node)];
+    return {
+      isMember: epoch !== undefined,
+      isActive: epoch !== undefined && epoch === (isSelf ? membership.activeEpoch : beat?.epoch),
+      isAvailable: isSelf ? membership.isAvailable : (beat?.health?.isAvailable ?? beat?.postgres ?? false),
+      canLead: beat?.health?.canLead === true && beat.votes !== false,
+      latencies: this.latenciesOf(node),
+      slowness: speed?.slowness,
+      probation: speed?.probation,
+    };
+  }
+
+  #lead(assessment: Assessment, { excludeImpaired }: HealthSettings): void {
+    const { self, nodes } = this.#node.settings;
+    const { proposals, membership } = this.#parts;
+    const impairments = nodes.flatMap((node) => assessment.impairmentOf(node) ?? []);
+    this.#impairments = excludeImpaired ? impairments : impairments.map((one) => ({ ...one, isBarred: false }));
+    const isUnfit = this.#speeds.get(self)?.slowness !== undefined || this.#now - this.#couldLeadAt > this.#timeout / 4;
+    if (membership.isKeptOut || (excludeImpaired && isUnfit)) this.#handOver(assessment.successors);
+    if (!excludeImpaired) return;
+    // The successor excludes a slow leader, whose own entries would be slow.
+    for (const node of nodes.filter((one) => one !== self)) {
+      const [reason, epoch] = [assessment.exclusionOf(node), this.#epochOf(node)];
+      if (reason !== undefined && epoch !== undefined) proposals.exclude(node, epoch, reason, false);
+    }
+  }
+
+  /** Raft appends nothing during a transfer, so a failed one is repeated only after a pause, with the next node. */
+  #handOver(successors: readonly NodeId[]): void {
+    const elapsed = this.#now - this.#handovers.at;
+    if (successors.length === 0 || elapsed < this.#timeout) return;
+    const count = elapsed < 2 * this.#timeout ? this.#handovers.count + 1 : 0;
+    this.#handovers = { count, at: this.#now };
+    this.#node.emit({ type: 'hand-over', to: successors[count % successors.length] });
+  }
+}
