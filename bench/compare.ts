@@ -9,7 +9,7 @@ import { BenchError, Pgbench } from './pgbench.ts';
 import { plotPhases } from './plot.ts';
 import { markdownReport, ratioToPlain, replaceBetweenMarks, SERIES, textReport } from './report.ts';
 import type { Report, Result, Series } from './report.ts';
-import { slowDisk } from './slow-disk.ts';
+import { slowDisk } from '../test/support/slow-disk.ts';
 import { startStandbys } from './standbys.ts';
 import { load, startPlain, startProxies, warmUpSeconds } from './targets.ts';
 import type { Target } from './targets.ts';

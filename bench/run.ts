@@ -3,7 +3,7 @@
  * docs/reference/performance.md.
  */
 import { execFileSync } from 'node:child_process';
-import { Command, InvalidArgumentError } from 'commander';
+import { Command, InvalidArgumentError, Option } from 'commander';
 import { BLOCK_NAMES } from './blocks.ts';
 import { catchUp } from './catch-up.ts';
 import type { CatchUpOptions } from './catch-up.ts';
@@ -25,6 +25,8 @@ import { SIZE_NAMES, sizes } from './sizes/sizes.ts';
 import type { SizesOptions } from './sizes/sizes.ts';
 import { sysbench } from './sysbench.ts';
 import type { SysbenchOptions } from './sysbench.ts';
+import { FAULTS, faults, type FaultsOptions } from './faults/faults.ts';
+import { SYSTEMS } from './faults/systems.ts';
 import { ROOT } from './targets.ts';
 import { trips } from './trips.ts';
 import type { TripsOptions } from './trips.ts';
@@ -244,6 +246,25 @@ function failoverCommand(): Command {
     });
 }
 
+function faultsCommand(): Command {
+  const some = (flag: string, all: object): Option =>
+    new Option(`--${flag} <names...>`, `the ${flag} to run`).choices(Object.keys(all)).default(Object.keys(all), 'all');
+  return new Command('faults')
+    .description(
+      'the writes of clients while one node is slow (needs postgresql-15, patroni, etcd-server, python3-etcd, cc)',
+    )
+    .addOption(some('systems', SYSTEMS))
+    .addOption(some('faults', FAULTS))
+    .option('--seconds <n>', 'length of a fault, unless writes have stopped', integer, 15)
+    .option('--plot <file>', 'write the latencies over time as SVG')
+    .option('--json <file>', 'write the time and duration of every write')
+    .option('--no-build', 'measure dist/ as it is')
+    .action(async (flags: FaultsOptions & CommonFlags) => {
+      if (flags.build) build();
+      await faults(flags);
+    });
+}
+
 function sysbenchCommand(): Command {
   return common(new Command('sysbench'))
     .description('sysbench on one server, on synchronous standbys and on the cluster in turn')
@@ -339,6 +360,7 @@ const program = new Command('bench')
   .addCommand(catchUpCommand())
   .addCommand(contentionCommand())
   .addCommand(failoverCommand())
+  .addCommand(faultsCommand())
   .addCommand(loadingCommand())
   .addCommand(locksCommand())
   .addCommand(migrateCommand())

@@ -7,15 +7,21 @@ import { waitFor } from '../test/support/wait-for.ts';
 import { pidOf, PLAIN_SETTINGS } from './targets.ts';
 import type { Target, TargetOptions } from './targets.ts';
 
-/** Starts a primary with synchronous standbys. Each commit waits until all standbys have applied it. */
-export async function startStandbys({ nodes, postgresBin }: TargetOptions): Promise<Target> {
+/** Whether a commit waits until `all` standbys have applied it, or until `any` has flushed it. */
+type Quorum = 'all' | 'any';
+
+/** Starts a primary with synchronous standbys. `uris` has the primary first. */
+export async function startStandbys(
+  { nodes, postgresBin }: TargetOptions,
+  quorum: Quorum = 'all',
+): Promise<Target & { readonly uris: readonly string[] }> {
   const servers: TestPostgres[] = [];
   const stop = async (): Promise<void> => {
     for (const server of servers) await server.stop();
   };
   try {
     for (let i = 0; i < nodes; i++) servers.push(await startPostgres({ settings: PLAIN_SETTINGS, bin: postgresBin }));
-    await follow(servers[0], servers.slice(1));
+    await follow(servers[0], servers.slice(1), quorum);
   } catch (error) {
     await stop();
     throw error;
@@ -25,6 +31,7 @@ export async function startStandbys({ nodes, postgresBin }: TargetOptions): Prom
     ports: [servers[0].port],
     postgres: servers.map(pidOf),
     proxies: [],
+    uris: servers.map((server) => server.uri()),
     servers: [servers[0].uri()],
     metrics: () => Promise.resolve([]),
     drain: () => Promise.resolve(),
@@ -33,7 +40,7 @@ export async function startStandbys({ nodes, postgresBin }: TargetOptions): Prom
 }
 
 /** Creates the standbys by copying the stopped primary, because the PostgreSQL from npm has no pg_basebackup. */
-async function follow(primary: TestPostgres, standbys: readonly TestPostgres[]): Promise<void> {
+async function follow(primary: TestPostgres, standbys: readonly TestPostgres[], quorum: Quorum): Promise<void> {
   const source = await stopped(primary);
   for (const standby of standbys) {
     const directory = await stopped(standby);
@@ -42,11 +49,12 @@ async function follow(primary: TestPostgres, standbys: readonly TestPostgres[]):
     writeFileSync(join(directory, 'standby.signal'), '');
     configure(directory, `primary_conninfo = 'host=${primary.host} port=${primary.port} user=postgres'`);
   }
-  if (standbys.length > 0) configure(source, `synchronous_standby_names = '${standbys.length} (*)'`);
-  configure(source, 'synchronous_commit = remote_apply');
+  if (standbys.length > 0)
+    configure(source, `synchronous_standby_names = '${quorum === 'all' ? standbys.length : 'ANY 1'} (*)'`);
+  if (quorum === 'all') configure(source, 'synchronous_commit = remote_apply');
   for (const server of [primary, ...standbys]) await server.start();
   const client = await primary.connect();
-  const synchronous = `SELECT FROM pg_stat_replication WHERE sync_state = 'sync'`;
+  const synchronous = `SELECT FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')`;
   await waitFor('all standbys follow', async () => (await client.query(synchronous)).rowCount === standbys.length);
   await client.end();
 }

@@ -48,6 +48,23 @@ export class Nemesis {
     }
   }
 
+  /** Returns one fault of each kind that leaves all nodes running and connected to a majority. */
+  impairments(): Fault[] {
+    const [one, two, three] = this.#rng.shuffle(this.#nodes());
+    const fault = (kind: string, nodes: number[], command: string): Fault => ({
+      kind,
+      nodes,
+      begin: () => this.#cluster.dev(...command.split(' ')),
+      end: () => this.#cluster.dev('heal'),
+    });
+    return [
+      fault('slow node', [one], `slow ${one} 3`),
+      fault('cut link', [two, three], `partition ${two} ${three}`),
+      fault('slow network', [two], `delay ${two} 300`),
+      fault('slow PostgreSQL', [three], `slow ${three} 1 postgres`),
+    ];
+  }
+
   kill(node: number, what: (typeof WHATS)[number]): Fault {
     return {
       kind: `kill ${what}`,

@@ -27,6 +27,8 @@ const KEPT_JOBS = 100;
 const HEAL_TIMEOUT_MS = 180_000;
 /** No fault kills the proxy of this node, since a restart would hide a leak. */
 const LONG_LIVED_NODE = 1;
+const ROUNDS_PER_IMPAIRMENT = 6;
+const IMPAIRMENT_MS = 15_000;
 const ROUNDS_PER_BATCH = 3;
 /** The batches of successive rounds. A node is killed when the `observed` one has the first rows. */
 const BATCHES = [
@@ -73,14 +75,14 @@ export class Soak {
   /** Returns a line of progress. */
   async round(number: number): Promise<string> {
     const level = LEVELS[(number - 1) % LEVELS.length];
-    const { fault, batch } = this.#plan(number);
+    const { fault, batch, duration = this.#rng.between(1000, 8000) } = this.#plan(number);
     const tenant = new Tenant(this.#servers, number);
     const results = await runWorkloads(this.#servers.target(), mixedApplication(this.#servers.busy, PAUSE_MS), {
       level,
       seed: this.#rng.below(1_000_000),
       seconds: 0,
       sessions: NODES.length,
-      during: () => this.#operate(tenant, fault),
+      during: () => this.#operate(tenant, fault, duration),
     });
     for (const result of results) this.#record(result.name, [result], result.forbidden);
     this.#record('tenant', [], await tenant.check(this.#serverUris()));
@@ -113,12 +115,12 @@ export class Soak {
     }
   }
 
-  async #operate(tenant: Tenant, fault: Fault): Promise<void> {
+  async #operate(tenant: Tenant, fault: Fault, duration: number): Promise<void> {
     await Promise.all([this.#replaceTenant(tenant), this.#sample()]);
     this.faultMinutes.push(this.minute);
     await fault.begin();
     const writing = tenant.write();
-    await sleep(this.#rng.between(1000, 8000));
+    await sleep(duration);
     await fault.end();
     this.#record('tenant', await writing);
     await waitFor(`all nodes accept writes after "${fault.kind}"`, () => this.#probe.commitOn(NODES), {
@@ -126,7 +128,11 @@ export class Soak {
     });
   }
 
-  #plan(round: number): { fault: Fault; batch?: Batch } {
+  #plan(round: number): { fault: Fault; batch?: Batch; duration?: number } {
+    if (round % ROUNDS_PER_IMPAIRMENT === 2) {
+      const faults = this.#nemesis.impairments();
+      return { fault: faults[Math.floor(round / ROUNDS_PER_IMPAIRMENT) % faults.length], duration: IMPAIRMENT_MS };
+    }
     const turn = (round - 1) / ROUNDS_PER_BATCH;
     if (!Number.isInteger(turn)) return { fault: this.#drawFault() };
     const { origin, observed, killed, what } = BATCHES[turn % BATCHES.length];
