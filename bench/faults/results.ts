@@ -22,7 +22,9 @@ function figuresOf({ writes, seconds, errors }: FaultResult): string[] {
   const medianOf = (chosen: readonly Write[]): string =>
     chosen.length === 0 ? 'none' : median(chosen.map(([, duration]) => duration)).toFixed(1);
   const times = [0, ...writes.map(([second]) => second).filter((second) => second > 0), seconds];
-  const pause = Math.max(...times.slice(1).map((second, index) => second - times[index]));
+  // A fault may stop only the clients of one node, which leaves no gap between the commits of all clients.
+  const waits = writes.filter(([second]) => second > 0).map(([, duration]) => duration / 1000);
+  const pause = Math.max(...waits, ...times.slice(1).map((second, index) => second - times[index]));
   const [before, after] = [writes.filter(([second]) => second < 0), writes.filter(([second]) => second > REACTION)];
   return [medianOf(before), medianOf(after), pause.toFixed(1), String(errors)];
 }
