@@ -635,7 +635,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'stays a member though what it lacks is gone',
-    edits: [[MEMBERSHIP, 'const needsCopy = this.#isHistoryLost ?', 'const needsCopy = false ?']],
+    edits: [[MEMBERSHIP, "if (this.#isHistoryLost) return 'the other", "if (false) return 'the other"]],
     noticedBy: 'test/unit/cluster-core/node-core.test.ts',
   },
   {
