@@ -21,6 +21,10 @@ export const HEALTH_MUTATIONS = [
     edits: [[HEALTH, 'this.#speeds.get(self)?.slowness !== undefined', 'false']],
   },
   {
+    name: 'a leader outside the connected majority keeps the leadership',
+    edits: [[HEALTH, 'this.#now - this.#couldLeadAt > this.#timeout / 4', 'false']],
+  },
+  {
     name: 'a slow node returns without probation',
     edits: [[SPEED, 'quickFor < this.#probationLength', 'false']],
   },

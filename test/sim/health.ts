@@ -1,5 +1,6 @@
 import type { CheckedResource } from '../../src/cluster/core/health/checks.ts';
 import { lowerMedian } from '../../src/cluster/core/health/samples.ts';
+import type { NodeId } from '../../src/runtime/ids.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
@@ -88,7 +89,7 @@ function* slowMajority(world: World): Scenario {
 
 /** Cuts random links, in one direction or both, but none within one majority. */
 function* cutLinks(world: World): Scenario {
-  const { rng, nodes, nodeIds, oracle } = world;
+  const { rng, nodes, nodeIds } = world;
   const spared = rng.shuffle([...nodeIds]).slice(0, Math.floor(nodes.length / 2) + 1);
   // The leader notices its own cut links without any report, so half of the runs spare them.
   const hub = rng.chance(0.5) ? nodes[0].raft.leader : null;
@@ -97,6 +98,20 @@ function* cutLinks(world: World): Scenario {
     .filter((ends) => ends.some((node) => !spared.includes(node)) && ends.every((node) => node !== hub))
     .filter((_, index) => index === 0 || rng.chance(0.5))
     .flatMap((ends) => (rng.chance(0.3) ? [ends] : [ends, ends.toReversed()]));
+  yield* expectWritesWithout(world, cut);
+}
+
+/** Of five nodes, the leader reaches a majority, but only three other nodes all reach each other. */
+function* sidelineLeader(world: World): Scenario {
+  const leader = world.nodes[0].raft.leader;
+  if (leader === null) return;
+  const [outside, bridge, ...inside] = world.nodeIds.filter((node) => node !== leader);
+  const links = [...inside.map((node) => [leader, node]), ...[bridge, ...inside].map((node) => [outside, node])];
+  yield* expectWritesWithout(world, [...links, ...links.map((ends) => ends.toReversed())]);
+}
+
+function* expectWritesWithout(world: World, cut: readonly (readonly NodeId[])[]): Scenario {
+  const { nodes, oracle } = world;
   world.record('====', `links are cut: ${cut.map((ends) => ends.join('>')).join(' ')}`);
   const partition = world.newPartition(new Set(cut.map(([from, to]) => from * 64 + to)));
   yield* expectSteady(
@@ -110,7 +125,9 @@ function* cutLinks(world: World): Scenario {
 
 /** Lasting faults that leave every node running. Each yielded condition must become true before the next step. */
 export function* healthScenario(world: World): Scenario {
-  for (const fault of world.nodes.length > 2 ? [slowNode, cutLinks, slowMajority] : [slowMajority]) {
+  const faults = world.nodes.length > 2 ? [slowNode, cutLinks, slowMajority] : [slowMajority];
+  if (world.nodes.length === 5) faults.push(sidelineLeader);
+  for (const fault of faults) {
     yield* allReturn(world);
     yield* fault(world);
   }

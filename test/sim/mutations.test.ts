@@ -38,6 +38,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['admits a node whose link is still down', 'health', 2],
   ['excludes slow nodes down to one copy', 'copies', 2],
   ['a slow leader keeps the leadership', 'health', 8],
+  ['a leader outside the connected majority keeps the leadership', 'health', 125],
   ['replays changes whose CRC differs', 'equal data', 6],
   ['replays changes that have lost their checksum', 'equal data', 6],
 ];

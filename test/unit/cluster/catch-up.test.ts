@@ -303,3 +303,18 @@ async function readAll(source: RecordSource): Promise<Buffer> {
     if (last) return Buffer.concat(pieces);
   }
 }
+
+it('asks the next donor as soon as the link to the first one breaks', async () => {
+  const asked: [number, number][] = [];
+  const history = new HistoryClient({
+    send: (to, message) => asked.push([to, (message as { id: number }).id]) > 0,
+    donors: () => [donor, nodeId(3)],
+    timeout: 3_600_000,
+  });
+  const read = history.read({ database: 'a', after: START, limit: 1, headersOnly: false, fresh: true });
+  history.onDown(donor);
+  await new Promise(setImmediate);
+  expect(asked.map(([to]) => to)).toEqual([2, 3]);
+  history.onAnswer(nodeId(3), { id: asked[1][1], pieces: [], end: true });
+  expect(await read).toEqual({ pieces: [], end: true });
+});

@@ -49,8 +49,8 @@ describe('the speed record of a node', () => {
       while (pass(record, 100, {}) !== undefined) time += 100;
       return time;
     };
-    expect([relapse(), relapse(), relapse()]).toEqual([5000, 10_000, 20_000]);
-    pass(record, 900_000, {});
+    expect(Array.from({ length: 8 }, () => relapse() / 1000)).toEqual([5, 10, 20, 40, 80, 160, 320, 320]);
+    pass(record, 1_800_000, {});
     expect(relapse()).toBe(5000);
   });
 
