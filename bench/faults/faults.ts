@@ -86,6 +86,7 @@ async function observe(
     const since = (at = performance.now()): number => (at - begun) / 1000;
     while (since() < (writers.commits.length - before < ENOUGH_WRITES ? MOST_SECONDS : seconds)) await sleep(250);
     const writes = writers.commits.map(({ at, duration }): Write => [since(at), duration]);
+    for (const message of new Set(writers.errors)) console.log(`  error: ${message}`);
     return { seconds: since(), writes: writes.filter(([second]) => second >= -BEFORE), errors: writers.errors.length };
   } finally {
     for (const step of undo) step();

@@ -10,8 +10,8 @@ export type Write = readonly [second: number, milliseconds: number];
 /** Clients that each update their own row of `counters`, and move to the next port after an error. */
 export class Writers {
   readonly commits: { readonly at: number; readonly duration: number }[] = [];
-  /** The times at which a client lost a connection on which it had written. */
-  readonly errors: number[] = [];
+  /** The messages with which clients lost a connection on which they had written. */
+  readonly errors: string[] = [];
   readonly #ports: readonly number[];
   readonly #running: Promise<unknown>;
   #isOver = false;
@@ -52,9 +52,9 @@ export class Writers {
         hasWritten = true;
         await sleep(PAUSE_MS * (0.5 + Math.random()));
       }
-    } catch {
+    } catch (error) {
       // A failure before the first write is part of the search for the primary.
-      if (hasWritten) this.errors.push(performance.now());
+      if (hasWritten) this.errors.push((error as Error).message);
     } finally {
       client.connection.stream.destroy();
     }

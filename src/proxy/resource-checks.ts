@@ -117,7 +117,9 @@ export class ResourceChecks {
 
   #logFailure(step: string, error: unknown): void {
     const { message } = error as Error;
-    if (this.#failures.get(step) !== message) this.#options.log.info({ step }, `a latency check failed: ${message}`);
+    // Without the connection, the cluster cannot tell that this server is slow.
+    const level = step === 'connection' ? 'warn' : 'info';
+    if (this.#failures.get(step) !== message) this.#options.log[level]({ step }, `a latency check failed: ${message}`);
     this.#failures.set(step, message);
   }
 }
