@@ -299,6 +299,7 @@ export class Proxy {
     this.#sequenceOrder = new SequenceOrder({
       self: config.node,
       writer: this.#sequences.writer,
+      log,
       databases: () => this.#replica.databases,
       isAvailable: () => config.sequences.ordered && node.core.logState.version >= HANDOVERS_SINCE,
       isMember: (id) => node.core.logState.members.has(id),

@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HandoverMessage } from '../cluster/messages.ts';
-import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+import { PendingRequests } from '../runtime/pending-requests.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { AllocationWriter } from './allocation-writer.ts';
@@ -23,7 +24,8 @@ const [BURST, PER_SECOND] = [50, 5];
 export interface HandoversOptions {
   readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen'>;
   readonly isMember: (node: NodeId) => boolean;
-  readonly send: (to: NodeId, message: HandoverMessage) => void;
+  readonly send: (to: NodeId, message: HandoverMessage) => boolean;
+  readonly log: Logger;
   /** Returns the cached facts about a database's schema. */
   readonly safety: (database: string) => SafetyNames | undefined;
   /**
@@ -54,7 +56,7 @@ export const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_f
  */
 export class Handovers {
   readonly #options: HandoversOptions;
-  readonly #requests = new TokenBucket(BURST, PER_SECOND);
+  readonly #rate = new TokenBucket(BURST, PER_SECOND);
   /** The `fetch` calls in progress, by database and by sequence or table. */
   readonly #fetching = new Map<string, Promise<boolean>>();
   /**
@@ -62,10 +64,9 @@ export class Handovers {
    * that needs the block has had time to call nextval(). Until then, other nodes' requests for the block wait.
    */
   readonly #awaited = new Map<string, Promise<unknown>>();
-  readonly #answers = new Map<number, (isDone: boolean) => void>();
+  readonly #requests = new PendingRequests<boolean>();
   /** The sequences, with their databases, whose handover failed within the last BACKOFF milliseconds. */
   readonly #contended = new Set<string>();
-  #lastId = 0;
 
   constructor(options: HandoversOptions) {
     this.#options = options;
@@ -95,7 +96,7 @@ export class Handovers {
       if (found?.rows.length === 0) return true;
       const fronts = (found?.rows ?? []).filter((one) => isMember(one.node) && !asked.has(keyOf(one)));
       for (const front of fronts) asked.add(keyOf(front));
-      if (fronts.length === 0 || !this.#requests.take(performance.now())) return false;
+      if (fronts.length === 0 || !this.#rate.take(performance.now())) return false;
       const obtained = await Promise.all(fronts.map((front) => this.#obtain(database, front)));
       if (obtained.every(Boolean)) return fronts.length === found?.rows.length;
     }
@@ -125,21 +126,24 @@ export class Handovers {
   }
 
   #ask(database: string, { sequence, node }: Front): Promise<boolean> {
-    const id = ++this.#lastId;
-    const answer = new Promise<boolean>((resolve) => this.#answers.set(id, resolve));
-    const isDone = withTimeout(answer, HANDOVER_TIMEOUT, false).finally(() => this.#answers.delete(id));
+    const { send, log } = this.#options;
+    const isDone = this.#requests
+      .ask(node, HANDOVER_TIMEOUT, (id) => send(node, { t: 'want-block', id, database, sequence }))
+      .catch((error: unknown) => {
+        log.debug({ err: error, database, sequence }, 'could not obtain a block of a sequence');
+        return false;
+      });
     const key = JSON.stringify([database, sequence]);
     const started = isDone.then(async () => {
       await sleep(HEAD_START);
       if (this.#awaited.get(key) === started) this.#awaited.delete(key);
     });
     this.#awaited.set(key, started);
-    this.#options.send(node, { t: 'want-block', id, database, sequence });
     return isDone;
   }
 
   async onMessage(from: NodeId, message: HandoverMessage): Promise<void> {
-    if (message.t === 'block-answer') return this.#answers.get(message.id)?.(message.isDone);
+    if (message.t === 'block-answer') return this.#requests.onAnswer(from, message.id, message.isDone);
     const { writer, send, beforeHandover } = this.#options;
     const { id, database, sequence } = message;
     const call = { sql: 'multimaster.hand_over(pg_catalog.to_regclass($1), $2)', values: [sequence, from] };

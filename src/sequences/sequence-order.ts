@@ -38,7 +38,7 @@ interface Lagging {
   readonly name: string;
 }
 
-export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send' | 'safety'> {
+export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send' | 'safety' | 'log'> {
   readonly self: NodeId;
   readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen' | 'release'>;
   readonly databases: () => readonly string[];

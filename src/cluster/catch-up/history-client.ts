@@ -1,4 +1,5 @@
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { PendingRequests } from '../../runtime/pending-requests.ts';
 import type { HistoryMessage, PeerMessage } from '../messages.ts';
 
 type HistoryPart = Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>;
@@ -39,23 +40,15 @@ class Gone extends Error {
   override readonly name = 'Gone';
 }
 
-interface Pending {
-  readonly donor: NodeId;
-  resolve(answer: HistoryPart): void;
-  reject(error: Error): void;
-  readonly timer: NodeJS.Timeout;
-}
-
 /** Requests history from donors, one request at a time. It keeps using a donor for as long as that donor replies. */
 export class HistoryClient {
   readonly #send: (to: NodeId, message: PeerMessage) => boolean;
   /** Returns the possible donors, in order of preference. */
   readonly #donors: () => readonly NodeId[];
   readonly #timeout: number;
-  readonly #pending = new Map<number, Pending>();
+  readonly #requests = new PendingRequests<HistoryMessage>();
   /** The donor that last replied, for each database. That donor can continue reading where it stopped. */
   readonly #current = new Map<string, NodeId>();
-  #id = 0;
 
   /** `timeout` limits the wait for one reply, in milliseconds. */
   constructor(options: {
@@ -92,7 +85,7 @@ export class HistoryClient {
         this.#current.delete(request.database);
         if (error instanceof DroppedDatabase) throw error;
         if (error instanceof Gone) gone.add(donor);
-        reasons.push(`node ${donor}: ${(error as Error).message}`);
+        reasons.push((error as Error).message);
       }
     }
     throw new NoDonor(reasons.length === 0 ? 'no member of the cluster is reachable' : reasons.join('; '), gone);
@@ -123,37 +116,25 @@ export class HistoryClient {
     }
   }
 
-  #request(donor: NodeId, request: HistoryRequest): Promise<HistoryPart> {
-    return new Promise((resolve, reject) => {
-      const id = ++this.#id;
-      const timer = setTimeout(() => this.#fail(id, new Error('request timed out')), this.#timeout);
-      this.#pending.set(id, { donor, resolve, reject, timer });
-      if (!this.#send(donor, { t: 'history', id, ...request })) this.#fail(id, new Error('no link'));
-    });
+  async #request(donor: NodeId, request: HistoryRequest): Promise<HistoryPart> {
+    const send = (id: number): boolean => this.#send(donor, { t: 'history', id, ...request });
+    const { pieces, end, after, error, gone, dropped, databases } = await this.#requests.ask(
+      donor,
+      this.#timeout,
+      send,
+    );
+    if (error === undefined)
+      return { pieces, end, ...(after !== undefined && { after }), ...(databases && { databases }) };
+    if (dropped !== undefined) throw new DroppedDatabase(error, dropped);
+    throw new (gone === true ? Gone : Error)(`node ${donor}: ${error}`);
   }
 
-  onAnswer(from: NodeId, { id, pieces, end, after, error, gone, dropped, databases }: HistoryMessage): void {
-    const pending = this.#pending.get(id);
-    if (pending === undefined || pending.donor !== from) return;
-    if (error !== undefined) {
-      const reason = gone === true ? new Gone(error) : new Error(error);
-      return this.#fail(id, dropped === undefined ? reason : new DroppedDatabase(error, dropped));
-    }
-    clearTimeout(pending.timer);
-    this.#pending.delete(id);
-    pending.resolve({ pieces, end, ...(after !== undefined && { after }), ...(databases && { databases }) });
+  onAnswer(from: NodeId, message: HistoryMessage): void {
+    this.#requests.onAnswer(from, message.id, message);
   }
 
   /** Fails the requests to a donor whose link has broken, so that the next donor is tried at once. */
   onDown(peer: NodeId): void {
-    for (const [id, { donor }] of this.#pending) if (donor === peer) this.#fail(id, new Error('no link'));
-  }
-
-  #fail(id: number, reason: Error): void {
-    const pending = this.#pending.get(id);
-    if (pending === undefined) return;
-    clearTimeout(pending.timer);
-    this.#pending.delete(id);
-    pending.reject(reason);
+    this.#requests.onLinkDown(peer);
   }
 }

@@ -6,6 +6,7 @@ import { NO_LEADER } from '../../commit/core/reports.ts';
 import type { Entry } from '../../consensus/core/entries.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { PendingRequests } from '../../runtime/pending-requests.ts';
 import type { OutcomeMessage, TransactionOutcome } from '../messages.ts';
 
 /** Milliseconds before a failed request for the read index is retried. */
@@ -54,12 +55,6 @@ interface Reader {
   readonly timer: NodeJS.Timeout;
 }
 
-interface Pending {
-  resolve(answer: OutcomeMessage): void;
-  reject(error: Error): void;
-  readonly timer: NodeJS.Timeout;
-}
-
 /** The outcome cannot be determined at the moment. The message gives the reason, and is shown to the client. */
 export class OutcomeUnavailable extends Error {
   override readonly name = 'OutcomeUnavailable';
@@ -72,9 +67,8 @@ export class OutcomeUnavailable extends Error {
  */
 export class Outcomes {
   readonly #options: OutcomesOptions;
-  readonly #pending = new Map<number, Pending>();
+  readonly #requests = new PendingRequests<OutcomeMessage>();
   readonly #waiting = new Set<Reader>();
-  #id = 0;
 
   constructor(options: OutcomesOptions) {
     this.#options = options;
@@ -149,7 +143,7 @@ export class Outcomes {
 
   async #askMember(gid: Gid, peer: NodeId): Promise<TransactionOutcome> {
     try {
-      const answer = await this.#ask(peer, { t: 'outcome', id: ++this.#id, gid });
+      const answer = await this.#ask(peer, { t: 'outcome', gid });
       return answer.t === 'outcome-is' ? (answer.outcome ?? 'unknown') : 'unknown';
     } catch (error) {
       this.#options.logger.warn({ err: error, gid }, `could not ask node ${peer} for the outcome of a transaction`);
@@ -159,7 +153,7 @@ export class Outcomes {
 
   async #askOrigin(gid: Gid, origin: NodeId): Promise<TransactionOutcome> {
     try {
-      const answer = await this.#ask(origin, { t: 'outcome', id: ++this.#id, gid });
+      const answer = await this.#ask(origin, { t: 'outcome', gid });
       return answer.t === 'outcome-is' && answer.outcome !== undefined ? answer.outcome : 'in progress';
     } catch {
       // The origin did not reply. The log has neither the COMMIT nor the end of the epoch, so the outcome is still
@@ -208,7 +202,7 @@ export class Outcomes {
     if (leader === null) throw new OutcomeUnavailable(NO_LEADER);
     try {
       if (leader === self) return await log.readIndex();
-      const answer = await this.#ask(leader, { t: 'read-index', id: ++this.#id });
+      const answer = await this.#ask(leader, { t: 'read-index' });
       if (answer.t === 'read-index-is' && answer.index !== undefined) return answer.index;
     } catch (error) {
       throw new OutcomeUnavailable((error as Error).message);
@@ -216,21 +210,9 @@ export class Outcomes {
     throw new OutcomeUnavailable(`node ${leader} is no longer the leader of the decision log`);
   }
 
-  #ask(to: NodeId, message: OutcomeMessage): Promise<OutcomeMessage> {
-    return new Promise((resolve, reject) => {
-      const { id } = message;
-      const timer = setTimeout(() => this.#fail(id, `node ${to} did not answer in time`), this.#options.timeout);
-      this.#pending.set(id, { resolve, reject, timer });
-      if (!this.#options.send(to, message)) this.#fail(id, `there is no link to node ${to}`);
-    });
-  }
-
-  #fail(id: number, reason: string): void {
-    const pending = this.#pending.get(id);
-    if (pending === undefined) return;
-    clearTimeout(pending.timer);
-    this.#pending.delete(id);
-    pending.reject(new Error(reason));
+  #ask(to: NodeId, request: { t: 'read-index' } | { t: 'outcome'; gid: Gid }): Promise<OutcomeMessage> {
+    const { timeout, send } = this.#options;
+    return this.#requests.ask(to, timeout, (id) => send(to, { ...request, id }));
   }
 
   /** Handles a peer's request, or a peer's reply to a request of this node. */
@@ -249,13 +231,8 @@ export class Outcomes {
         return;
       }
       case 'read-index-is':
-      case 'outcome-is': {
-        const pending = this.#pending.get(id);
-        if (pending === undefined) return;
-        clearTimeout(pending.timer);
-        this.#pending.delete(id);
-        pending.resolve(message);
-      }
+      case 'outcome-is':
+        this.#requests.onAnswer(from, id, message);
     }
   }
 

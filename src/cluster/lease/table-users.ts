@@ -1,8 +1,8 @@
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import type { NodeUser, RelationLock, TableUser } from '../../ports/migrations.ts';
-import { deadline } from '../../runtime/deadline.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { NoLink, PendingRequests } from '../../runtime/pending-requests.ts';
 import type { TableUsersMessage } from '../messages.ts';
 import type { LocalNode, PeerSender, Replica } from '../ports.ts';
 
@@ -18,8 +18,7 @@ export interface TableUsersOptions {
 export class TableUsers {
   readonly #options: TableUsersOptions;
   readonly #waitsInProxy: (pid: number) => boolean;
-  readonly #answers = new Map<number, (users: readonly TableUser[]) => void>();
-  #lastId = 0;
+  readonly #requests = new PendingRequests<readonly TableUser[]>();
 
   /**
    * `waitsInProxy` returns whether a backend's session waits for a lock in the proxy, where PostgreSQL cannot see it.
@@ -42,7 +41,7 @@ export class TableUsers {
   }
 
   async onMessage(from: NodeId, message: TableUsersMessage): Promise<void> {
-    if (message.t === 'table-users') return this.#answers.get(message.id)?.(message.users);
+    if (message.t === 'table-users') return this.#requests.onAnswer(from, message.id, message.users);
     const users = await this.#findOn(this.#options.self, message.database, message.locks);
     this.#options.links.send(from, { t: 'table-users', id: message.id, users });
   }
@@ -54,24 +53,16 @@ export class TableUsers {
       const users = await replica.tableUsers(database, locks);
       return users.map((user) => ({ ...user, isWaiting: user.isWaiting || this.#waitsInProxy(user.pid) }));
     } catch (error) {
-      log.warn({ err: error, database }, `could not list the users of tables on node ${node}`);
+      // A migration polls repeatedly, and the loss of a link has already been logged.
+      const level = error instanceof NoLink ? 'debug' : 'warn';
+      log[level]({ err: error, database }, `could not list the users of tables on node ${node}`);
       return [];
     }
   }
 
-  async #ask(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
-    const id = ++this.#lastId;
-    if (!this.#options.links.send(node, { t: 'want-table-users', id, database, locks })) {
-      // Log only at debug level: a migration polls repeatedly, and the loss of the link has already been logged.
-      this.#options.log.debug({ database }, `could not ask node ${node} for the users of tables`);
-      return [];
-    }
-    const limit = deadline(LEASE_TIMES.tableUsersTimeout, 'the node did not answer');
-    try {
-      return await Promise.race([new Promise<readonly TableUser[]>((got) => this.#answers.set(id, got)), limit.passed]);
-    } finally {
-      limit.clear();
-      this.#answers.delete(id);
-    }
+  #ask(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
+    const send = (id: number): boolean =>
+      this.#options.links.send(node, { t: 'want-table-users', id, database, locks });
+    return this.#requests.ask(node, LEASE_TIMES.tableUsersTimeout, send);
   }
 }

@@ -48,7 +48,10 @@ describe('the outcome of a transaction', () => {
     log.applied = logIndex(9);
     expect(await outcomes.outcome(gid)).toBe('unknown');
     expect(warn.mock.calls).toEqual([
-      [{ err: new Error('there is no link to node 2'), gid }, 'could not ask node 2 for the outcome of a transaction'],
+      [
+        { err: expect.objectContaining({ message: 'there is no link to node 2' }), gid },
+        'could not ask node 2 for the outcome of a transaction',
+      ],
     ]);
   });
 
