@@ -47,6 +47,7 @@ import type { RawStatement } from './parser.ts';
 import { mayEndTransactions } from './procedure-text.ts';
 import { hasComputedBound, asNestedStatement } from './partition-bounds.ts';
 import { isTemporaryReleasing } from './releasing-routines.ts';
+import { MAX_EXPANDED } from './scopes/execute.ts';
 import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
@@ -194,6 +195,11 @@ function classifyStatement(
     return asNestedStatement(statement, textOf(statement, sql, charset));
   if (!mayCall(kind)) return kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
+  if (statement.name === 'PrepareStmt' && calling === LOCAL && statement.end - statement.start <= MAX_EXPANDED) {
+    const command = sql.toString('latin1', statement.start, statement.end);
+    const adds = { name: toProtocolName(statement.node.name ?? '', charset), command };
+    return { type: 'local', forgets: { what: 'nothing', adds } };
+  }
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;
   if (calling.type === 'write' && QUERIES.has(name) && asksReadOnly(textOf(statement, sql, charset)))
     return { ...calling, asksReadOnly: true };

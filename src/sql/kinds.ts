@@ -177,11 +177,14 @@ type Handling =
 
 /** The prepared statements that DEALLOCATE or DISCARD removes. */
 export type Forgets =
-  | { readonly what: 'nothing' }
+  /** PREPARE removes nothing, and `adds` a statement. The name and the command are decoded as Latin-1. */
+  | { readonly what: 'nothing'; readonly adds?: { readonly name: string; readonly command: string } }
   | { readonly what: 'statement'; readonly name: string }
   | { readonly what: 'statements' }
   /** DISCARD ALL, which also resets every setting. */
   | { readonly what: 'everything' };
+
+export const changesPrepared = (forgets: Forgets): boolean => forgets.what !== 'nothing' || forgets.adds !== undefined;
 
 export const READ: StatementKind = { type: 'read' };
 /** A statement that may change data, such as a SELECT that calls a function. */
@@ -261,7 +264,7 @@ export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 export const isHarmlessLocal = (kind: StatementKind): boolean =>
   kind.type === 'read' ||
   (kind.type === 'local' &&
-    kind.forgets.what === 'nothing' &&
+    !changesPrepared(kind.forgets) &&
     kind.serializes === undefined &&
     kind.tables === undefined);
 

@@ -1,4 +1,4 @@
-import { TAG_NOTICE } from '../../sql/kinds.ts';
+import { changesPrepared, TAG_NOTICE } from '../../sql/kinds.ts';
 import type { Forgets, Rewrite } from '../../sql/kinds.ts';
 import { commandComplete, readDataRow, readError, readSqlState } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
@@ -47,7 +47,7 @@ export abstract class Segment {
 
   /** Records the prepared statements that a DEALLOCATE or DISCARD ALL will drop if it succeeds. */
   willForget(forgets: Forgets): void {
-    if (forgets.what !== 'nothing') this.forgets.push(forgets);
+    if (changesPrepared(forgets)) this.forgets.push(forgets);
   }
 
   /**

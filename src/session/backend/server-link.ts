@@ -30,6 +30,7 @@ const READ_ONLY_SETTING = 'default_transaction_read_only';
 const RULE_RESULT_LENGTH = textRow(RULE_COLUMN, '').description.length;
 /** The command tags of the statements that drop prepared statements. */
 const FORGETTING_TAG = /^(DEALLOCATE|DISCARD ALL)/;
+const PREPARE_TAG = /^PREPARE(?! )/;
 
 export interface LinkEvents {
   /**
@@ -276,15 +277,16 @@ export class ServerLink implements ServerSink {
   }
 
   /**
-   * Forgets the prepared statements that a completed DEALLOCATE or DISCARD ALL has dropped. This is done at once,
-   * because a later error does not undo the drop. Doing it at ReadyForQuery could also forget a statement that the
+   * Records what a completed PREPARE, DEALLOCATE or DISCARD ALL has done to the prepared statements. This is done at
+   * once, because no later error undoes it. Doing it at ReadyForQuery could also forget a statement that the
    * client has prepared in between.
    */
   #acknowledgeCommand(segment: Segment, message: Buffer): void {
     const forgets = segment.forgets.at(0);
-    if (forgets === undefined || !FORGETTING_TAG.test(message.toString('latin1', 5))) return;
+    const tag = forgets?.what === 'nothing' ? PREPARE_TAG : FORGETTING_TAG;
+    if (forgets === undefined || !tag.test(message.toString('latin1', 5))) return;
     segment.forgets.shift();
-    this.#statements.forget(forgets);
+    this.#statements.apply(forgets);
     if (forgets.what === 'everything') this.setReadOnly('reset', false);
   }
 

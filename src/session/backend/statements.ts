@@ -73,6 +73,8 @@ export interface Prepared extends Demand {
   readonly repeatable: boolean;
 }
 
+const MAX_COMMANDS = 1000;
+
 /** PostgreSQL compares only the first 63 bytes of the name of a statement or portal. */
 const keyOf = (name: string): string => (name.length > 63 ? name.slice(0, 63) : name);
 
@@ -111,6 +113,8 @@ const POSSIBLE_ALIAS: Prepared = {
 export class Statements {
   readonly #confirmed = new Map<string, Prepared>();
   readonly #pending = new Map<string, Prepared>();
+  /** The PREPARE command of each statement that the client has prepared in SQL. */
+  readonly #commands = new Map<string, string>();
   readonly #portals = new Map<string, Prepared>();
   /** The Bind message of each portal whose statement may write, take locks or call a procedure. */
   readonly #binds = new Map<string, Buffer>();
@@ -149,6 +153,13 @@ export class Statements {
 
   remove(name: string): void {
     this.#confirmed.delete(keyOf(name));
+    this.#commands.delete(keyOf(name));
+  }
+
+  /** Returns the PREPARE command or the text of a statement. A function may have replaced the statement unnoticed. */
+  definitionOf(name: string): string | undefined {
+    const { source, readText } = this.find(name);
+    return this.#commands.get(keyOf(name)) ?? (source?.text ?? readText)?.toString('latin1');
   }
 
   /**
@@ -200,11 +211,16 @@ export class Statements {
     if (this.#binds.size > 0) this.#binds.clear();
   }
 
-  forget(forgets: Forgets): void {
-    if (forgets.what === 'statement') this.#confirmed.delete(keyOf(forgets.name));
+  apply(forgets: Forgets): void {
+    if (forgets.what === 'statement') this.remove(forgets.name);
     else if (forgets.what !== 'nothing') {
+      this.#commands.clear();
       // DEALLOCATE ALL and DISCARD ALL do not drop the unnamed statement.
       for (const name of this.#confirmed.keys()) if (name !== '') this.#confirmed.delete(name);
+    } else if (forgets.adds !== undefined) {
+      // A function can drop statements unnoticed, so the server's memory does not limit their number here.
+      if (this.#commands.size >= MAX_COMMANDS) this.#commands.clear();
+      this.#commands.set(keyOf(forgets.adds.name), forgets.adds.command);
     }
   }
 }

@@ -1,7 +1,9 @@
 import type { Claims, LeaseRequest } from '../../ports/lease.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { TABLE_USE, WHOLE_DATABASE, type Scope } from '../../sql/core/scopes.ts';
+import { isAsciiSafe } from '../../sql/encodings.ts';
 import { locksTables } from '../../sql/kinds.ts';
+import { withoutExecute } from '../../sql/scopes/execute.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -21,6 +23,14 @@ import { isInUsableBlock, waitFor, type TimeSpent } from '../wait.ts';
 export function leaseRequest(context: Context): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
   return { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
+}
+
+/** Returns a demand in whose text each EXECUTE is replaced by its prepared statement, if those are known. */
+function expandExecute({ backend, link }: Context, demand: Demand): Demand {
+  const { source, locks } = demand;
+  if (!locks || source === undefined || !link.standardStrings || !isAsciiSafe(link.encoding)) return demand;
+  const text = withoutExecute(source.text, (name) => backend.statements.definitionOf(name));
+  return text === undefined ? demand : { ...demand, source: { ...source, text } };
 }
 
 /** Returns the scopes that a statement needs, or undefined while the schema or search path has yet to be read. */
@@ -75,10 +85,13 @@ export function takeScopes(context: Context, demand: Demand): boolean {
   if (transaction.lease.claim?.isWaiting === true) return false;
   transaction.searchPath.resetAnalysis();
   if (transaction.lease.claim === undefined && commits.refusal(context.database) !== undefined) return true;
-  const scopes = scopesOf(context, claims, demand);
+  const expanded = expandExecute(context, demand);
+  const found = scopesOf(context, claims, expanded);
+  // A prepared read must wait for migrations like any other read in a transaction block.
+  const scopes = found?.length === 0 && expanded !== demand ? [TABLE_USE] : found;
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
   const claim = transaction.lease.claim ?? transaction.lease.openClaim(claims, leaseRequest(context), context.wake);
-  return claim.take(scopes, (asked) => reportIfWide(context, demand, scopes, asked));
+  return claim.take(scopes, (asked) => reportIfWide(context, expanded, scopes, asked));
 }
 
 /**

@@ -1,3 +1,4 @@
+import { changesPrepared } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
@@ -99,7 +100,7 @@ function isPassable(context: Context, prepared: Prepared): boolean {
     case 'read':
       return !context.readsMayWrite && isStillRead(context, prepared);
     case 'local':
-      return kind.forgets.what === 'nothing';
+      return !changesPrepared(kind.forgets);
     default:
       return false;
   }
