@@ -1,7 +1,18 @@
 /** The layers of src/, from the top. A folder may import from its own layer and from those below it. */
 const LAYERS = [
   ['main\\.ts', 'cli/', 'proxy/'],
-  ['admin/', 'reclone/', 'sequences/', 'subscriptions/', 'workers/', 'jobs/', 'backup/', 'comparison/', 'repair/'],
+  [
+    'activity/',
+    'admin/',
+    'reclone/',
+    'sequences/',
+    'subscriptions/',
+    'workers/',
+    'jobs/',
+    'backup/',
+    'comparison/',
+    'repair/',
+  ],
   ['cluster/'],
   ['session/'],
   ['replication/'],

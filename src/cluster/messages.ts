@@ -68,6 +68,8 @@ export type PeerMessage =
   | OpenSchemaMessage
   | HandoverMessage
   | ComparisonMessage
+  | CancelMessage
+  | ActivityMessage
   | NodeReport
   | VotingRightMessage
   | SecretsMessage
@@ -161,6 +163,32 @@ export type HandoverMessage =
   /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
   | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
+
+/** A client's cancel request, and whether the receiver had its session. Sent from protocol version 17 on. */
+export type CancelMessage =
+  | { readonly t: 'cancel'; readonly id: number; readonly pid: number; readonly key: Uint8Array }
+  | { readonly t: 'cancel-answer'; readonly id: number; readonly isFound: boolean };
+
+export const ACTIVITY_ACTIONS = ['activity', 'blockers', 'find', 'cancel', 'terminate'] as const;
+
+export interface ActivityRequest {
+  readonly action: (typeof ACTIVITY_ACTIONS)[number];
+  readonly database: string;
+  /** The role whose privileges apply. */
+  readonly role: string;
+  readonly pid: number;
+}
+
+/** Has either a JSON array of rows, or an error. */
+export interface ActivityAnswer {
+  readonly rows?: string;
+  readonly error?: ErrorReport;
+}
+
+/** Lists or signals the receiver's sessions (activity/local-activity.ts). Sent from protocol version 17 on. */
+export type ActivityMessage =
+  | ({ readonly t: 'want-activity'; readonly id: number } & ActivityRequest)
+  | ({ readonly t: 'activity'; readonly id: number } & ActivityAnswer);
 
 /** A node's details, for its peers to show in their status (node-reports.ts). Sent from protocol version 9 on. */
 export interface NodeReport {

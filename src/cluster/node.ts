@@ -24,7 +24,9 @@ import {
   type Heartbeat,
   type ComparisonMessage,
   type HandoverMessage,
+  type ActivityMessage,
   type BulkMessage,
+  type CancelMessage,
   type NodeReport,
   type PeerMessage,
 } from './messages.ts';
@@ -69,6 +71,8 @@ export interface ClusterNodeOptions {
   readonly check?: ((resource: CheckedResource) => Promise<CheckedEvent>) | undefined;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
   readonly onComparison?: ((from: NodeId, message: ComparisonMessage) => void) | undefined;
+  readonly onCancel?: ((from: NodeId, message: CancelMessage) => void) | undefined;
+  readonly onActivity?: ((from: NodeId, message: ActivityMessage) => void) | undefined;
   readonly onReport?: ((from: NodeId, report: NodeReport) => void) | undefined;
 }
 
@@ -362,6 +366,12 @@ export class ClusterNode implements LocalNode {
       case 'want-digests':
       case 'digests':
         return this.#options.onComparison?.(from, message);
+      case 'cancel':
+      case 'cancel-answer':
+        return this.#options.onCancel?.(from, message);
+      case 'want-activity':
+      case 'activity':
+        return this.#options.onActivity?.(from, message);
       case 'report':
         return this.#options.onReport?.(from, message);
       case 'beat':

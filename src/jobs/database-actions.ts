@@ -85,7 +85,9 @@ export const dropDatabase: Action = {
       return;
     }
     await checkDrop(session, name, force);
-    await waitUntilUnused(session, name, { message: IN_USE(name), force });
+    const hint =
+      'The view multimaster.activity shows the sessions of all nodes. DROP DATABASE ... WITH (FORCE) terminates them.';
+    await waitUntilUnused(session, name, { message: IN_USE(name), force, hint });
   },
   async finish(session, command, note) {
     const { name } = sharedOf(command);

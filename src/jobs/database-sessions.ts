@@ -42,13 +42,13 @@ async function pause(session: WorkSession): Promise<void> {
 }
 
 /** Builds the error for a database in use, with the same DETAIL as PostgreSQL. */
-function inUseError(message: string, { sessions, prepared }: Users): PgError {
+function inUseError(message: string, { sessions, prepared }: Users, hint?: string): PgError {
   const who = [
     ...(sessions > 0 ? [plural(sessions, 'other session')] : []),
     ...(prepared > 0 ? [plural(prepared, 'prepared transaction')] : []),
   ];
   const verb = sessions + prepared === 1 ? 'is' : 'are';
-  return new PgError('55006', message, { detail: `There ${verb} ${who.join(' and ')} using the database.` });
+  return new PgError('55006', message, { detail: `There ${verb} ${who.join(' and ')} using the database.`, hint });
 }
 
 /**
@@ -59,7 +59,7 @@ function inUseError(message: string, { sessions, prepared }: Users): PgError {
 export async function waitUntilUnused(
   session: WorkSession,
   database: string,
-  { message, force }: { readonly message: string; readonly force: boolean },
+  { message, force, hint }: { readonly message: string; readonly force: boolean; readonly hint?: string },
 ): Promise<void> {
   const { node } = session.server;
   const began = performance.now();
@@ -72,7 +72,7 @@ export async function waitUntilUnused(
     const users = { ...found, prepared: found.prepared + session.server.clientPreparedIn(database) };
     if (users.sessions + users.prepared + users.undecided + ownWrites === 0) return;
     if (users.sessions + users.prepared > 0 && performance.now() - began > IN_USE_TIMEOUT)
-      throw inUseError(message, users);
+      throw inUseError(message, users, users.prepared === 0 && !force ? hint : undefined);
     await pause(session);
   }
 }

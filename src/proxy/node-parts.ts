@@ -27,7 +27,15 @@ import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts extends Pick<
   ClusterNodeOptions,
-  'persistVotingRight' | 'mayGrantVotingRight' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport' | 'check'
+  | 'persistVotingRight'
+  | 'mayGrantVotingRight'
+  | 'countedVoters'
+  | 'onHandover'
+  | 'onComparison'
+  | 'onCancel'
+  | 'onActivity'
+  | 'onReport'
+  | 'check'
 > {
   /** The index of the last log entry on this node's disk at startup. */
   readonly lastIndex: LogIndex;
@@ -63,6 +71,8 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     countedVoters: parts.countedVoters,
     onHandover: parts.onHandover,
     onComparison: parts.onComparison,
+    onCancel: parts.onCancel,
+    onActivity: parts.onActivity,
     onReport: parts.onReport,
     check: parts.check,
     lastIndex: parts.lastIndex,

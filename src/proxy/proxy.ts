@@ -48,6 +48,7 @@ import { WorkerPool } from '../workers/pool.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { createClientListener } from './client-listener.ts';
 import { createComparison, type ComparisonParts } from './comparison-parts.ts';
+import { createActivity, type ActivityParts } from './activity-parts.ts';
 import { createAccessCheck } from './access-check.ts';
 import { readTls } from './listener-settings.ts';
 import {
@@ -117,6 +118,7 @@ export class Proxy {
   readonly #sequences: SequenceKeeper;
   readonly #sequenceOrder: SequenceOrder;
   readonly #comparing: ComparisonParts;
+  readonly #sessions: ActivityParts;
   readonly #identity: NodeIdentity;
   readonly #peerLogs: PeerLogs;
   readonly #voterState: VoterState;
@@ -264,6 +266,8 @@ export class Proxy {
       countedVoters: () => this.#nodes.voters,
       onHandover: (from, message) => void this.#sequenceOrder.handovers.onMessage(from, message),
       onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
+      onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
+      onActivity: (from, message) => void this.#sessions.activity.onMessage(from, message),
       onReport: (from, report) => this.#status.reports.receive(from, report),
     });
     this.#services.add(reporter);
@@ -312,6 +316,7 @@ export class Proxy {
     this.#comparing = createComparison(config, dataParts);
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
+    this.#sessions = createActivity(config, dataParts, (pid, key) => this.#listener.cancel(pid, key));
     this.#accessCheck = createAccessCheck(config, log);
     this.#maintenance = new Maintenance({
       config,
@@ -578,6 +583,10 @@ export class Proxy {
         carry: (gid, possible) => this.#replica.carryLocks(gid, possible),
       },
       registry,
+      otherSessions: {
+        cancel: (pid, key) => this.#sessions.cancels.forward(pid, key),
+        answer: (database, pid, notice) => void this.#sessions.activity.answer(database, pid, notice),
+      },
       knownSafety: (database) => this.#replica.lastKnown(database)?.safety,
     });
   }

@@ -91,6 +91,10 @@ class Worker {
         carry: (gid, possible) => core.notify('carry', gid, possible),
       },
       registry: victims,
+      otherSessions: {
+        cancel: (pid, key) => core.request('routeCancel', pid, key),
+        answer: (database, pid, notice) => core.notify('answerBackend', database, pid, notice),
+      },
       safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,
       get limits() {
         return sessionLimits(mirror.settings.config.session);
@@ -102,7 +106,6 @@ class Worker {
       worker: {
         beforeStep: () => mirror.invalidate(),
         afterStep: (pid) => victims.sync(pid),
-        routeCancel: (pid, key) => core.request('routeCancel', pid, key),
       },
     });
   }

@@ -69,6 +69,7 @@ export interface EngineOptions {
   readonly backend: Backend;
   /** Called during startup, when `backend.key` has been set. */
   readonly onKey: (key: CancelKey) => void;
+  readonly onActivityRequest?: (notice: string) => void;
   /** Runs `step` and then flushes the output to both sockets. Used for events from timers and from the cluster. */
   readonly run: (step: () => void) => void;
   readonly retryBytes: number;
@@ -125,6 +126,7 @@ export class Engine implements ConflictVictim {
       },
       segmentDone: (segment) => this.#onSegmentDone(segment),
       changedNoRow: () => this.#context.transaction.mark('changed no row'),
+      activityRequest: (notice) => options.onActivityRequest?.(notice),
       temporaryMayLock: () => {
         backend.temporary.names.disable();
         backend.temporary.hidesLocks = true;

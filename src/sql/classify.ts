@@ -48,6 +48,7 @@ import { mayEndTransactions } from './procedure-text.ts';
 import { hasComputedBound, asNestedStatement } from './partition-bounds.ts';
 import { isTemporaryReleasing } from './releasing-routines.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
+import { withClusterSignals } from './signals.ts';
 import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
@@ -184,7 +185,10 @@ function classifyStatement(
   if (kind === TEMPORARY) return temporaryRelation(textOf(statement, sql, charset)) ?? kind;
   const ofSubscriptions = withEnabledSubscriptions(statement, () => textOf(statement, sql, charset));
   if (ofSubscriptions !== undefined) return ofSubscriptions;
-  const instead = withoutNotify(statement, () => textOf(statement, sql, charset));
+  const isSelect = name === 'SelectStmt' && kind === POSSIBLE_WRITE;
+  const instead = isSelect
+    ? withClusterSignals(textOf(statement, sql, charset))
+    : withoutNotify(statement, () => textOf(statement, sql, charset));
   if (kind.type === 'ddl' && namesTemporarySchema(statement)) {
     const definition = instead?.sql ?? textOf(statement, sql, charset);
     if (hidden !== undefined && isTemporaryReleasing(statement, definition, hidden.releasing)) return RELEASED;

@@ -28,6 +28,8 @@ export interface LockStatement {
 export const TAG_NOTICE = '00M01';
 /** The SQLSTATE of the internal notice of catalog/sql/temporary/scopes.sql. Clients never receive it. */
 export const TEMPORARY_LOCKING_NOTICE = '00M02';
+/** The SQLSTATE of the internal notice of catalog/sql/monitoring/activity.sql. Clients never receive it. */
+export const ACTIVITY_NOTICE = '00M03';
 
 /** The SQL that is sent in place of a client's statement, and the command tag that the client expects if it differs. */
 export interface Rewrite {

@@ -4,6 +4,7 @@ import { LOCK_FUNCTIONS } from './advisory.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
+import { SIGNAL_FUNCTIONS } from './signals.ts';
 
 /** The session state that constraints, generated columns, indexes and domains read when a row is written. */
 export interface SessionDependence {
@@ -82,7 +83,7 @@ export interface NameHashes {
    * The volatile operators, as strings to search for in the text. The lexer skips operators, so it cannot hash them.
    */
   readonly operators: readonly string[];
-  /** The functions whose calls need the parser: they take advisory locks or are migrations. */
+  /** The functions whose calls need the parser: they take advisory locks, signal a backend or are migrations. */
   readonly needsParser: ReadonlySet<number>;
   /** The relations that take advisory locks when they are read. A query that names one needs the parser. */
   readonly locking: ReadonlySet<number>;
@@ -100,7 +101,9 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
     // PostgreSQL requires every call of such a function to name its schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
-    needsParser: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),
+    needsParser: new Set(
+      [...advisory, ...SIGNAL_FUNCTIONS, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName),
+    ),
     locking: followLocks && hidden !== undefined ? new Set([...hidden.relations].map(hashName)) : NONE,
   };
 }

@@ -34,7 +34,7 @@ function readBody(code: number, body: Buffer): StartupPacket {
       return { type: 'gssenc' };
     case CANCEL_REQUEST:
       // The body is a process ID and a cancel key. The key has 4 bytes in protocol 3.0, and up to 256 in protocol 3.2.
-      if (body.length < 8) throw new ProtocolViolation('invalid length of cancel request');
+      if (body.length < 8 || body.length > 260) throw new ProtocolViolation('invalid length of cancel request');
       return { type: 'cancel', pid: body.readInt32BE(0), key: Buffer.from(body.subarray(4)) };
     default:
       return { type: 'startup', version: code, parameters: readParameters(body) };

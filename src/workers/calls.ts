@@ -136,8 +136,9 @@ export interface ClientCalls {
   /** Registers a session's backend, or updates the fields of `ConflictVictim` by which the core resolves conflicts. */
   victim(pid: number, precedence: Gid | undefined, unprepared: Gid | undefined, usesLease: boolean): void;
   removeVictim(pid: number): void;
-  /** Forwards a cancel request to the worker that owns the backend. Resolves to false if no worker does. */
+  /** Forwards a cancel request to the worker or node that has the session. Resolves to false if none does. */
   routeCancel(pid: number, key: Buffer): Promise<boolean>;
+  answerBackend(database: string, pid: number, notice: string): void;
 }
 
 export interface CommitCalls
@@ -234,7 +235,7 @@ export interface WorkerCalls {
   drain(error: PgError | undefined): void;
   /** Ends the worker's sessions; see `Listener.stop`. */
   stop(drain: number): Promise<void>;
-  cancel(pid: number, key: Buffer): Promise<void>;
+  cancel(pid: number, key: Buffer): Promise<boolean>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
   leaseChanged(gid: Gid, state: TicketState): void;
   claimNotice(gid: Gid, notice: ClaimNotice): void;

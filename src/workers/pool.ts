@@ -155,7 +155,7 @@ export class WorkerPool implements Listener {
       stamp: this.#stamp,
       places: this.#places,
       report: (report) => this.#count(report),
-      routeCancel: (pid, key) => this.#routeCancel(pid, key),
+      cancelHere: (pid, key) => this.cancel(pid, key),
     });
     this.#workers.add(worker);
     void worker.ready.then(() => {
@@ -206,10 +206,9 @@ export class WorkerPool implements Listener {
   }
 
   /** Forwards a cancel request to the worker that owns the backend. Rejects if that worker exits before it replies. */
-  async #routeCancel(pid: number, key: Buffer): Promise<boolean> {
+  async cancel(pid: number, key: Buffer): Promise<boolean> {
     const owner = [...this.#workers].find(({ clients }) => clients.hasBackend(pid));
-    await owner?.channel.request('cancel', pid, key);
-    return owner !== undefined;
+    return (await owner?.channel.request('cancel', pid, key)) ?? false;
   }
 
   #count({ events, traffic }: Report): void {

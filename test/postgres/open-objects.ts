@@ -6,16 +6,19 @@
 const group = (reason: string, ...objects: readonly string[]): Record<string, string> =>
   Object.fromEntries(objects.map((object) => [object, reason]));
 
-export const READABLE: Readonly<Record<string, string>> = group(
-  'The view shows the status that the proxy puts into a setting of the session. It reads no table.',
-  'conflicts',
-  'table_waits',
-  'events',
-  'lease',
-  'nodes',
-  'settings',
-  'transactions',
-);
+export const READABLE: Readonly<Record<string, string>> = {
+  ...group(
+    'The view shows the status that the proxy puts into a setting of the session. It reads no table.',
+    'conflicts',
+    'table_waits',
+    'events',
+    'lease',
+    'nodes',
+    'settings',
+    'transactions',
+  ),
+  ...group('Each node reads its part as the current user.', 'activity', 'blockers'),
+};
 
 /** Functions that run with the caller's privileges, so the caller could run their statements itself. */
 export const AS_CALLER: Readonly<Record<string, string>> = {
@@ -55,6 +58,17 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'fire_locking_triggers(name[])',
     'shared_rows()',
     'unseen_change(bigint)',
+  ),
+  ...group(
+    'It lists or signals sessions, which each node does as the current user.',
+    'ask_nodes(text,integer,integer)',
+    'cancel_backend(integer,integer)',
+    'from_nodes(text,integer,integer)',
+    'node_of_backend(integer)',
+    'pg_cancel_backend(integer)',
+    'pg_terminate_backend(integer,bigint)',
+    'signal_quietly(integer,bigint)',
+    'terminate_backend(integer,integer,bigint)',
   ),
   ...group('It converts its argument.', 'exact_utf8(text)', 'from_utf8(bytea)', 'to_utf8(text)'),
   ...group(

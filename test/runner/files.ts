@@ -15,6 +15,7 @@ export const RIGHTS_FILES: readonly string[] = [
   'test/postgres/owners-code.test.ts',
   'test/postgres/rights.test.ts',
   'test/postgres/run-as.test.ts',
+  'test/quick/other-sessions.test.ts',
   'test/quick/owners-code.test.ts',
   'test/quick/replay-owners.test.ts',
   'test/quick/untrusted-clients.test.ts',

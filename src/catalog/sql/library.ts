@@ -79,6 +79,7 @@ const FILES: readonly string[] = [
   'large-objects/replay.sql',
   'monitoring/cluster-views.sql',
   'transactions/gate.sql',
+  'monitoring/activity.sql',
   'transactions/kept-cursors.sql',
   'triggers/user-event-triggers.sql',
   'transactions/two-phase.sql',

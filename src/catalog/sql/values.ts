@@ -21,7 +21,7 @@ import {
 import { literal } from '../../runtime/sql-text.ts';
 import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory.ts';
 import { keptAsNotice } from '../../sql/event-triggers.ts';
-import { TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
+import { ACTIVITY_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
 import { STREAMING_THRESHOLD } from '../unprepared-message.ts';
@@ -86,6 +86,7 @@ export const VALUES: Values = {
   WRITER_DETAIL,
   WRITER_HINT,
   SEQUENCES,
+  ACTIVITY_NOTICE,
   TAG_NOTICE,
   TEMPORARY_LOCKING_NOTICE,
   FRESH_FUNCTIONS: FRESH_FUNCTIONS.source,

@@ -319,6 +319,10 @@ export class NodeCore {
       case 'block-answer':
       case 'want-digests':
       case 'digests':
+      case 'cancel':
+      case 'cancel-answer':
+      case 'want-activity':
+      case 'activity':
       case 'secrets':
       case 'report':
         throw new Error(`"${message.t}" is not for the node core`);

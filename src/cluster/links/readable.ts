@@ -14,6 +14,7 @@ import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
+import { ACTIVITY_ACTIONS } from '../messages.ts';
 import type { Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messages.ts';
 
 /** A schema for every field of `T`, so that a new field does not compile without one. */
@@ -271,6 +272,10 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     through: z.array(text).nullable(),
   },
   digests: { id: count, buckets: z.array(z.tuple([text, text])).nullable(), error: text.optional() },
+  cancel: { id: count, pid: number, key: bytes },
+  'cancel-answer': { id: count, isFound: flag },
+  'want-activity': { id: count, action: z.enum(ACTIVITY_ACTIONS), database: text, role: text, pid: number },
+  activity: { id: count, rows: text.optional(), error: errorReport.optional() },
   report: {
     version: text,
     startedAt: text,

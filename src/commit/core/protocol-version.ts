@@ -25,6 +25,9 @@ export const CHECKSUMS_SINCE = 12;
 /** The first version in which nodes report their open schema changes (cluster/lease/schema-waits.ts). */
 export const SCHEMA_WAITS_SINCE = 17;
 
+/** The first version in which a node forwards cancel requests, and lists and signals sessions for its peers. */
+export const ACTIVITY_SINCE = 17;
+
 /** The first version in which a blocked statement steps back (docs/internals/lease.md). */
 export const STEP_BACK_SINCE = 16;
 

@@ -1,4 +1,4 @@
-import { TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
+import { ACTIVITY_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { RULE_COLUMN } from '../../sql/notify.ts';
 import {
   isFatal,
@@ -47,6 +47,8 @@ export interface LinkEvents {
   segmentDone(segment: Segment): void;
   /** Called when the server reports that the use of a temporary object may lock permanent rows. */
   temporaryMayLock(): void;
+  /** Called when the backend asks about the sessions of other nodes. */
+  activityRequest(notice: string): void;
   /** Called when an UPDATE or DELETE has changed no row. */
   changedNoRow(): void;
 }
@@ -193,13 +195,7 @@ export class ServerLink implements ServerSink {
       case Backend.notification:
         return this.#senders.pass(message) && this.#toSegment(type, message);
       case Backend.notice:
-        if (readSqlState(message) === TEMPORARY_LOCKING_NOTICE) {
-          this.#events.temporaryMayLock();
-          return false;
-        }
-        if (isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) return false;
-        this.toClient.onNotice?.();
-        return this.#toSegment(type, message);
+        return this.#notice(message);
       case Backend.commandComplete:
         if (reportsNoRow(message)) this.#events.changedNoRow();
         this.#acknowledgeCommand(this.queue[0], message);
@@ -288,6 +284,17 @@ export class ServerLink implements ServerSink {
     segment.forgets.shift();
     this.#statements.apply(forgets);
     if (forgets.what === 'everything') this.setReadOnly('reset', false);
+  }
+
+  #notice(message: Buffer): boolean {
+    const sqlstate = readSqlState(message);
+    if (sqlstate === TEMPORARY_LOCKING_NOTICE) this.#events.temporaryMayLock();
+    else if (sqlstate === ACTIVITY_NOTICE) this.#events.activityRequest(readErrorFields(message)['M'] ?? '');
+    else if (!isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) {
+      this.toClient.onNotice?.();
+      return this.#toSegment(Backend.notice, message);
+    }
+    return false;
   }
 
   #error(message: Buffer): boolean {

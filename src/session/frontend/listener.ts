@@ -27,6 +27,8 @@ export interface Listener {
   drain(error: PgError | undefined): void;
   /** Replaces the certificate for new connections. Undefined turns TLS off for them. */
   renewTls(tls: ListenerTls | undefined): void;
+  /** Handles a cancel request. Resolves to false if no session of this node has the process ID and the key. */
+  cancel(pid: number, key: Buffer): Promise<boolean>;
   readonly sessions: number;
   readonly addresses: LocalConnectionCounters['addresses'];
   readonly traffic: Readonly<Traffic>;
@@ -48,6 +50,7 @@ export function createListener(options: ListenerOptions): Listener {
       await reception.stop(drain);
     },
     drain: (error) => reception.drain(error),
+    cancel: (pid, key) => reception.cancel(pid, key),
     renewTls: (tls) => reception.renewTls(tls),
     get sessions() {
       return places.sessions;

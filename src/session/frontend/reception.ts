@@ -28,6 +28,7 @@ import { receiveStartup } from './negotiation.ts';
 import type { Startup } from './negotiation.ts';
 import type { Commits, LockCarrier } from '../../ports/commits.ts';
 import type { VictimRegistry } from '../../ports/conflicts.ts';
+import type { OtherSessions } from '../../ports/other-sessions.ts';
 import type { DdlAnnouncer } from '../../ports/schema.ts';
 import { BackendSocket } from '../backend/backend-socket.ts';
 import { Backend } from '../backend/backend.ts';
@@ -79,6 +80,8 @@ export interface ReceptionOptions {
   readonly ddl: DdlAnnouncer;
   readonly locks: LockCarrier;
   readonly registry: VictimRegistry;
+  /** In a worker, this also reaches the sessions of the other workers. */
+  readonly otherSessions?: OtherSessions;
   /**
    * Returns the catalog data needed to classify a database's statements, such as the names of functions that may write.
    * The returned object is never modified: after the data has changed, the call returns a new object.
@@ -98,8 +101,6 @@ interface WorkerHooks {
   readonly beforeStep: () => void;
   /** Called whenever a session has processed an event, with the process ID of its backend. */
   readonly afterStep: (pid: number) => void;
-  /** Forwards a cancel request that matches no session here. Resolves to true if another worker has handled it. */
-  readonly routeCancel: (pid: number, key: Buffer) => Promise<boolean>;
 }
 
 type Defaults = Pick<EngineOptions, 'readOnly' | 'serializable'>;
@@ -157,17 +158,19 @@ export class Reception {
     for (const session of [...this.#sessions]) session.drain(error);
   }
 
-  /** Handles a client's cancel request, and forwards it to PostgreSQL unless the session handles it in the proxy. */
-  async cancel(pid: number, key: Buffer): Promise<void> {
+  /** Handles a cancel request. Resolves to false if no session of this process has the process ID and the key. */
+  async cancel(pid: number, key: Buffer): Promise<boolean> {
     const session = this.#keys.get(keyOf(pid, key));
+    if (session === undefined) return false;
     // The session handles the request itself (`handleCancel` in session/wait.ts) in two cases:
     // - The statement waits inside the proxy, for example for its scopes, so PostgreSQL has nothing to cancel.
     // - The transaction is committing. From PREPARE TRANSACTION on, only the coordinator decides the outcome.
     //   PostgreSQL also ignores a request that comes this late.
-    if (session?.engine.cancel() === true) return;
-    const arrived = session?.engine.cancelling();
+    if (session.engine.cancel()) return true;
+    const arrived = session.engine.cancelling();
     await cancelOnServer(this.#options.server, pid, key);
-    arrived?.();
+    arrived();
+    return true;
   }
 
   /** Refuses the client if the proxy accepts no clients, or if `check` returns an error. Returns true if refused. */
@@ -205,8 +208,9 @@ export class Reception {
     socket.on('error', () => undefined);
     if (packet.type === 'cancel') {
       const { pid, key } = packet;
-      const isRouted = !this.#keys.has(keyOf(pid, key)) && (await this.#options.worker?.routeCancel(pid, key));
-      if (isRouted !== true) await this.cancel(pid, key);
+      const isFound = (await this.cancel(pid, key)) || (await this.#options.otherSessions?.cancel(pid, key));
+      // The proxy does not know the keys of the connections that it only relays.
+      if (isFound !== true) await cancelOnServer(this.#options.server, pid, key);
       // Close gracefully: without TLS's close_notify alert, libpq reports that the cancel request has failed.
       socket.destroySoon();
       return;
@@ -353,6 +357,7 @@ export class Reception {
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
       },
+      onActivityRequest: (notice) => this.#options.otherSessions?.answer(database, backend.pid, notice),
       onLost: (error) => {
         // Log the reason, because a client that is still sending may see only a connection reset.
         if (error === INPUT_TOO_LARGE)

@@ -7,7 +7,7 @@ import type { CorePorts } from './ports.ts';
 export interface ServedClientsOptions {
   /** The connection counts, which all workers share. */
   readonly places: ConnectionCounters;
-  readonly routeCancel: ClientCalls['routeCancel'];
+  readonly cancelHere: ClientCalls['routeCancel'];
   readonly log: Logger;
 }
 
@@ -21,7 +21,7 @@ export class ServedClients {
   readonly #backends = new Set<number>();
   #hasExited = false;
 
-  constructor(worker: ToWorker, ports: CorePorts, { places, routeCancel, log }: ServedClientsOptions) {
+  constructor(worker: ToWorker, ports: CorePorts, { places, cancelHere, log }: ServedClientsOptions) {
     this.#ports = ports;
     this.#places = places;
     this.calls = {
@@ -52,7 +52,9 @@ export class ServedClients {
       removeVictim: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);
       },
-      routeCancel,
+      routeCancel: async (pid, key) =>
+        (await cancelHere(pid, key)) || (await ports.otherSessions?.cancel(pid, key)) === true,
+      answerBackend: (database, pid, notice) => ports.otherSessions?.answer(database, pid, notice),
     };
   }
 

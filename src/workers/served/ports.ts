@@ -10,7 +10,7 @@ import type { Epoch } from '../../runtime/ids.ts';
  */
 export interface CorePorts extends Pick<
   ListenerOptions,
-  'databases' | 'accessCheck' | 'closed' | 'locks' | 'registry'
+  'databases' | 'accessCheck' | 'closed' | 'locks' | 'registry' | 'otherSessions'
 > {
   readonly commits: Commits &
     Required<

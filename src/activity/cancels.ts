@@ -1,0 +1,72 @@
+import type { CancelMessage } from '../cluster/messages.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+import { NoLink, PendingRequests } from '../runtime/pending-requests.ts';
+import { TokenBucket } from '../runtime/token-bucket.ts';
+
+/** The rate is limited because a cancel request needs no login. */
+const [BURST, PER_SECOND] = [1000, 200];
+const ANSWER_TIMEOUT = 5000;
+const WARNING_INTERVAL = 60_000;
+
+interface Options {
+  /** The other data nodes that understand the request. */
+  readonly peers: () => readonly NodeId[];
+  readonly send: (to: NodeId, message: CancelMessage) => boolean;
+  /** Resolves to false if no session of this node has the process ID and the key. */
+  readonly cancelHere: (pid: number, key: Buffer) => Promise<boolean>;
+  readonly log: Pick<Logger, 'debug' | 'warn'>;
+}
+
+/** Forwards the cancel requests that a balancer has sent to another node than their session's. */
+export class Cancels {
+  readonly #options: Options;
+  readonly #rate = new TokenBucket(BURST, PER_SECOND);
+  readonly #requests = new PendingRequests<boolean>();
+  #warnedAt = -Infinity;
+
+  constructor(options: Options) {
+    this.#options = options;
+  }
+
+  /** Resolves to true as soon as a node has signalled the session, so that a silent node does not delay the client. */
+  forward(pid: number, key: Buffer): Promise<boolean> {
+    if (!this.#rate.take(performance.now())) {
+      this.#warn(`this node gets more than ${PER_SECOND} cancel requests a second`);
+      return Promise.resolve(false);
+    }
+    return new Promise((resolve) => {
+      const asked = this.#options.peers().map(async (node) => {
+        if (await this.#ask(node, pid, key)) resolve(true);
+      });
+      void Promise.all(asked).then(() => resolve(false));
+    });
+  }
+
+  async onMessage(from: NodeId, message: CancelMessage): Promise<void> {
+    if (message.t === 'cancel-answer') return this.#requests.onAnswer(from, message.id, message.isFound);
+    const { cancelHere, send } = this.#options;
+    const isFound = await cancelHere(message.pid, Buffer.from(message.key)).catch((error: unknown) => {
+      this.#warn((error as Error).message);
+      return false;
+    });
+    send(from, { t: 'cancel-answer', id: message.id, isFound });
+  }
+
+  async #ask(node: NodeId, pid: number, key: Buffer): Promise<boolean> {
+    const { send, log } = this.#options;
+    try {
+      return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'cancel', id, pid, key }));
+    } catch (error) {
+      if (error instanceof NoLink) log.debug(`could not forward a cancel request: ${error.message}`);
+      else this.#warn((error as Error).message);
+      return false;
+    }
+  }
+
+  #warn(reason: string): void {
+    if (performance.now() - this.#warnedAt < WARNING_INTERVAL) return;
+    this.#warnedAt = performance.now();
+    this.#options.log.warn(`could not forward a cancel request: ${reason}`);
+  }
+}

@@ -1,0 +1,54 @@
+import { Cancels } from '../activity/cancels.ts';
+import { ClusterActivity } from '../activity/cluster-activity.ts';
+import type { ProxyWaits } from '../activity/local-activity.ts';
+import { SharedConnection } from '../activity/shared-connection.ts';
+import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import type { PeerMessage } from '../cluster/messages.ts';
+import { ACTIVITY_SINCE, FIRST_VERSION } from '../commit/core/protocol-version.ts';
+import { parseGid } from '../commit/gid.ts';
+import type { Config } from '../config/schema.ts';
+import { connect } from '../postgres/connect.ts';
+import { APPLICATION_NAME } from '../replication/commit/origins.ts';
+import type { LocalReplica } from '../replication/local-replica.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import type { Listener } from '../session/frontend/listener.ts';
+import type { JobParts } from './job-parts.ts';
+import { dataNodes } from './parts.ts';
+
+export interface ActivityParts {
+  readonly cancels: Cancels;
+  readonly activity: ClusterActivity;
+}
+
+export function createActivity(
+  config: Config,
+  { node, commits, databases, log, links, replica }: JobParts & { links: PeerLinks; replica: LocalReplica },
+  cancelHere: Listener['cancel'],
+): ActivityParts {
+  const self = config.node;
+  const nodes = (): NodeId[] => dataNodes(config).map(({ id }) => id);
+  const send = (to: NodeId, message: PeerMessage): boolean => links.send(to, message);
+  const isMember = (id: NodeId): boolean => node.core.logState.members.has(id);
+  const isOlder = (id: NodeId): boolean => {
+    const beat = node.lastHeartbeatOf(id);
+    return beat !== undefined && (beat.version ?? FIRST_VERSION) < ACTIVITY_SINCE;
+  };
+  const peers = (): NodeId[] => nodes().filter((id) => id !== self && !isOlder(id));
+  const connection = new SharedConnection((key) =>
+    connect(config, databases.nameOf(key), `${APPLICATION_NAME} activity`),
+  );
+  const waits: ProxyWaits = {
+    self,
+    tables: () => commits.lease.status.tableWaits,
+    advisory: () => commits.advisoryLocks?.waits() ?? [],
+    behindStandIn: (pid) => {
+      const gid = replica.standIns.gidOf(pid);
+      if (gid === undefined) return undefined;
+      return { blockingNode: parseGid(gid)?.node, blockingPid: node.core.leases.long.backendOf(gid) };
+    },
+  };
+  return {
+    cancels: new Cancels({ peers, send, cancelHere, log }),
+    activity: new ClusterActivity({ self, nodes, isMember, isOlder, send, connection, waits, log }),
+  };
+}

@@ -1,0 +1,28 @@
+import type { Rewrite } from './kinds.ts';
+import { Words } from './words.ts';
+
+export const SIGNAL_FUNCTIONS: readonly string[] = ['pg_cancel_backend', 'pg_terminate_backend'];
+const MAY_SIGNAL = new RegExp(SIGNAL_FUNCTIONS.join('|'), 'i');
+
+/**
+ * Redirects a query's calls of `SIGNAL_FUNCTIONS` to the functions of the same names that reach all nodes
+ * (catalog/sql/monitoring/activity.sql). Returns undefined if the query has no such call.
+ */
+export function withClusterSignals(query: string): Rewrite | undefined {
+  if (!MAY_SIGNAL.test(query)) return undefined;
+  const bytes = Buffer.from(query);
+  const tokens: { readonly word: string; readonly start: number }[] = [];
+  for (const words = new Words(bytes, 0, bytes.length); words.next();) {
+    const text = bytes.toString('utf8', words.start, words.end);
+    tokens.push({ word: words.kind === 'name' ? text.slice(1, -1) : text.toLowerCase(), start: words.start });
+  }
+  let [sql, copied] = ['', 0];
+  for (const [at, { word, start }] of tokens.entries()) {
+    if (!SIGNAL_FUNCTIONS.includes(word) || tokens.at(at + 1)?.word !== '(') continue;
+    const before = tokens[at - 1].word;
+    if (before === 'as' || before === 'with' || (before === '.' && tokens[at - 2].word !== 'pg_catalog')) continue;
+    sql += `${bytes.toString('utf8', copied, before === '.' ? tokens[at - 2].start : start)} multimaster.`;
+    copied = start;
+  }
+  return copied === 0 ? undefined : { sql: sql + bytes.toString('utf8', copied) };
+}
