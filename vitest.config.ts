@@ -5,6 +5,9 @@ import { SHARED_CLUSTERS } from './test/support/shared-cluster.ts';
 const PROPERTIES = 'test/support/setup/properties.ts';
 const WITH_SERVERS = { setupFiles: [PROPERTIES, 'test/support/setup/server-file.ts'] };
 
+// See src/runtime/v8-flags.ts.
+process.env['PGMM_SHORT_LIVED'] ??= '1';
+
 /** The folder of a test file decides its project. Projects run one after the other. */
 const project = (groupOrder: number, name: string, folders: string[], maxWorkers: number, more = {}) => ({
   test: {

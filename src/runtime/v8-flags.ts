@@ -17,15 +17,20 @@ const EARLY_OPTIMIZATION: Readonly<Partial<Record<string, readonly string[]>>> =
   '12.4': ['--invocation-count-for-turbofan=700', '--minimum-invocations-after-ic-update=150'],
 };
 
+/** The opposite, for the proxies of tests. They end before the compilation pays off. */
+const LATE_OPTIMIZATION: typeof EARLY_OPTIMIZATION = { '11.3': ['--interrupt-budget=500000'] };
+
 /**
  * Returns the flags for a V8 version, given as in `process.versions.v8`. They are chosen by version because V8 prints
  * an error for a flag that it does not know.
  */
-export function v8Flags(version: string): readonly string[] {
-  return [HEAP_GROWTH, ...(EARLY_OPTIMIZATION[version.split('.', 2).join('.')] ?? [])];
+export function v8Flags(version: string, isShortLived = false): readonly string[] {
+  const optimization = isShortLived ? LATE_OPTIMIZATION : EARLY_OPTIMIZATION;
+  return [HEAP_GROWTH, ...(optimization[version.split('.', 2).join('.')] ?? [])];
 }
 
 /** Tunes V8 for a process that serves clients. */
 export function tuneV8(): void {
-  for (const flag of v8Flags(process.versions.v8)) setFlagsFromString(flag);
+  const isShortLived = process.env['PGMM_SHORT_LIVED'] === '1';
+  for (const flag of v8Flags(process.versions.v8, isShortLived)) setFlagsFromString(flag);
 }
