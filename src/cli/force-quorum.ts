@@ -13,7 +13,7 @@ import { FENCED } from '../runtime/command-text.ts';
 import { lockDirectory, lockHolder } from '../runtime/directory-lock.ts';
 import { configOption } from './config-option.ts';
 import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/decision.ts';
-import { examineSurvivor, hasLostOnlyLog, withoutRows, type Salvage } from './force-quorum/survivor.ts';
+import { covers, examineSurvivor, hasLostOnlyLog, withoutRows, type Salvage } from './force-quorum/survivor.ts';
 import { joinLine } from './join/token.ts';
 import { startProxy } from './join/watch.ts';
 import { ask, type Print } from './progress.ts';
@@ -69,7 +69,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   const release = lockDirectory(dataDir);
   try {
     const current = unfinished ?? (await decide(config, options));
-    if (withoutRows(current.lines).join() !== withoutRows(lines).join())
+    if (!covers(lines, current.lines))
       throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
     await recordDecision(dataDir, decision);
     await endPrepared(config, await findPrepared(config, former), decision.toCommit);

@@ -39,6 +39,8 @@ export interface Salvage {
   readonly outcomes: FormerOutcomes;
 }
 
+const NONE_IN_DOUBT = 'no transaction is in doubt';
+
 const WRITTEN_TABLES = `
 SELECT p.gid, p.prepared, (
   SELECT pg_catalog.string_agg(DISTINCT c.oid::pg_catalog.regclass::pg_catalog.text, ', ')
@@ -100,10 +102,20 @@ export async function examineSurvivor(
         describe(one, details.get(one.gid)),
         ...(rows.get(one.gid)?.lines ?? []).map((line) => ROW_INDENT + line),
       ]),
-      ...(plan.length === 0 && !skipped ? ['no transaction is in doubt'] : []),
+      ...(plan.length === 0 && !skipped ? [NONE_IN_DOUBT] : []),
       describeUnknownCommits(config, entries),
     ],
   };
+}
+
+/**
+ * Whether the operator's confirmation of one report also covers a later one. A proxy aborts its clients' commits after
+ * a timeout, so it may have done some of the planned rollbacks by itself.
+ */
+export function covers(confirmed: readonly string[], current: readonly string[]): boolean {
+  const [before, after] = [confirmed, current].map((all) => withoutRows(all).filter((line) => line !== NONE_IN_DOUBT));
+  const remaining = new Set(after);
+  return before.filter((line) => remaining.has(line) || !line.startsWith('ROLL BACK')).join() === after.join();
 }
 
 /** Whether the cluster has only this node, and its decision log lacks entries that PostgreSQL has committed. */
