@@ -2,11 +2,12 @@ import pg from 'pg';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 
 const BY_KEY = 'UPDATE post SET n = n + 1 WHERE id = $1';
 const OTHER = 'DELETE FROM other WHERE id = $1';
 const extended = (text: string) => ({ text, queryMode: 'extended' });
-let c: ReplayCluster;
+let c: ReplayCluster<SharedCluster>;
 
 beforeAll(async () => {
   c = await ReplayCluster.shared();
