@@ -17,6 +17,8 @@ const SWAP = 'ALTER SCHEMA live RENAME TO former; ALTER SCHEMA staged RENAME TO 
 const RENAME = `ALTER TYPE types.state RENAME VALUE 'open' TO 'new'`;
 const GRANT = 'GRANT SELECT ON ALL TABLES IN SCHEMA live TO PUBLIC';
 const CREATE = 'CREATE TABLE live.later (a int DEFAULT types.one())';
+/** In PostgreSQL 18.6, a rename of the function itself waits for CREATE, which has locked it. */
+const HIDE_FUNCTION = 'ALTER SCHEMA types RENAME TO former';
 const IS_GRANTED = `SELECT has_table_privilege('public', 'live.later', 'SELECT')`;
 const nested = (sql: string): string => `DO $$ BEGIN EXECUTE $e$${sql}$e$; END $$`;
 
@@ -136,7 +138,7 @@ describe('a schema change beside an open transaction', () => {
 
   it('runs after its lock_timeout, and the other transaction then gets 40001', async () => {
     const open = await session(1, 'BEGIN', CREATE);
-    await session(1, 'SET lock_timeout = 500', 'ALTER FUNCTION types.one RENAME TO uno');
+    await session(1, 'SET lock_timeout = 500', HIDE_FUNCTION);
     expect(await outcome(open, 'COMMIT')).toBe('40001');
     await c.expectSame();
   });
@@ -176,7 +178,7 @@ describe.each([
   it('refuses a schema change that the absent node could not repeat', () =>
     whileAbsent(async () => {
       const open = await session(1, 'BEGIN', nested(CREATE));
-      await session(1, NO_LEASE, 'ALTER FUNCTION types.one RENAME TO uno');
+      await session(1, NO_LEASE, HIDE_FUNCTION);
       expect(await outcome(open, 'COMMIT')).toBe('40001');
     }));
 });
