@@ -44,7 +44,10 @@ export class Cancels {
   }
 
   async onMessage(from: NodeId, message: CancelMessage): Promise<void> {
-    if (message.t === 'cancel-answer') return this.#requests.onAnswer(from, message.id, message.isFound);
+    if (message.t === 'cancel-answer') {
+      this.#requests.onAnswer(from, message.id, message.isFound);
+      return;
+    }
     const { cancelHere, send } = this.#options;
     const isFound = await cancelHere(message.pid, Buffer.from(message.key)).catch((error: unknown) => {
       this.#warn((error as Error).message);

@@ -65,15 +65,20 @@ export class ClusterActivity {
 
   async onMessage(from: NodeId, message: ActivityMessage): Promise<void> {
     const { id } = message;
-    if (message.t === 'activity') return this.#requests.onAnswer(from, id, message);
+    if (message.t === 'activity') {
+      this.#requests.onAnswer(from, id, message);
+      return;
+    }
     this.#options.send(from, { t: 'activity', id, ...(await this.#askHere(message).catch(failure)) });
   }
 
   async #answer(database: string, backend: number, notice: string): Promise<void> {
     const { connection, nodes, log } = this.#options;
     const content = await this.#unseal(database, backend, notice);
-    if (content === undefined)
-      return log.debug({ pid: backend }, 'ignored a request about sessions without a valid seal');
+    if (content === undefined) {
+      log.debug({ pid: backend }, 'ignored a request about sessions without a valid seal');
+      return;
+    }
     const { node: only, isSuperuser, mailbox, token, ...request } = BACKEND_REQUEST.parse(JSON.parse(content));
     const asked = nodes()
       .filter((node) => node === (only ?? node))

@@ -30,7 +30,10 @@ export class PeerDigests {
   }
 
   async onMessage(from: NodeId, message: ComparisonMessage): Promise<void> {
-    if (message.t === 'digests') return this.#requests.onAnswer(from, message.id, message);
+    if (message.t === 'digests') {
+      this.#requests.onAnswer(from, message.id, message);
+      return;
+    }
     const { id } = message;
     try {
       const chunk = await this.#reader.read(message);

@@ -143,7 +143,10 @@ export class Handovers {
   }
 
   async onMessage(from: NodeId, message: HandoverMessage): Promise<void> {
-    if (message.t === 'block-answer') return this.#requests.onAnswer(from, message.id, message.isDone);
+    if (message.t === 'block-answer') {
+      this.#requests.onAnswer(from, message.id, message.isDone);
+      return;
+    }
     const { writer, send, beforeHandover } = this.#options;
     const { id, database, sequence } = message;
     const call = { sql: 'multimaster.hand_over(pg_catalog.to_regclass($1), $2)', values: [sequence, from] };

@@ -1,4 +1,4 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
@@ -25,7 +25,9 @@ it.each<[string, (string | pg.QueryConfig)[], string | pg.QueryConfig]>([
   ['a redefinition', [`PREPARE p AS ${OTHER}`, `DEALLOCATE p; PREPARE p AS ${BY_KEY}`], 'EXECUTE p (1)'],
 ])('EXECUTE after %s waits for its row, and commits on every node', async (_, before, execute) => {
   const clients = await Promise.all([1, 2, 3].map((node) => c.connect(node)));
-  onTestFinished(async () => void (await Promise.all(clients.map((client) => client.end()))));
+  onTestFinished(async () => {
+    await Promise.all(clients.map((client) => client.end()));
+  });
   await c.on(1, 'UPDATE post SET n = 0 WHERE id = 1');
   for (const client of clients)
     for (const query of [...before, 'BEGIN']) expect(['ok', '42P05']).toContain(await endOf(client.query(query)));

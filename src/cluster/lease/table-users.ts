@@ -41,7 +41,10 @@ export class TableUsers {
   }
 
   async onMessage(from: NodeId, message: TableUsersMessage): Promise<void> {
-    if (message.t === 'table-users') return this.#requests.onAnswer(from, message.id, message.users);
+    if (message.t === 'table-users') {
+      this.#requests.onAnswer(from, message.id, message.users);
+      return;
+    }
     const users = await this.#findOn(this.#options.self, message.database, message.locks);
     this.#options.links.send(from, { t: 'table-users', id: message.id, users });
   }

@@ -49,7 +49,7 @@ describe('the outcome of a transaction', () => {
     expect(await outcomes.outcome(gid)).toBe('unknown');
     expect(warn.mock.calls).toEqual([
       [
-        { err: expect.objectContaining({ message: 'there is no link to node 2' }), gid },
+        { err: expect.objectContaining({ message: 'there is no link to node 2' }) as Error, gid },
         'could not ask node 2 for the outcome of a transaction',
       ],
     ]);

@@ -76,7 +76,9 @@ END
 $function$;
 
 SELECT multimaster.define_view('multimaster.activity', $view$
-  SELECT n.node, a.* FROM multimaster.from_nodes('activity', NULL, 0) n, pg_catalog.jsonb_to_record(n.item) a (
+  SELECT n.node, a.pid, a.datname, a.usename, a.application_name, a.backend_type, a.backend_start, a.xact_start,
+    a.query_start, a.state_change, a.state, a.wait_event_type, a.wait_event, a.query
+  FROM multimaster.from_nodes('activity', NULL, 0) n, pg_catalog.jsonb_to_record(n.item) a (
     pid integer, datname name, usename name, application_name text, backend_type text, backend_start timestamptz,
     xact_start timestamptz, query_start timestamptz, state_change timestamptz, state text, wait_event_type text,
     wait_event text, query text)
@@ -87,11 +89,12 @@ SELECT multimaster.define_view('multimaster.blockers', $view$
   WITH waits AS (
     SELECT n.node, w.* FROM multimaster.from_nodes('blockers', NULL, 0) n, pg_catalog.jsonb_to_record(n.item)
       w (pid integer, "blockingNode" integer, "blockingPid" integer, wants text, blocks text))
-  SELECT w.node, w.pid, w."blockingNode" AS blocking_node, w."blockingPid" AS blocking_pid
-  FROM waits w WHERE w."blockingNode" IS NOT NULL
-  UNION
-  SELECT w.node, w.pid, h.node, h.pid FROM waits w JOIN waits h ON h.blocks = w.wants
-  WHERE (w.node, w.pid) <> (h.node, h.pid)
+  SELECT b.node, b.pid, b.blocking_node, b.blocking_pid FROM (
+    SELECT w.node, w.pid, w."blockingNode", w."blockingPid" FROM waits w WHERE w."blockingNode" IS NOT NULL
+    UNION
+    SELECT w.node, w.pid, h.node, h.pid FROM waits w JOIN waits h ON h.blocks = w.wants
+    WHERE (w.node, w.pid) <> (h.node, h.pid)
+  ) b (node, pid, blocking_node, blocking_pid)
 $view$);
 SELECT multimaster.set_comment('multimaster.blockers', NULL, 'the waiting sessions of all nodes, and their blockers');
 
