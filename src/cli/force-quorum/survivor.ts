@@ -115,7 +115,9 @@ export async function examineSurvivor(
 export function covers(confirmed: readonly string[], current: readonly string[]): boolean {
   const [before, after] = [confirmed, current].map((all) => withoutRows(all).filter((line) => line !== NONE_IN_DOUBT));
   const remaining = new Set(after);
-  return before.filter((line) => remaining.has(line) || !line.startsWith('ROLL BACK')).join() === after.join();
+  const expected = before.filter((line) => remaining.has(line) || !line.startsWith('ROLL BACK'));
+  // A rollback changes the order in which PostgreSQL lists the other prepared transactions.
+  return expected.sort().join() === after.sort().join();
 }
 
 /** Whether the cluster has only this node, and its decision log lacks entries that PostgreSQL has committed. */

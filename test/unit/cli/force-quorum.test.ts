@@ -6,6 +6,7 @@ it.each([
   [['ROLL BACK a', 'after 1'], ['no transaction is in doubt', 'after 1'], true],
   [['ROLL BACK a', 'after 1'], ['no transaction is in doubt', 'after 2'], false],
   [['no transaction is in doubt'], ['ROLL BACK a'], false],
+  [['ROLL BACK a', 'ROLL BACK b', 'ROLL BACK c'], ['ROLL BACK c', 'ROLL BACK b'], true],
   [['ROLL BACK a'], ['COMMIT a'], false],
   [['COMMIT a'], ['no transaction is in doubt'], false],
 ])('whether the confirmation of %j covers %j: %s', (confirmed, current, expected) => {
