@@ -17,6 +17,10 @@ export const HEALTH_MUTATIONS = [
     edits: [[ASSESSMENT, 'quicker.length >= this.#copies', 'quicker.length >= 1']],
   },
   {
+    name: 'excludes a silent node early down to one copy',
+    edits: [[ASSESSMENT, 'listeners.length < this.#copies', 'false']],
+  },
+  {
     name: 'a slow leader keeps the leadership',
     edits: [[HEALTH, 'this.#speeds.get(self)?.slowness !== undefined', 'false']],
   },

@@ -175,7 +175,10 @@ export class Oracle {
       if (command.reason === PROXY_STOPPED && !this.reportedStopped.has(command.node))
         throw new Violation('blame', `EXCLUDE at ${index} of node ${command.node}, whose port has never refused`);
       members.delete(command.node);
-      if (command.reason.startsWith('it is slow') && members.size <= Math.max(1, this.#nodes().length / 2))
+      if (
+        /^it is slow|while commits wait$/.test(command.reason) &&
+        members.size <= Math.max(1, this.#nodes().length / 2)
+      )
         throw new Violation('copies', `EXCLUDE at ${index} for slowness leaves ${members.size} members`);
     }
     this.log.push({ payload, command, lastCommit, members });

@@ -12,9 +12,10 @@ interface Conditions {
   readonly latency?: (node: number, resource: CheckedResource, now: number) => number;
   readonly allowance?: number;
   readonly cuts?: readonly string[];
+  readonly isLost?: (from: number, to: number, now: number) => boolean;
 }
 
-function run({ count = 3, isIdle = false, latency = () => 1, allowance = 0, cuts = [] }: Conditions) {
+function run({ count = 3, isIdle = false, latency = () => 1, allowance = 0, cuts = [], isLost }: Conditions) {
   const ids = Array.from({ length: count }, (_, index) => nodeId(index + 1));
   const excluded = new Set<number>();
   const effects: NodeEffect[] = [];
@@ -40,7 +41,11 @@ function run({ count = 3, isIdle = false, latency = () => 1, allowance = 0, cuts
         if (effect.type === 'check')
           health.onChecked({ ...effect, type: 'checked', latency: latency(self, effect.resource, now), allowance });
       for (const peer of nodes)
-        if (peer.self !== self && !cuts.includes([self, peer.self].sort().join('-')))
+        if (
+          peer.self !== self &&
+          isLost?.(self, peer.self, now) !== true &&
+          !cuts.includes([self, peer.self].sort().join('-'))
+        )
           peer.health.onBeat(self, { epoch: 1, health: health.report(now) } as never);
     }
     effects.push(...emitted.flat());
@@ -71,6 +76,25 @@ it.each([
   const latency: Conditions['latency'] = (node, resource, now) =>
     resource === 'processor' && delayed.includes(node) && now % 2000 < 500 ? 80 : slowWal(node, resource);
   expect(run({ latency }).excluded).toEqual(expected);
+});
+
+const isPause = (now: number, start = 15_000, length = 900) => now > start && now < start + length;
+const silent: Conditions = { isLost: (from, _to, now) => from === 3 && isPause(now) };
+
+it.each<[string, number[], Conditions]>([
+  ['while commits wait', [3], silent],
+  ['in an idle cluster', [], { ...silent, isIdle: true }],
+  ['during a batch', [], { ...silent, allowance: 750 }],
+  ['toward the leader alone', [], { isLost: (from, to, now) => from === 3 && to === 1 && isPause(now) }],
+  [
+    'soon after a pause of another node',
+    [],
+    { isLost: (from, _to, now) => (from === 3 ? isPause(now) : isPause(now, 10_000, 600)) },
+  ],
+  ['long after it', [3], { isLost: (from, _to, now) => (from === 3 ? isPause(now) : isPause(now, 1000, 600)) }],
+  ['with two nodes', [], { count: 2, isLost: (from, _to, now) => from === 2 && isPause(now) }],
+])('a silence of 0.9 s %s excludes %j', (_when, expected, conditions) => {
+  expect(run(conditions).excluded).toEqual(expected);
 });
 
 it('a leader outside the connected majority hands over to a node inside it', () => {

@@ -85,6 +85,13 @@ export class Assessment {
     return quicker.length >= this.#copies ? `it is slow: ${describeSlowness(slowness)}` : undefined;
   }
 
+  /** Returns the reason to exclude a silent member before `heartbeat.timeout`, if enough others confirm its silence. */
+  earlyExclusionOf(node: NodeId): string | undefined {
+    const listeners = this.#active.filter((other) => other !== node);
+    if (listeners.length < this.#copies || !this.#links.isGone(node, listeners)) return undefined;
+    return `no heartbeat as a member for ${Math.round(this.#links.silenceOf(node))} ms, while commits wait`;
+  }
+
   /** The peers that could take over the leadership, the best first. */
   get successors(): NodeId[] {
     const rank = ({ slowness, isActive }: NodeFacts): number => (slowness === undefined ? 0 : 2) + Number(!isActive);

@@ -208,7 +208,9 @@ export class Health {
     if (!excludeImpaired) return;
     // The successor excludes a slow leader, whose own entries would be slow.
     for (const node of nodes.filter((one) => one !== self)) {
-      const [reason, epoch] = [assessment.exclusionOf(node), this.#epochOf(node)];
+      // Nodes ask for checks when their commits are waiting.
+      const reason = assessment.exclusionOf(node) ?? (this.#isChecking ? assessment.earlyExclusionOf(node) : undefined);
+      const epoch = this.#epochOf(node);
       if (reason !== undefined && epoch !== undefined) proposals.exclude(node, epoch, reason, false);
     }
   }

@@ -3,6 +3,12 @@ import type { Heartbeat } from '../../messages.ts';
 import type { LinkReport } from './report.ts';
 import { Samples } from './samples.ts';
 
+// The following times are multiples of `heartbeat.timeout`.
+/** The silence after which the leader considers a node gone, and the silence that the other members must report. */
+const [GONE_AFTER, CONFIRMED_AFTER] = [0.375, 0.3];
+/** How long a pause between heartbeats raises that limit. */
+const PAUSE_MEMORY = 5;
+
 interface Contact {
   beat: Heartbeat;
   heardAt: number;
@@ -22,6 +28,8 @@ export class LinkStates {
   readonly #timeout: number;
   readonly #now: () => number;
   readonly #contacts = new Map<NodeId, Contact>();
+  /** The recent pauses between the heartbeats of any peer. Each is shorter than those before it. */
+  #pauses: { readonly length: number; readonly endedAt: number }[] = [];
 
   /** `now` starts at 0. */
   constructor(self: NodeId, heartbeatTimeout: number, now: () => number) {
@@ -32,6 +40,11 @@ export class LinkStates {
 
   onBeat(from: NodeId, beat: Heartbeat): void {
     const now = this.#now();
+    const length = now - (this.#contacts.get(from)?.heardAt ?? now);
+    this.#pauses = this.#pauses.filter(
+      (one) => one.length > length && now - one.endedAt < PAUSE_MEMORY * this.#timeout,
+    );
+    this.#pauses.push({ length, endedAt: now });
     const contact = this.#current(from) ?? { beat, heardAt: now, since: now, roundTrips: new Samples(), lastEcho: 0 };
     this.#contacts.set(from, contact);
     contact.beat = beat;
@@ -80,6 +93,19 @@ export class LinkStates {
   isRunning(node: NodeId): boolean {
     const listeners = [this.#self, ...this.#contacts.keys()];
     return listeners.some((listener) => (this.#silenceAt(listener, node) ?? Infinity) < this.#timeout / 2);
+  }
+
+  /**
+   * Whether a peer has been silent toward all `listeners` for much longer than load explains: twice the longest recent
+   * pause of any node, plus the allowance for its own work. An older proxy reports no allowance, and is never gone.
+   */
+  isGone(peer: NodeId, listeners: readonly NodeId[]): boolean {
+    const allowance = this.#contacts.get(peer)?.beat.health?.allowance ?? Infinity;
+    const limit = Math.max(GONE_AFTER * this.#timeout, 2 * (this.#pauses.at(0)?.length ?? 0)) + allowance;
+    return (
+      this.silenceOf(peer) >= limit &&
+      listeners.every((listener) => (this.#silenceAt(listener, peer) ?? 0) >= CONFIRMED_AFTER * this.#timeout)
+    );
   }
 
   #current(peer: NodeId): Contact | undefined {
