@@ -1,7 +1,7 @@
 import type { CancelMessage } from '../cluster/messages.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { NoLink, PendingRequests } from '../runtime/pending-requests.ts';
+import { PendingRequests } from '../runtime/pending-requests.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
 
 /** The rate is limited because a cancel request needs no login. */
@@ -15,7 +15,7 @@ interface Options {
   readonly send: (to: NodeId, message: CancelMessage) => boolean;
   /** Resolves to false if no session of this node has the process ID and the key. */
   readonly cancelHere: (pid: number, key: Buffer) => Promise<boolean>;
-  readonly log: Pick<Logger, 'debug' | 'warn'>;
+  readonly log: Pick<Logger, 'warn'>;
 }
 
 /** Forwards the cancel requests that a balancer has sent to another node than their session's. */
@@ -57,12 +57,11 @@ export class Cancels {
   }
 
   async #ask(node: NodeId, pid: number, key: Buffer): Promise<boolean> {
-    const { send, log } = this.#options;
+    const { send } = this.#options;
     try {
       return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'cancel', id, pid, key }));
     } catch (error) {
-      if (error instanceof NoLink) log.debug(`could not forward a cancel request: ${error.message}`);
-      else this.#warn((error as Error).message);
+      this.#warn((error as Error).message);
       return false;
     }
   }

@@ -31,10 +31,15 @@ describe('a cancel request', () => {
 
   it('with a wrong key cancels nothing', async () => {
     const victim = await on(1);
-    const { end } = await victim.sleep();
+    const holder = await on(1);
+    await holder.rows('BEGIN; UPDATE t SET n = 0');
+    // A signal that was sent before the proxy closed the connection would end this statement.
+    const { end } = await victim.sleep(
+      `DO $$BEGIN LOOP PERFORM FROM t FOR UPDATE SKIP LOCKED; EXIT WHEN FOUND; PERFORM pg_sleep(0.1); END LOOP; END$$`,
+    );
     for (const node of [1, 2]) await victim.cancelVia(c.cluster.node(node), false);
-    await c.on(1, `SELECT pg_terminate_backend(${victim.pid})`);
-    expect(await end).toBe('57P01');
+    await holder.rows('COMMIT');
+    expect(await end).toBe(await endOf(holder.rows('SELECT')));
   });
 });
 

@@ -4,7 +4,12 @@ import { v8Flags } from '../../../src/runtime/v8-flags.ts';
 
 describe('the flags for V8', () => {
   it('are known to the V8 that runs the tests', () => {
-    const { status, stderr } = spawnSync(process.execPath, [...v8Flags(process.versions.v8), '--eval', '']);
+    const { status, stderr } = spawnSync(process.execPath, [
+      ...v8Flags(process.versions.v8),
+      ...v8Flags(process.versions.v8, true),
+      '--eval',
+      '',
+    ]);
     expect({ status, stderr: stderr.toString() }).toEqual({ status: 0, stderr: '' });
   });
 
