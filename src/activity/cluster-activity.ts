@@ -11,7 +11,7 @@ import type { SharedConnection } from './shared-connection.ts';
 
 const ANSWER_TIMEOUT = 5000;
 /** A seal, and the request in hexadecimal; see catalog/sql/monitoring/activity.sql. */
-const NOTICE = /^([0-9a-f]{64}) ([0-9a-f]{1,2000})$/;
+const NOTICE = /^([0-9a-f]{64}) ([0-9a-f]{1,400000})$/;
 
 const BACKEND_REQUEST = z.object({
   action: z.enum(ACTIVITY_ACTIONS),
@@ -19,6 +19,7 @@ const BACKEND_REQUEST = z.object({
   node: z.number().nullable(),
   pid: z.number(),
   role: z.string(),
+  sequences: z.array(z.string()).optional(),
   isSuperuser: z.boolean(),
   mailbox: z.number(),
   token: z.string(),

@@ -53,6 +53,10 @@ export async function perform(client: ControlClient, request: ActivityRequest, w
   // Every role may learn whether a process ID exists: pg_cancel_backend() reveals it.
   if (action === 'find')
     return await asJson(client, `SELECT pid FROM ${SESSIONS} AND backend_type = 'client backend' AND pid = $1`, [pid]);
+  if (action === 'positions') {
+    const sql = 'SELECT multimaster.known_positions($1) AS json';
+    return (await client.ask<{ json: string }>(sql, [request.sequences])).rows[0].json;
+  }
   await client.ask('BEGIN READ ONLY');
   await client.ask(`SELECT set_config('role', $1, true)`, [role]);
   const actions = {

@@ -117,6 +117,7 @@ export class Metrics {
   readonly leaseWaiting: Gauge;
   readonly leaseWaits: Histogram;
   readonly leaseEvents: Readonly<Record<(typeof LEASE_EVENTS)[number], CounterChild>>;
+  readonly unorderedSequences: Counter<'reason'>;
   readonly wideScopes: Counter<'scope' | 'reason' | 'shape'>;
   readonly recloneBytes: Gauge;
   readonly catchUpRemaining: Gauge;
@@ -231,6 +232,12 @@ export class Metrics {
       'Requests for a whole table or database. The log has the statement of each shape. See docs/how-to/tuning.md.',
       ['scope', 'reason', 'shape'],
     );
+    this.unorderedSequences = counter(
+      'sequence_unordered_total',
+      'Statements that may have taken sequence values out of order. See docs/reference/sequences.md.',
+      ['reason'],
+    );
+    for (const reason of ['rate', 'handover', 'unforeseen']) this.unorderedSequences.inc({ reason }, 0);
     this.recloneBytes = gauge('reclone_bytes', "Bytes received of a copy of another node's data.");
     this.catchUpRemaining = gauge('catch_up_entries', 'Entries of the log that a returning node has yet to commit.');
     this.catchUpSeconds = gauge(

@@ -41,14 +41,8 @@ const PRESERVES_UNIQUENESS = /^(?:int[248]|numeric|text|varchar|regclass|textcat
 const ONLY_ASSIGNS =
   /^(?:moddatetime|insert_username|suppress_redundant_updates_trigger|tsvector_update_trigger(?:_byid|_bycolumn))$/;
 
-const MATERIALIZED: Uses = {
-  functions: [],
-  relations: [],
-  locksRows: false,
-  writes: false,
-  setsConfig: false,
-  isMaterialized: true,
-};
+const NO_USES: Uses = { functions: [], relations: [], locksRows: false, writes: false, setsConfig: false };
+const MATERIALIZED: Uses = { ...NO_USES, isMaterialized: true };
 
 type Expressions = readonly (Partial<Expression> | undefined)[];
 
@@ -167,6 +161,7 @@ export class LockSchemaBuilder {
       schemaUsers: schema.users,
       name,
       kind: isOpaque ? 'opaque' : (RELATION_KINDS[relation.kind] ?? 'opaque'),
+      isSequence: relation.kind === 'S' || undefined,
       hasRowSecurity,
       lockers,
       inserters,
@@ -178,6 +173,7 @@ export class LockSchemaBuilder {
       triggers: triggers.map((trigger) => this.#trigger(relation, trigger)),
       readUses: relation.kind === 'm' ? MATERIALIZED : this.#uses([relation.onRead]),
       refreshUses: relation.kind === 'm' ? this.#uses([relation.onRead]) : undefined,
+      ruleUses: this.#uses([relation.rules]),
       writeUses: this.#uses([relation.onWrite, partitionKey, ...triggers.map(({ expression }) => expression)]),
     };
   }
@@ -222,7 +218,8 @@ export class LockSchemaBuilder {
   #column(relation: RelationDefinition, column: ColumnDefinition): Column {
     const { name } = column;
     const kind = column.isDeterministic ? this.#kindOf(column.type, false) : undefined;
-    if (column.isIdentity) return { name, kind, default: 'fresh' };
+    if (column.isIdentity)
+      return { name, kind, default: 'fresh', defaultUses: { ...NO_USES, sequences: relation.sequences } };
     const expression = column.expression ?? this.#definitions.types.get(column.type)?.default;
     const scale = this.#scaleOf(kind, column.type, column.typmod);
     if (expression === undefined) return { name, kind, scale };
@@ -235,7 +232,7 @@ export class LockSchemaBuilder {
       kind,
       scale,
       default: isFresh ? 'fresh' : 'unknown',
-      defaultUses: isFresh ? undefined : this.#uses([expression]),
+      defaultUses: this.#uses([isFresh ? { sequences: expression.sequences } : expression]),
       generatedFrom: column.isGenerated ? columnsIn(relation, expression) : undefined,
     };
   }
@@ -277,12 +274,15 @@ export class LockSchemaBuilder {
     const isUnrepeatable = functionsIn(expressions).some((oid) =>
       UNREPEATABLE.test((builtIns.functions.get(oid) ?? routines.get(oid))?.name ?? ''),
     );
-    if (functions.length + relations.length === 0 && !setsConfig && !isUnrepeatable) return undefined;
+    const sequences = expressions.flatMap((one) => one?.sequences ?? []);
+    if (functions.length + relations.length + sequences.length === 0 && !setsConfig && !isUnrepeatable)
+      return undefined;
     return {
       setsConfig,
       isUnrepeatable,
       functions,
       relations,
+      sequences: sequences.length > 0 ? sequences : undefined,
       locksRows: expressions.some((one) => one?.locksRows),
       writes: expressions.some((one) => one?.writes),
     };

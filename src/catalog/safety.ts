@@ -10,6 +10,9 @@ import { FIRST_USER_OID, OidQuery } from './model/query.ts';
 import type { RelationDefinition } from './model/relations.ts';
 import { DEFERRED_TEMPORARY_TRIGGERS, ROW_EXPRESSIONS } from './sql/fragments.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
+import type { SequenceNames } from '../sql/last-value.ts';
+import type { StoredXids } from '../sql/stored-xids.ts';
+import { findStoredXids, storesXids, XID_RELATIONS } from './model/stored-xids.ts';
 
 /**
  * The names in one database that are unsafe: a statement that uses such a name may have side effects, and so is not
@@ -34,6 +37,8 @@ export interface FunctionSafety {
   /** The session state that expressions such as checks and generated columns may read when a row is written. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers: DefersTriggers;
+  readonly sequenceNames?: SequenceNames | undefined;
+  readonly storedXids?: StoredXids;
 }
 
 const hasDeferrableTrigger = ({ triggers }: RelationDefinition): boolean =>
@@ -41,11 +46,15 @@ const hasDeferrableTrigger = ({ triggers }: RelationDefinition): boolean =>
 
 /** Whether `analyzeSafety` depends on a relation. It does not depend on most tables. */
 export const affectsSafety = (relation: RelationDefinition): boolean =>
-  relation.onRead !== undefined || relation.rules !== undefined || hasDeferrableTrigger(relation);
+  relation.onRead !== undefined ||
+  relation.rules !== undefined ||
+  hasDeferrableTrigger(relation) ||
+  storesXids(relation);
 
 const SAFETY_RELATIONS = `
 SELECT ev_class AS oid FROM pg_catalog.pg_rewrite UNION SELECT polrelid FROM pg_catalog.pg_policy
 UNION SELECT tgrelid FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tgisinternal
+UNION ${XID_RELATIONS}
 UNION SELECT e.relation FROM (${ROW_EXPRESSIONS}) e`;
 
 /** Lists the relations for which `affectsSafety` is true, and those whose expressions may depend on the session. */
@@ -77,6 +86,7 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
     taintedRelations: tainted.relation,
     hiddenAdvisory: await findHiddenAdvisory(calls, users),
     migrating: calls.migrating,
+    storedXids: await findStoredXids(definitions),
     defersTriggers:
       (await DEFERS_TEMPORARY.run(client, deferring)).length > 0 ? 'makes temporary' : deferring.length > 0,
   };

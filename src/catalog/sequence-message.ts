@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { literal } from '../runtime/sql-text.ts';
+import type { NamedSequence } from '../sql/scopes/sequences.ts';
 import { signed, verified } from './signature.ts';
 
 /**
@@ -56,7 +57,9 @@ function replayStatements({ sequence, fresh, blocks, recipient }: Allocations[nu
   const [relation, rows] = [`${literal(sequence)}::pg_catalog.regclass`, literal(JSON.stringify(blocks))];
   return [
     ...(mayRefuse && !fresh ? [`SELECT multimaster.check_blocks(${relation}, ${rows})`] : []),
-    ...(recipient === undefined ? [] : [`SELECT multimaster.receive_values(${relation}, ${recipient}, ${rows})`]),
+    ...(recipient === undefined
+      ? []
+      : [`SELECT multimaster.receive_values(${relation}, ${recipient}, ${rows}, ${mayRefuse})`]),
     `SELECT multimaster.divide_values(${relation}, ${rows}, ${fresh})`,
   ];
 }
@@ -74,10 +77,12 @@ export interface SequenceAllocations {
    * may be too old. In each entry, `apart` is the OID, and `set` is true if setval() moved the sequence.
    */
   readonly apart: readonly { readonly apart: number; readonly sequence: string; readonly set: boolean }[];
+  /** The sequences from which values were taken although another node had the highest block. */
+  readonly unordered: readonly NamedSequence[];
 }
 
 type Finding =
-  | Allocations[number]
+  | (Allocations[number] & { readonly unordered?: NamedSequence })
   | { readonly lost: number; readonly sequence: string }
   | { readonly due: number }
   | SequenceAllocations['apart'][number];
@@ -94,5 +99,6 @@ export function readAllocations(answer: string | null): SequenceAllocations | un
     lost: findings.find((one) => 'lost' in one)?.sequence,
     due: findings.flatMap((one) => ('lost' in one ? [one.lost] : 'due' in one ? [one.due] : [])),
     apart: findings.filter((one) => 'apart' in one),
+    unordered: toSend.flatMap((one) => one.unordered ?? []),
   };
 }

@@ -81,6 +81,7 @@ async function firstConfig(options: Options): Promise<string> {
     peerTls: peerTlsOf(options, 'require'),
     admin: { access: 'token', join: 'automatic' },
     guard: 'on',
+    storedXids: 'refuse',
     // The drain outlasts HikariCP's shortest connection lifetime, 30 s, and ends before systemd's stop timeout, 90 s.
     poolTimes: { drainTimeout: 60_000, readmissionTimeout: 5000 },
     nodes: [

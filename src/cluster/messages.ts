@@ -169,7 +169,7 @@ export type CancelMessage =
   | { readonly t: 'cancel'; readonly id: number; readonly pid: number; readonly key: Uint8Array }
   | { readonly t: 'cancel-answer'; readonly id: number; readonly isFound: boolean };
 
-export const ACTIVITY_ACTIONS = ['activity', 'blockers', 'find', 'cancel', 'terminate'] as const;
+export const ACTIVITY_ACTIONS = ['activity', 'blockers', 'find', 'cancel', 'terminate', 'positions'] as const;
 
 export interface ActivityRequest {
   readonly action: (typeof ACTIVITY_ACTIONS)[number];
@@ -177,6 +177,8 @@ export interface ActivityRequest {
   /** The role whose privileges apply. */
   readonly role: string;
   readonly pid: number;
+  /** For `positions`: the qualified names of sequences. The sender has checked the role's privileges. */
+  readonly sequences?: readonly string[] | undefined;
 }
 
 /** Has either a JSON array of rows, or an error. */

@@ -12,7 +12,8 @@ export type CopiedSettings = Readonly<Record<string, unknown>>;
  */
 const COPIED = [
   /^(heartbeat|election|member|commit|reads|comparison|lease|conflicts|retention|keepalive)\./,
-  /^(listen\.proxy_protocol_from|type_oids|sequences\.ordered|raft\.retain_entries)$/,
+  /^(listen\.proxy_protocol_from|type_oids|sequences\.(ordered|strict)|raft\.retain_entries)$/,
+  /^session\.stored_transaction_ids$/,
   /^session\.(max_connections_per_user|max_input|retry_buffer|statement_retries|startup_timeout|unlisted_clients)$/,
 ];
 const UNITS = { h: 3_600_000, min: 60_000, s: 1000, ms: 1, GB: 2 ** 30, MB: 2 ** 20, kB: 1024, B: 1 };

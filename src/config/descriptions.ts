@@ -82,7 +82,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'heartbeat.interval': 'How soon a node reports a change. An idle node sends eight heartbeats per `timeout`.',
   'heartbeat.timeout':
-    'How long a node can be silent before it is excluded. A lower value shortens the pause after a machine fails, ' +
+    'The longest silence of a node before it is excluded. A lower value shortens the pause after a machine fails, ' +
     'but also excludes nodes that only stalled. At least three times `interval`, and the same on all nodes.',
 
   'election.timeout':
@@ -159,6 +159,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'sequences.ordered':
     'Keep the values of sequences in time order across nodes. If this is off, each node stays in its own block. See ' +
     'docs/reference/sequences.md.',
+  'sequences.strict':
+    'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate. Must be ' +
+    'the same on all nodes. See docs/reference/sequences.md.',
   'sequences.stride':
     'The highest node id allowed. Under protocol version 1, sequences count in steps of this size. Must be the same ' +
     'on all nodes, and cannot be changed later.',
@@ -192,6 +195,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'Which commits are checked against their WAL, and fail if the other nodes would miss a change. `auto` checks ' +
     'those outside the fast path, such as schema changes and calls of functions. If not set, the environment ' +
     'variable `PGMM_WAL_AUDIT` applies, or else `auto`. A change applies to new sessions. See docs/internals/audit.md.',
+  'session.stored_transaction_ids':
+    'What happens to a statement that stores a snapshot, or compares stored transaction IDs with one. If not set, it ' +
+    'gets a warning; `pgmm init` writes `refuse`. A change applies to new sessions. See docs/how-to/outbox.md.',
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
     "password that the proxy's line requires. If not set, `refuse` applies, unless `data_dir` was created by a " +

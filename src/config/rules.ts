@@ -17,6 +17,7 @@ export function crossCheck(config: FileConfig): SettingProblem[] {
     ...checkListeners(config),
     ...checkTimes(config),
     ...checkDatabases(config),
+    ...checkSequences(config),
     ...checkSpool(config),
     ...checkSessionSsl(config),
     ...checkAccess(config),
@@ -133,6 +134,11 @@ function checkTimes({ heartbeat, election }: FileConfig): SettingProblem[] {
     problems.push({ path: ['election', 'timeout'], message });
   }
   return problems;
+}
+
+function checkSequences({ sequences, lease }: FileConfig): SettingProblem[] {
+  if (sequences.strict === undefined || (sequences.ordered && lease.enabled)) return [];
+  return [{ path: ['sequences', 'strict'], message: 'expected sequences.ordered and lease.enabled to be true' }];
 }
 
 function checkDatabases({ databases, postgres }: FileConfig): SettingProblem[] {

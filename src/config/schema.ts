@@ -19,6 +19,7 @@ import {
   text,
 } from './values.ts';
 import { WAL_AUDIT_LEVELS } from './wal-audit.ts';
+import { XID_POLICIES } from '../sql/stored-xids.ts';
 
 /**
  * The schema of the configuration file: the settings and their allowed values. `descriptions.ts` explains their
@@ -110,6 +111,7 @@ const session = group({
   drain_timeout: duration('1s', '24h').optional(),
   readmission_timeout: duration('0s', '10min').optional(),
   wal_audit: choice(WAL_AUDIT_LEVELS).optional(),
+  stored_transaction_ids: choice(XID_POLICIES).optional(),
   unlisted_clients: choice(['refuse', 'password']).optional(),
 });
 
@@ -217,6 +219,7 @@ export const configSchema = group({
   }).prefault({}),
   sequences: group({
     ordered: boolean().default(DEFAULTS.sequences.ordered),
+    strict: list(text('a database, or database.schema.sequence'), 'a list of at least one name').optional(),
     stride: integer(1, MAX_NODE_ID).default(DEFAULTS.sequences.stride),
   }).prefault({}),
   session: session.prefault({}),

@@ -1,6 +1,7 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { JobStatement } from '../sql/jobs.ts';
+import type { NamedSequence } from '../sql/scopes/sequences.ts';
 
 /** A schema statement, with the context that other nodes need to replay it. */
 export interface AnnouncedDdl {
@@ -41,9 +42,10 @@ export interface Sequences {
   allocationMessage(gid: Gid, allocations: string): string;
   /**
    * Allocates to this node the values that it has already drawn from a sequence. Runs in a separate transaction, and
-   * returns false on failure. `wasSet` is true if setval() has moved the sequence.
+   * returns false on failure. `wasSet` is true if setval() has moved the sequence. Unless `isCommitted`, values that
+   * violate a strict order are refused.
    */
-  allocateUsed(database: string, relation: number, wasSet: boolean): Promise<boolean>;
+  allocateUsed(database: string, relation: number, wasSet: boolean, isCommitted?: boolean): Promise<boolean>;
   /** Allocates more values for the sequence whose OID is `relation`. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
   /**
@@ -53,17 +55,27 @@ export interface Sequences {
   extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean>;
 }
 
-/** Requests the handover of sequences before a statement uses them, so that values increase over time across nodes. */
+export interface SequenceGrant {
+  /** The names of the requested sequences whose order is strict. */
+  readonly strict: readonly string[];
+  /** One of them that could not be obtained, so that the statement must fail. */
+  readonly refused: string | undefined;
+}
+
+export interface SequenceTurn {
+  /** Resolves within a limited time, and never rejects. */
+  readonly granted: Promise<SequenceGrant>;
+  /** Lets other nodes have the sequences. Must be called when the statement has ended or stopped waiting. */
+  readonly end: () => void;
+}
+
+/** Moves sequences to this node before a statement uses them, so that values increase over time across nodes. */
 export interface SequenceMover {
-  /**
-   * A counter that invalidates earlier calls of `fetch`. When it changes, their sequences may have to be fetched again.
-   */
-  readonly edition: number;
-  /**
-   * Requests the handover to this node of the sequences in `targets`. Each target names a sequence, or a table whose
-   * sequences are needed, as written in the statement. Resolves within a short time, and never rejects.
-   */
-  fetch(database: string, targets: readonly string[]): Promise<void>;
+  beginTurn(database: string, sequences: readonly NamedSequence[]): SequenceTurn;
+  /** Reports statements that have run without a turn because of their rate. Returns whether the order is strict. */
+  reportSkipped(database: string, sequence: NamedSequence, statements: number): Promise<boolean>;
+  /** Reports a commit with values that are out of order. Returns the name of a sequence whose order is strict. */
+  reportUnordered(database: string, sequences: readonly NamedSequence[]): Promise<string | undefined>;
 }
 
 /**

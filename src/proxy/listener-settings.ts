@@ -46,6 +46,9 @@ export function sessionLimits(session: Config['session']): NonNullable<ListenerO
     get readmissionTimeout() {
       return session.readmissionTimeout;
     },
+    get storedXids() {
+      return session.storedTransactionIds ?? 'warn';
+    },
     get walAudit() {
       return session.walAudit ?? walAudit;
     },

@@ -4,7 +4,6 @@ import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
 import { WideScopeLog } from '../admin/wide-scopes.ts';
-import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { BypassRecord } from '../cluster/bypass-record.ts';
 import type { EarlyWrites } from '../cluster/early-writes.ts';
 import { CatchUp } from '../cluster/catch-up/catch-up.ts';
@@ -26,7 +25,6 @@ import type { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import type { Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
-import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_SINCE } from '../commit/core/protocol-version.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
 import { LogStore } from '../consensus/log-store.ts';
@@ -76,11 +74,12 @@ import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
 import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
-import { SequenceKeeper } from '../sequences/sequence-keeper.ts';
-import { SequenceOrder } from '../sequences/sequence-order.ts';
+import type { SequenceKeeper } from '../sequences/sequence-keeper.ts';
+import type { SequenceOrder } from '../sequences/sequence-order.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
+import { createSequences } from './sequence-parts.ts';
 
 /** How long clients' open transactions may take to finish when the proxy stops, in milliseconds. */
 const DRAIN_TIMEOUT = 5000;
@@ -264,7 +263,7 @@ export class Proxy {
       persistVotingRight: (founders) => this.#identity.persistVotingRight(founders),
       mayGrantVotingRight: (id) => this.#nodes.mayGrantVotingRight(id),
       countedVoters: () => this.#nodes.voters,
-      onHandover: (from, message) => void this.#sequenceOrder.handovers.onMessage(from, message),
+      onHandover: (from, message) => void this.#sequenceOrder.onMessage(from, message),
       onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
       onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
       onActivity: (from, message) => void this.#sessions.activity.onMessage(from, message),
@@ -289,30 +288,9 @@ export class Proxy {
     const registry = victimRegistry(victims);
     const jobParts = { node, commits, registry, databases: this.#databases, log };
     this.#jobs = createJobs(config, jobParts, this.#signingSecret);
-    this.#sequences = new SequenceKeeper({
-      nodes: () => dataNodes(config).map(({ id }) => id),
-      commits: this.#commits,
-      objects: this.#databases,
-      log,
-      databases: () => this.#replica.databases,
-      safety: (database) => this.#replica.lastKnown(database)?.safety,
-      supportsBlocks: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
-      carry: (gid, claims) => new SequenceMessages(this.#signingSecret()).encode(gid, claims),
-      connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
-    });
-    this.#sequenceOrder = new SequenceOrder({
-      self: config.node,
-      writer: this.#sequences.writer,
-      log,
-      databases: () => this.#replica.databases,
-      isAvailable: () => config.sequences.ordered && node.core.logState.version >= HANDOVERS_SINCE,
-      isMember: (id) => node.core.logState.members.has(id),
-      send: (to, message) => this.#links.send(to, message),
-      safety: (database) => this.#replica.lastKnown(database)?.safety,
-      editionChanged: () => this.#workers?.changed(),
-    });
+    const dataParts = { ...jobParts, links: this.#links, replica: this.#replica, metrics: this.#metrics };
+    [this.#sequences, this.#sequenceOrder] = createSequences(config, dataParts, this.#signingSecret);
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
-    const dataParts = { ...jobParts, links: this.#links, replica: this.#replica };
     this.#comparing = createComparison(config, dataParts);
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });

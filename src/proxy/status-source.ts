@@ -40,6 +40,7 @@ import { asFailure, Observer } from './observer.ts';
 import type { Refusal } from '../cluster/identity/identity.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
+import { describeStoredXids, NO_STORED_XIDS } from '../sql/stored-xids.ts';
 
 interface Parts {
   readonly config: Config;
@@ -270,6 +271,11 @@ export class NodeStatusSource implements StatusSource {
       proxyConnections: { used: listener.sessions, limit: config.session.maxConnections },
       failure: logRefusal === undefined ? serverFailure : { code: logRefusal.code, message: logRefusal.reason },
       unreadyDatabases: [...replica.unready].map(([key, reason]) => ({ database: databases.nameOf(key), reason })),
+      storedXids: replica.databases.flatMap((key) =>
+        describeStoredXids(replica.lastKnown(key)?.safety.storedXids ?? NO_STORED_XIDS).map(
+          (object) => `${object} in ${databases.nameOf(key)}`,
+        ),
+      ),
       catchUpStall: this.#stall,
       replayFailure: catchUp.replayFailure,
       isHistoryLost: catchUp.lostHistory !== undefined,

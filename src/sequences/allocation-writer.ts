@@ -28,7 +28,7 @@ export const WRITER_SETTINGS = `SET session_replication_role = replica; SET plan
 const EMIT = `SELECT pg_catalog.pg_logical_emit_message(true, '${SEQUENCES_PREFIX}', $1::pg_catalog.bytea),
   pg_catalog.pg_logical_emit_message(true, '${GID_PREFIX}', $2::pg_catalog.text)`;
 
-const NO_ALLOCATIONS: SequenceAllocations = { toSend: undefined, lost: undefined, due: [], apart: [] };
+const NO_ALLOCATIONS: SequenceAllocations = { toSend: undefined, lost: undefined, due: [], apart: [], unordered: [] };
 
 export interface AllocationWriterOptions {
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin' | 'lease'>;
@@ -42,6 +42,10 @@ export interface AllocationWriterOptions {
 export interface AllocationCall {
   readonly sql: string;
   readonly values: unknown[];
+  /** A handover chooses no free values, so it need not wait for the allocations of other nodes. */
+  readonly isHandover?: boolean;
+  /** Returns the name of a sequence whose values must not be allocated, which then count as lost. */
+  readonly refuse?: (allocations: SequenceAllocations) => Promise<string | undefined>;
 }
 
 /** Runs the proxy's own transactions on sequences. Each database has one connection, and runs one task at a time. */
@@ -113,13 +117,14 @@ export class AllocationWriter {
 
   /** Like `write`, but makes only one attempt and rejects if that fails. Call it inside a callback of `run`. */
   commit(client: ControlClient, database: string, call: AllocationCall): Promise<SequenceAllocations> {
+    if (call.isHandover === true) return this.#commit(client, database, call);
     return withAllocationScope(this.#options, database, () => this.#commit(client, database, call));
   }
 
   async #commit(
     client: ControlClient,
     database: string,
-    { sql, values }: AllocationCall,
+    { sql, values, isHandover, refuse }: AllocationCall,
   ): Promise<SequenceAllocations> {
     const { commits, carry } = this.#options;
     let isCommitted = false;
@@ -128,14 +133,22 @@ export class AllocationWriter {
       const { rows } = await client.ask<{ claims: string | null }>(`SELECT ${sql} AS claims`, values);
       const claims = readAllocations(rows[0].claims) ?? NO_ALLOCATIONS;
       if (claims.toSend === undefined) return claims;
+      const lost = await refuse?.(claims);
+      if (lost !== undefined) return { ...NO_ALLOCATIONS, lost };
       const gid = commits.allocate(database);
       await client.ask({ name: 'emit', text: EMIT, values: [Buffer.from(carry(gid, claims.toSend)), gid] });
       // `prepareAndCommit` can return before the server has replied to PREPARE TRANSACTION. Send its queries through
       // `client.ask`, which runs one query at a time, so that the ROLLBACK below waits for that reply.
       const connection = { query: (text: string) => client.ask(text) };
       // Wait until all members have committed, so that they know the sequence block's new owner. A request to hand the
-      // block over may follow at once.
-      const error = await prepareAndCommit(connection, commits, gid, database, 'remote_apply');
+      // block over may follow at once. The recipient of a handover waits for its own commit instead.
+      const error = await prepareAndCommit(
+        connection,
+        commits,
+        gid,
+        database,
+        isHandover === true ? 'on' : 'remote_apply',
+      );
       if (error !== undefined) throw error;
       isCommitted = true;
       return claims;

@@ -1,162 +1,195 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HandoverMessage } from '../cluster/messages.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { PendingRequests } from '../runtime/pending-requests.ts';
-import { TokenBucket } from '../runtime/token-bucket.ts';
-import type { SafetyNames } from '../sql/names.ts';
 import type { AllocationWriter } from './allocation-writer.ts';
 
-/** Milliseconds that a statement waits for a handover. After that, it uses this node's own sequence block. */
+/** Milliseconds that a node waits for the answer to its request for a handover. */
 export const HANDOVER_TIMEOUT = 2000;
-/** Maximum attempts to obtain a sequence block. The node that is asked may already have handed it to a third node. */
-const ATTEMPTS = 3;
-/** Milliseconds by which a handover is delayed, so that a statement that has just started can reach nextval(). */
-const HEAD_START = 3;
-/**
- * How many milliseconds this node waits after a failed handover before it asks again, because simultaneous attempts of
- * several nodes conflict. Applies only if the node is already using a sequence block of its own.
- */
-const BACKOFF = 2000;
-/** The rate limit for a node's handover requests, each of which costs a commit. */
-const [BURST, PER_SECOND] = [50, 5];
+/** The node that is asked may already have handed its block to a third node. */
+const MAX_REQUESTS = 6;
+/** Each request may follow an allocation, a new reserve and a suspension. */
+const MAX_STEPS = 4 * MAX_REQUESTS;
+/** Milliseconds for this node to commit the handover for which another node has declined. */
+const RETRY_DELAY = 30;
+/** Seconds in which a running statement must take no value, for its sequence to be handed over. */
+const RUNNING_PAUSE = 0.1;
 
 export interface HandoversOptions {
-  readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen'>;
+  readonly self: NodeId;
+  readonly nodes: () => readonly NodeId[];
+  readonly writer: Pick<AllocationWriter, 'run' | 'commit'>;
   readonly isMember: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: HandoverMessage) => boolean;
   readonly log: Logger;
-  /** Returns the cached facts about a database's schema. */
-  readonly safety: (database: string) => SafetyNames | undefined;
-  /**
-   * Called before this node hands a sequence block to another node. Returns the latest time at which a statement can
-   * have started that relies on the block.
-   */
-  readonly beforeHandover: () => number;
+  /** Called if a run may have remained suspended. */
+  readonly onInterrupted: (database: string) => void;
 }
 
-interface Front {
+export interface HandoverTerms {
+  readonly database: string;
+  readonly oid: number;
+  readonly isStrict: boolean;
+  /** False if statements use the sequence without waiting for handovers, so that they would abandon a suspended run. */
+  readonly maySuspend: boolean;
+  /** True if the rate is too low for that to begin during a handover. */
+  readonly isCalm: boolean;
+}
+
+/** The result of multimaster.order_state(). */
+interface OrderState {
   readonly sequence: string;
-  readonly node: NodeId;
-  /** Whether the local node has taken values from its sequence block. It then has no unused block to give `node`. */
-  readonly used: boolean;
+  readonly front: NodeId;
+  readonly block: 'unused' | 'used' | 'unallocated' | 'altered' | 'none';
+  readonly is_suspended: boolean;
+  readonly is_locked: boolean;
 }
 
-export const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($1) f, LATERAL (
-    SELECT used FROM multimaster.sequence_block
-    WHERE sequence = pg_catalog.to_regclass(f.sequence) AND node = multimaster.own_node()
-      AND NOT multimaster.forbids_handovers($2) OFFSET 0) b`;
+const SEQUENCE = '$1::pg_catalog.oid';
+const ORDER_STATE = `SELECT * FROM multimaster.order_state(${SEQUENCE})`;
+
+/** Saves the wait for the commits of a sequence's users, unless a suspended run has ever been abandoned. */
+const SUSPEND_EARLY = `SELECT multimaster.suspend_run(${SEQUENCE}, 0) FROM multimaster.order_state(${SEQUENCE})
+WHERE is_locked AND block = 'used' AND front = multimaster.own_node()
+  AND NOT EXISTS (SELECT FROM multimaster.sequence_suspension s WHERE s.sequence = $1 AND s.unresumed > 0)`;
+
+const stateOf = async (client: ControlClient, oid: number): Promise<OrderState | undefined> =>
+  (await client.ask<OrderState>({ name: 'order state', text: ORDER_STATE, values: [oid] })).rows.at(0);
+
+const suspend = async (client: ControlClient, oid: number, pause = 0): Promise<boolean> =>
+  (await client.ask(`SELECT WHERE multimaster.suspend_run(${SEQUENCE}, $2)`, [oid, pause])).rowCount === 1;
 
 /**
- * Hands sequence blocks between nodes, so that a later nextval() returns a later value even on another node
- * (catalog/sql/sequences/order.sql).
+ * Hands sequence blocks between nodes (catalog/sql/sequences/order.sql). A sequence's _front_ is the node that has the
+ * highest block in use. It exchanges the rest of that block for another node's unused block, a _reserve_.
  *
- * A sequence's _front_ is the node that has the highest block in use. This class asks the front for the rest of that
- * block, and gives it an unused block, a _reserve_, in exchange. It also answers such requests from other nodes.
+ * The calls for one sequence must not overlap.
  */
 export class Handovers {
   readonly #options: HandoversOptions;
-  readonly #rate = new TokenBucket(BURST, PER_SECOND);
-  /** The `fetch` calls in progress, by database and by sequence or table. */
-  readonly #fetching = new Map<string, Promise<boolean>>();
-  /**
-   * This node's recent requests for sequence blocks, by database and sequence. Each promise resolves when the statement
-   * that needs the block has had time to call nextval(). Until then, other nodes' requests for the block wait.
-   */
-  readonly #awaited = new Map<string, Promise<unknown>>();
   readonly #requests = new PendingRequests<boolean>();
-  /** The sequences, with their databases, whose handover failed within the last BACKOFF milliseconds. */
-  readonly #contended = new Set<string>();
+  /** Wakes the request in progress, by database and sequence. */
+  readonly #onChange = new Map<string, () => void>();
 
   constructor(options: HandoversOptions) {
     this.#options = options;
   }
 
-  /**
-   * Tries to take over the highest sequence block in use from the node that has it, and returns whether it succeeded.
-   * `target` names a sequence or a table. A table stands for all of its sequences.
-   */
-  fetch(database: string, target: string): Promise<boolean> {
-    const key = JSON.stringify([database, target]);
-    const known = this.#fetching.get(key);
-    if (known !== undefined) return known;
-    const fetched = this.#fetch(database, target).finally(() => this.#fetching.delete(key));
-    this.#fetching.set(key, fetched);
-    return fetched;
+  onAnswer(from: NodeId, id: number, isDone: boolean): void {
+    this.#requests.onAnswer(from, id, isDone);
   }
 
-  async #fetch(database: string, target: string): Promise<boolean> {
-    const { writer, isMember } = this.#options;
-    const asked = new Set<string>();
-    const keyOf = ({ node, sequence }: Front): string => `${node} ${sequence}`;
-    for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
-      const found = await writer.run(database, (client) =>
-        client.ask<Front>({ name: 'fronts', text: FRONTS, values: [target, this.#defersNoTriggers(database)] }),
-      );
-      if (found?.rows.length === 0) return true;
-      const fronts = (found?.rows ?? []).filter((one) => isMember(one.node) && !asked.has(keyOf(one)));
-      for (const front of fronts) asked.add(keyOf(front));
-      if (fronts.length === 0 || !this.#rate.take(performance.now())) return false;
-      const obtained = await Promise.all(fronts.map((front) => this.#obtain(database, front)));
-      if (obtained.every(Boolean)) return fronts.length === found?.rows.length;
+  /** Called when another node's change to the blocks of a sequence is committed on this node. */
+  changed(database: string, sequence: string): void {
+    this.#onChange.get(`${database} ${sequence}`)?.();
+  }
+
+  /** Tries to make this node the front. Returns true if it is, or if the sequence is not kept in order. */
+  async obtain(terms: HandoverTerms, mayAsk: () => boolean): Promise<boolean | 'unknown'> {
+    const { self, writer, isMember } = this.#options;
+    const { database, oid } = terms;
+    let isSuspended = false;
+    for (let step = 0, requests = 0; step < MAX_STEPS; step++) {
+      const found = await writer.run(database, async (client) => ({ state: await stateOf(client, oid) }));
+      if (found === undefined) break;
+      const { state } = found;
+      if (state === undefined) return true;
+      // The commit of that transaction will check the order.
+      if (state.block === 'altered') return 'unknown';
+      isSuspended = state.is_suspended;
+      if (state.front === self && state.block !== 'none') return !isSuspended || (await this.#resume(terms));
+      if (requests === MAX_REQUESTS || (step === 0 && !mayAsk())) break;
+      if (isMember(state.front) && state.block === 'unused' && (isSuspended || !state.is_locked)) {
+        requests += 1;
+        if (await this.#request(terms, state)) return await this.#resume(terms);
+      } else {
+        isSuspended ||= state.is_locked;
+        if ((await writer.run(database, (client) => this.#prepare(client, terms, state))) !== true) break;
+      }
     }
+    if (isSuspended) await this.#resume(terms);
     return false;
   }
 
-  /** Whether it is certain that no permanent table of the database has a deferrable trigger. */
-  #defersNoTriggers(database: string): boolean {
-    const safety = this.#options.safety(database);
-    return safety?.defersTriggers === false && safety.changingSince === undefined;
+  /** Tries to hand this node's block over. `isRunning` means that a statement may still use it. */
+  async give(terms: HandoverTerms, recipient: NodeId, isRunning: boolean): Promise<boolean> {
+    const { self, writer } = this.#options;
+    const { database, oid, maySuspend } = terms;
+    const call = { sql: `multimaster.hand_over(${SEQUENCE}, $2)`, values: [oid, recipient], isHandover: true };
+    const handOver = async (client: ControlClient): Promise<boolean> =>
+      (await writer.commit(client, database, call)).toSend !== undefined;
+    const isDone = await writer.run(database, async (client) => {
+      if (maySuspend && terms.isCalm && !isRunning)
+        await client.ask({ name: 'early', text: SUSPEND_EARLY, values: [oid] });
+      if (await handOver(client)) return true;
+      const state = await stateOf(client, oid);
+      if (state?.front !== self || state.block === 'altered' || !maySuspend) return false;
+      if (state.block === 'unallocated') await this.#allocate(client, terms);
+      return (await suspend(client, oid, isRunning ? RUNNING_PAUSE : 0)) && (await handOver(client));
+    });
+    await this.#resume(terms);
+    return isDone === true;
   }
 
-  async #obtain(database: string, front: Front): Promise<boolean> {
-    const key = JSON.stringify([database, front.sequence]);
-    if (front.used && this.#contended.has(key)) return false;
-    const hasReserve = !front.used || (await this.#makeReserve(database, front));
-    if (hasReserve && (await this.#ask(database, front))) return true;
-    this.#contended.add(key);
-    setTimeout(() => this.#contended.delete(key), BACKOFF).unref();
-    return false;
+  /** Takes one step toward a reserve that this node can exchange. Returns false if it cannot. */
+  async #prepare(client: ControlClient, terms: HandoverTerms, state: OrderState): Promise<boolean> {
+    const { oid, isStrict, maySuspend } = terms;
+    // Under strict order, the transactions that have taken these values must fail first.
+    if (state.block === 'unallocated') return !(isStrict && state.is_locked) && (await this.#allocate(client, terms));
+    if (state.block === 'none' || !this.#options.isMember(state.front))
+      return isStrict && (await this.#commit(client, terms, `multimaster.overtake(${SEQUENCE})`));
+    if (state.is_locked && !state.is_suspended) return maySuspend && (await suspend(client, oid));
+    return await this.#commit(client, terms, `multimaster.make_reserve(${SEQUENCE})`);
   }
 
-  async #makeReserve(database: string, { sequence }: Front): Promise<boolean> {
-    const { writer } = this.#options;
-    const call = { sql: 'multimaster.make_reserve(pg_catalog.to_regclass($1))', values: [sequence] };
-    return (await writer.run(database, (client) => writer.commit(client, database, call)))?.toSend !== undefined;
+  /** Allocates the values that were taken on this node or, if they are another node's, moves to a new block. */
+  async #allocate(client: ControlClient, terms: HandoverTerms): Promise<boolean> {
+    const nodes = `'{${this.#options.nodes().join()}}'`;
+    return (
+      (await this.#commit(client, terms, `multimaster.claim_apart(${SEQUENCE}, false, ${nodes})`)) ||
+      (await this.#commit(client, terms, `multimaster.extend_values(${SEQUENCE}, ${nodes})`))
+    );
   }
 
-  #ask(database: string, { sequence, node }: Front): Promise<boolean> {
+  async #commit(client: ControlClient, { database, oid }: HandoverTerms, sql: string): Promise<boolean> {
+    return (await this.#options.writer.commit(client, database, { sql, values: [oid] })).toSend !== undefined;
+  }
+
+  async #resume({ database, oid }: HandoverTerms): Promise<boolean> {
+    const { writer, onInterrupted } = this.#options;
+    const query = { name: 'resume', text: `SELECT multimaster.resume_run(${SEQUENCE})`, values: [oid] };
+    const isResumed = (await writer.run(database, (client) => client.ask(query))) !== undefined;
+    if (!isResumed) onInterrupted(database);
+    return isResumed;
+  }
+
+  /** Asks the front for its block. Returns as soon as the block has moved, which may be before the answer arrives. */
+  async #request({ database, oid }: HandoverTerms, asked: OrderState): Promise<boolean> {
+    const { self, writer } = this.#options;
+    const key = `${database} ${asked.sequence}`;
+    const answer = this.#ask(database, asked).then(async (isDone) => isDone || (await sleep(RETRY_DELAY, false)));
+    try {
+      for (;;) {
+        const change = new Promise<'changed'>((resolve) => this.#onChange.set(key, () => resolve('changed')));
+        const event = await Promise.race([answer, change]);
+        if (event !== 'changed') return event;
+        const state = await writer.run(database, (client) => stateOf(client, oid));
+        if (state?.front !== asked.front) return state?.front === self;
+      }
+    } finally {
+      this.#onChange.delete(key);
+    }
+  }
+
+  #ask(database: string, { sequence, front }: OrderState): Promise<boolean> {
     const { send, log } = this.#options;
-    const isDone = this.#requests
-      .ask(node, HANDOVER_TIMEOUT, (id) => send(node, { t: 'want-block', id, database, sequence }))
+    return this.#requests
+      .ask(front, HANDOVER_TIMEOUT, (id) => send(front, { t: 'want-block', id, database, sequence }))
       .catch((error: unknown) => {
-        log.debug({ err: error, database, sequence }, 'could not obtain a block of a sequence');
+        log.info({ database, sequence }, `could not obtain a block of a sequence: ${(error as Error).message}`);
         return false;
       });
-    const key = JSON.stringify([database, sequence]);
-    const started = isDone.then(async () => {
-      await sleep(HEAD_START);
-      if (this.#awaited.get(key) === started) this.#awaited.delete(key);
-    });
-    this.#awaited.set(key, started);
-    return isDone;
-  }
-
-  async onMessage(from: NodeId, message: HandoverMessage): Promise<void> {
-    if (message.t === 'block-answer') {
-      this.#requests.onAnswer(from, message.id, message.isDone);
-      return;
-    }
-    const { writer, send, beforeHandover } = this.#options;
-    const { id, database, sequence } = message;
-    const call = { sql: 'multimaster.hand_over(pg_catalog.to_regclass($1), $2)', values: [sequence, from] };
-    await this.#awaited.get(JSON.stringify([database, sequence]));
-    writer.keepOpen(database);
-    const allocations = await writer.run(database, async (client) => {
-      const delay = beforeHandover() + HEAD_START - performance.now();
-      if (delay > 0) await sleep(Math.ceil(delay));
-      return await writer.commit(client, database, call);
-    });
-    send(from, { t: 'block-answer', id, isDone: allocations?.toSend !== undefined });
   }
 }

@@ -1,4 +1,4 @@
-import type { Sequences } from '../ports/schema.ts';
+import type { SequenceMover, Sequences } from '../ports/schema.ts';
 import { isCreated } from '../replication/databases/known-databases.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import { periodically } from '../runtime/periodic.ts';
@@ -29,6 +29,7 @@ export interface SequenceKeeperOptions extends AllocationWriterOptions {
   readonly safety: (database: string) => SafetyNames | undefined;
   /** Whether every node's protocol version supports sequence blocks. */
   readonly supportsBlocks: () => boolean;
+  readonly reportUnordered: SequenceMover['reportUnordered'];
 }
 
 /**
@@ -96,9 +97,16 @@ export class SequenceKeeper implements Sequences {
    * `extend`, it never shares the result of a concurrent call, which may have read the sequence too early to see the
    * caller's values.
    */
-  async allocateUsed(database: string, relation: number, wasSet: boolean): Promise<boolean> {
+  async allocateUsed(database: string, relation: number, wasSet: boolean, isCommitted = false): Promise<boolean> {
     const sql = `multimaster.claim_apart(${relation}::pg_catalog.oid, ${wasSet}, ${NODES})`;
-    const allocations = await this.writer.write(database, { sql, values: [this.nodes] });
+    const allocations = await this.writer.write(database, {
+      sql,
+      values: [this.nodes],
+      refuse: async ({ unordered }) => {
+        const refused = await this.#options.reportUnordered(database, unordered);
+        return isCommitted ? undefined : refused;
+      },
+    });
     for (const due of allocations?.due ?? []) void this.extend(database, due);
     return allocations !== undefined && allocations.lost === undefined;
   }

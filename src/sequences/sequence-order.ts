@@ -1,187 +1,210 @@
-import type { SequenceMover } from '../ports/schema.ts';
-import type { ControlClient } from '../postgres/control-client.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { HandoverMessage } from '../cluster/messages.ts';
+import type { SequenceGrant, SequenceMover, SequenceTurn } from '../ports/schema.ts';
 import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
-import type { AllocationWriter } from './allocation-writer.ts';
-import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions } from './handovers.ts';
+import { TokenBucket } from '../runtime/token-bucket.ts';
+import type { NamedSequence } from '../sql/scopes/sequences.ts';
+import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions, type HandoverTerms } from './handovers.ts';
+import { LaggingBlocks, type LaggingBlocksOptions } from './lagging-blocks.ts';
+import { SequenceTurns } from './sequence-turns.ts';
 
-/**
- * When another node has changed the sequence blocks, this node waits this many milliseconds. It then checks whether its
- * own blocks have fallen behind, and must be replaced by higher ones.
- */
-const DELAY = 350;
-/**
- * Each node adds a multiple of this many milliseconds to DELAY, depending on its ID. Nodes that allocated blocks at the
- * same time would conflict.
- */
-const STAGGER = 80;
-/**
- * The longest delay before a failed check of the sequence blocks is retried, in milliseconds. A check fails, for
- * example, when this node cannot write.
- */
-const LONGEST_DELAY = 10_000;
-/** Milliseconds after a failed handover until statements may request a handover again. */
-const RETRY_DELAY = 1000;
+/** The rate limit for a node's handover requests, each of which costs a commit. Strict order ignores it. */
+const [BURST, PER_SECOND] = [50, 5];
+/** Milliseconds after a failed handover in which statements use this node's own block. */
+const BACKOFF = 2000;
+/** Milliseconds for which a running statement delays a handover. */
+const TURN = 500;
+/** Under strict order: the same delay, the longest wait of a statement, and the pause between its attempts. */
+const STRICT = { turn: 5000, timeout: 15_000, pause: 100 };
+/** The number of sequences in a database above which the state of the idle ones is discarded. */
+const MAX_SEQUENCES = 10_000;
 
-/**
- * Finds the lagging sequences among those named in $1. It checks all sequences if $1 is null, or if a name no longer
- * exists, because that sequence may have been renamed.
- */
-export const LAGGING = `SELECT oid, oid::pg_catalog.regclass::pg_catalog.text AS name
-FROM multimaster.lagging_sequences((
-  SELECT CASE WHEN pg_catalog.bool_and(r IS NOT NULL) THEN pg_catalog.array_agg(r::pg_catalog.oid)
-    ELSE ARRAY(SELECT k.sequence::pg_catalog.oid FROM multimaster.sequence_run k) END
-  FROM pg_catalog.unnest($1::pg_catalog.text[]) name, pg_catalog.to_regclass(name) r)) oid`;
+type DisorderReason = 'rate' | 'handover' | 'unforeseen';
 
-interface Lagging {
-  readonly oid: number;
-  readonly name: string;
+export type SequenceOrderOptions = Omit<HandoversOptions, 'onInterrupted'> &
+  Omit<LaggingBlocksOptions, 'onMoved' | 'inHandover'> & {
+    readonly countDisorder: (reason: DisorderReason, statements: number) => void;
+  };
+
+interface DatabaseState {
+  /** Replaced whenever the blocks of a sequence may have changed. */
+  version: object;
+  readonly turns: Map<number, SequenceTurns>;
 }
 
-export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send' | 'safety' | 'log'> {
-  readonly self: NodeId;
-  readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen' | 'release'>;
-  readonly databases: () => readonly string[];
-  /** True if `sequences.ordered` is on, and every node can replay a handover. */
-  readonly isAvailable: () => boolean;
-  /** Called when `edition`, the counter of changes to sequence blocks, has increased. */
-  readonly editionChanged: () => void;
+interface Statement {
+  readonly turns: SequenceTurns[];
+  /** The strict sequences of which this node has yet to become the front. */
+  readonly missing: Set<string>;
+  isWaiting: boolean;
 }
 
+const FIND = `SELECT s.seqrelid AS oid, multimaster.plain_name(s.seqrelid) AS name
+FROM pg_catalog.pg_sequence s WHERE s.seqrelid = pg_catalog.to_regclass($1)`;
+
 /**
- * Keeps sequences in time order, so that a later nextval() returns a later value even on another node
- * (catalog/sql/sequences/order.sql).
+ * Keeps sequences in time order, so that a later nextval() returns a later value even on another node. It decides when
+ * statements run and when blocks are handed over (docs/internals/sequences.md).
  */
 export class SequenceOrder implements SequenceMover {
-  readonly handovers: Handovers;
-  edition = 0;
   readonly #options: SequenceOrderOptions;
-  readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();
-  /** The databases in which the last `#checkLagging` succeeded, so that a handover need not run it first. */
-  readonly #current = new Set<string>();
-  /** For each database, the names of the sequences that the next `#checkLagging` must check. */
-  readonly #unchecked = new Map<string, Set<string> | 'all'>();
-  /** Whether a session has called `fetch` in this edition. Only then can statements start without calling it. */
-  #isEditionInUse = false;
-  #fetchesInProgress = 0;
-  /** The time at which a `fetch`, or an edition that was in use, last ended. */
-  #lastStart = -Infinity;
-  #retry: NodeJS.Timeout | undefined;
+  readonly #handovers: Handovers;
+  readonly #lagging: LaggingBlocks;
+  readonly #rate = new TokenBucket(BURST, PER_SECOND);
+  readonly #databases = new Map<string, DatabaseState>();
 
   constructor(options: SequenceOrderOptions) {
     this.#options = options;
-    this.handovers = new Handovers({ ...options, beforeHandover: () => this.#beforeHandover() });
+    this.#handovers = new Handovers({ ...options, onInterrupted: (database) => this.changed(database) });
+    this.#lagging = new LaggingBlocks({
+      ...options,
+      onMoved: (database) => (this.#stateOf(database).version = {}),
+      inHandover: (database, oid) => this.#databases.get(database)?.turns.get(oid)?.hasTasks === true,
+    });
   }
 
   stop(): void {
-    clearTimeout(this.#retry);
-    for (const { timer } of this.#timers.values()) clearTimeout(timer);
+    this.#lagging.stop();
   }
 
   forgetDatabase(database: string): void {
-    this.#current.delete(database);
-    this.#unchecked.delete(database);
-  }
-
-  async fetch(database: string, targets: readonly string[]): Promise<void> {
-    this.#isEditionInUse = true;
-    this.#fetchesInProgress += 1;
-    try {
-      await withTimeout(this.#fetch(database, targets), HANDOVER_TIMEOUT, undefined);
-    } finally {
-      this.#fetchesInProgress -= 1;
-      this.#lastStart = performance.now();
-    }
-  }
-
-  async #fetch(database: string, targets: readonly string[]): Promise<void> {
-    if (!this.#options.isAvailable()) return;
-    this.#options.writer.keepOpen(database);
-    // First advance the sequences that lag behind other nodes: after an absence, this node still has old, low blocks.
-    if (!this.#current.has(database)) await this.#checkLagging(database, 0);
-    const fetched = await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
-    if (fetched.every(Boolean)) return;
-    // A handover failed. Sessions ask again only after `edition`, the counter of changes to sequence blocks, has
-    // increased. The blocks might never change again, so increase the counter anyway after a delay.
-    this.#retry ??= setTimeout(() => {
-      this.#retry = undefined;
-      this.#newEdition();
-    }, RETRY_DELAY).unref();
+    this.#databases.delete(database);
+    this.#lagging.forgetDatabase(database);
   }
 
   /** Called when another node's transaction may have changed the blocks of the named sequences, or of any. */
   changed(database: string, sequences?: readonly string[]): void {
-    this.#markUnchecked(database, sequences);
-    this.#newEdition();
-    this.#schedule(database, DELAY + (this.#options.self % 4) * STAGGER);
+    this.#stateOf(database).version = {};
+    this.#lagging.changed(database, sequences);
+    for (const sequence of sequences ?? []) this.#handovers.changed(database, sequence);
   }
 
-  #markUnchecked(database: string, sequences: readonly string[] | undefined): void {
-    const known = this.#unchecked.get(database) ?? new Set<string>();
-    if (known === 'all') return;
-    for (const sequence of sequences ?? []) known.add(sequence);
-    this.#unchecked.set(database, sequences === undefined || !this.#current.has(database) ? 'all' : known);
+  beginTurn(database: string, sequences: readonly NamedSequence[]): SequenceTurn {
+    const strict = sequences.map(({ name }) => name).filter((name) => this.#options.isStrict(database, name));
+    const statement: Statement = { turns: [], missing: new Set(strict), isWaiting: true };
+    const timeout = strict.length > 0 ? STRICT.timeout : HANDOVER_TIMEOUT;
+    const obtained = withTimeout(this.#obtainAll(database, sequences, statement), timeout, false);
+    const granted = obtained.then((isOrdered): SequenceGrant => {
+      const refused = [...statement.missing].at(0);
+      if (!isOrdered && refused === undefined && statement.isWaiting) this.#options.countDisorder('handover', 1);
+      statement.isWaiting = false;
+      return { strict, refused };
+    });
+    const end = (): void => {
+      statement.isWaiting = false;
+      for (const turns of statement.turns) turns.end(statement);
+    };
+    return { granted, end };
   }
 
-  #beforeHandover(): number {
-    this.#newEdition();
-    return this.#fetchesInProgress > 0 ? performance.now() : this.#lastStart;
+  reportSkipped(database: string, { oid, name }: NamedSequence, statements: number): Promise<boolean> {
+    const { isAvailable, isStrict, countDisorder } = this.#options;
+    const turns = this.#turnsOf(database, oid);
+    turns.skippedAt = performance.now();
+    if (isAvailable() && turns.frontIn !== this.#stateOf(database).version) countDisorder('rate', statements);
+    return Promise.resolve(isStrict(database, name));
   }
 
-  #newEdition(): void {
-    if (this.#isEditionInUse) this.#lastStart = performance.now();
-    this.#isEditionInUse = false;
-    this.edition += 1;
-    this.#options.editionChanged();
+  reportUnordered(database: string, sequences: readonly NamedSequence[]): Promise<string | undefined> {
+    const { isAvailable, isStrict, countDisorder } = this.#options;
+    const refused = sequences.find(({ name }) => isStrict(database, name))?.name;
+    const isCounted = ({ oid }: NamedSequence): boolean => {
+      const { failedAt, skippedAt } = this.#turnsOf(database, oid);
+      return performance.now() - Math.max(failedAt, skippedAt) < BACKOFF;
+    };
+    if (refused === undefined && isAvailable() && !sequences.every(isCounted)) countDisorder('unforeseen', 1);
+    return Promise.resolve(refused);
   }
 
-  #schedule(database: string, after: number, failures = 0): void {
-    const [known, at] = [this.#timers.get(database), performance.now() + after];
-    if (known !== undefined && known.at <= at) return;
-    clearTimeout(known?.timer);
-    const timer = setTimeout(() => void this.#checkLagging(database, failures), after).unref();
-    this.#timers.set(database, { at, timer });
-  }
-
-  async #checkLagging(database: string, failures: number): Promise<void> {
-    const { writer, databases, isAvailable } = this.#options;
-    clearTimeout(this.#timers.get(database)?.timer);
-    this.#timers.delete(database);
-    const unchecked = this.#unchecked.get(database);
-    this.#unchecked.delete(database);
-    if (!databases().includes(database)) return;
-    const names = unchecked instanceof Set ? [...unchecked] : undefined;
-    const left = isAvailable()
-      ? await writer.run(database, (client) => this.#move(client, database, names))
-      : undefined;
-    writer.release(database);
-    if (left === undefined) {
-      this.#current.delete(database);
-      this.#markUnchecked(database, undefined);
-      this.#schedule(database, Math.min(STAGGER * 2 ** failures, LONGEST_DELAY), failures + 1);
+  async onMessage(from: NodeId, message: HandoverMessage): Promise<void> {
+    if (message.t === 'block-answer') {
+      this.#handovers.onAnswer(from, message.id, message.isDone);
       return;
     }
-    this.#current.add(database);
-    if (left.length === 0) return;
-    this.#markUnchecked(database, left);
-    this.#schedule(database, DELAY);
+    const { writer, send } = this.#options;
+    const { id, database } = message;
+    const expiry = performance.now() + HANDOVER_TIMEOUT;
+    writer.keepOpen(database);
+    const query = { name: 'find', text: FIND, values: [message.sequence] };
+    const sequence = (await writer.run(database, (client) => client.ask<NamedSequence>(query)))?.rows.at(0);
+    const isDone = sequence !== undefined && (await this.#give(database, sequence, from, expiry));
+    send(from, { t: 'block-answer', id, isDone });
   }
 
-  /**
-   * Moves the sequences that lag behind other nodes to higher blocks. `names` limits the search. Returns the names of
-   * those that still lag, because they are in use.
-   */
-  async #move(client: ControlClient, database: string, names: readonly string[] | undefined): Promise<string[]> {
-    const { writer } = this.#options;
-    const find = async (): Promise<Lagging[]> => (await client.ask<Lagging>(LAGGING, [names])).rows;
-    const lagging = await find();
-    if (lagging.length === 0) return [];
-    const due = lagging.map(({ oid }) => oid);
-    writer.keepOpen(database);
-    const { toSend } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values: [due] });
-    if (toSend === undefined) return lagging.map(({ name }) => name);
-    this.#newEdition();
-    for (const sequence of due) await client.ask('SELECT multimaster.enter_block($1::pg_catalog.oid)', [sequence]);
-    return (await find()).map(({ name }) => name);
+  #give(database: string, sequence: NamedSequence, recipient: NodeId, expiry: number): Promise<boolean> {
+    const turns = this.#turnsOf(database, sequence.oid);
+    return turns.enqueue(async () => {
+      await turns.drain(TURN);
+      const terms = this.#termsOf(database, sequence);
+      if (performance.now() > expiry || (terms.isStrict && turns.youngest < STRICT.turn)) return false;
+      turns.frontIn = undefined;
+      return await this.#handovers.give(terms, recipient, turns.youngest < Infinity);
+    });
+  }
+
+  /** All nodes obtain sequences in the order of their names, so that two statements never wait for each other. */
+  async #obtainAll(database: string, sequences: readonly NamedSequence[], statement: Statement): Promise<boolean> {
+    if (!this.#options.isAvailable()) return true;
+    // After an absence, this node still has old, low blocks.
+    await this.#lagging.checkOnce(database);
+    let isOrdered = true;
+    for (const sequence of sequences.toSorted((a, b) => (a.name < b.name ? -1 : 1))) {
+      while (!(await this.#obtain(database, sequence, statement))) {
+        if (!statement.isWaiting) return false;
+        if (!statement.missing.has(sequence.name)) {
+          isOrdered = false;
+          break;
+        }
+        await sleep(STRICT.pause, undefined, { ref: false });
+      }
+      statement.missing.delete(sequence.name);
+    }
+    return isOrdered;
+  }
+
+  #obtain(database: string, sequence: NamedSequence, statement: Statement): Promise<boolean> {
+    const turns = this.#turnsOf(database, sequence.oid);
+    return turns.enqueue(async () => {
+      const isFront = statement.isWaiting && (await this.#becomeFront(this.#termsOf(database, sequence), turns));
+      if (!isFront || !statement.isWaiting) return false;
+      turns.begin(statement);
+      statement.turns.push(turns);
+      return true;
+    });
+  }
+
+  async #becomeFront(terms: HandoverTerms, turns: SequenceTurns): Promise<boolean> {
+    const { database, isStrict } = terms;
+    const { version } = this.#stateOf(database);
+    if (turns.frontIn === version) return true;
+    this.#options.writer.keepOpen(database);
+    const isDue = performance.now() - turns.failedAt >= (isStrict ? STRICT.pause : BACKOFF);
+    const mayAsk = (): boolean => isDue && (isStrict || this.#rate.take(performance.now()));
+    const isFront = await this.#handovers.obtain(terms, mayAsk);
+    if (isFront === 'unknown') return true;
+    if (isFront) turns.frontIn = version;
+    else if (isDue) turns.failedAt = performance.now();
+    return isFront;
+  }
+
+  #termsOf(database: string, { oid, name }: NamedSequence): HandoverTerms {
+    const [{ skippedAt, isCalm }, isStrict] = [this.#turnsOf(database, oid), this.#options.isStrict(database, name)];
+    return { database, oid, isStrict, maySuspend: performance.now() - skippedAt > BACKOFF, isCalm: isCalm || isStrict };
+  }
+
+  #stateOf(database: string): DatabaseState {
+    const state = this.#databases.get(database) ?? { version: {}, turns: new Map<number, SequenceTurns>() };
+    this.#databases.set(database, state);
+    return state;
+  }
+
+  #turnsOf(database: string, oid: number): SequenceTurns {
+    const { turns } = this.#stateOf(database);
+    if (!turns.has(oid) && turns.size >= MAX_SEQUENCES)
+      for (const [other, { hasTasks, youngest }] of turns) if (!hasTasks && youngest === Infinity) turns.delete(other);
+    const found = turns.get(oid) ?? new SequenceTurns();
+    turns.set(oid, found);
+    return found;
   }
 }

@@ -27,6 +27,7 @@ import { SequenceFailures } from './features/sequence-state.ts';
 import type { HeaderRefusal } from '../wire/proxy-header.ts';
 import { Activity } from './activity.ts';
 import { TransactionPhase } from './phase.ts';
+import type { XidPolicy } from '../sql/stored-xids.ts';
 
 /**
  * The session events that metrics count. The less obvious names are:
@@ -87,6 +88,7 @@ export interface ContextParts {
   /** The value of `session.readmission_timeout`; see features/readmission.ts. */
   readonly readmissionTimeout?: number | undefined;
   readonly walAudit?: WalAudit | undefined;
+  readonly storedXids?: XidPolicy | undefined;
   /** Resumes the session after an event that came from neither socket, such as a timer or a reply from the cluster. */
   readonly wake: () => void;
   /** Terminates the session with this error, for example when it has lost its advisory locks in the cluster. */
@@ -109,6 +111,7 @@ export class Context implements ContextParts {
   readonly statementRetries: number;
   readonly retryBytes: number;
   readonly walAudit: WalAudit;
+  readonly storedXids: XidPolicy | undefined;
   readonly readmissionTimeout: number | undefined;
   readonly wake: () => void;
   readonly activity = new Activity();
@@ -122,6 +125,8 @@ export class Context implements ContextParts {
   readonly fail: (error: PgError) => void;
   /** True once the session has tried to commit a write. */
   hasWritten = false;
+  /** The session's last warning about stored transaction IDs. */
+  lastWarning: { readonly notice: PgError; isSent: boolean } | undefined;
   #transaction = new Transaction();
   #advisory: SessionLocks | undefined;
 
@@ -139,6 +144,7 @@ export class Context implements ContextParts {
     this.retryBytes = parts.retryBytes;
     this.readmissionTimeout = parts.readmissionTimeout;
     this.walAudit = parts.walAudit ?? 'auto';
+    this.storedXids = parts.storedXids;
     this.wake = parts.wake;
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;
@@ -252,6 +258,7 @@ export class Context implements ContextParts {
   resetTransaction(): void {
     const { gid } = this.transaction;
     this.transaction.lease.release();
+    this.transaction.sequenceTurn.end();
     if (this.transaction.isMarked('gid revealed') && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.advisoryIfUsed?.transactionEnded();

@@ -34,6 +34,7 @@ import { ClientSegment, PassSegment } from './backend/segments.ts';
 import type { Segment } from './backend/segments.ts';
 import { ServerLink } from './backend/server-link.ts';
 import { handleCancel, refusesAbort, waitFor } from './wait.ts';
+import type { XidPolicy } from '../sql/stored-xids.ts';
 
 /** The bytes of input that may be buffered while the session is busy. Beyond that, the client's socket is paused. */
 const HIGH_WATER = 64 * 1024;
@@ -83,6 +84,7 @@ export interface EngineOptions {
   readonly statementRetries: number;
   readonly readmissionTimeout?: number | undefined;
   readonly walAudit?: WalAudit | undefined;
+  readonly storedXids?: XidPolicy | undefined;
 }
 
 /**
@@ -347,7 +349,10 @@ export class Engine implements ConflictVictim {
     if (slot !== undefined) return this.#waitInRetryQueue(slot);
     const next = this.#dispatcher.next();
     if (next !== 'wait') this.#hasRetrySlot = false;
-    else if (context.isSettled) context.transaction.lease.claim?.statementsEnded();
+    else if (context.isSettled) {
+      context.transaction.lease.claim?.statementsEnded();
+      context.transaction.sequenceTurn.end();
+    }
     return next;
   }
 

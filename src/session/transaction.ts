@@ -8,7 +8,7 @@ import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts
 import { SchemaChanges } from './features/ddl-state.ts';
 import { TransactionLease } from './features/lease-state.ts';
 import { CachedSearchPath } from './features/search-path-state.ts';
-import { SequenceFetch } from './features/sequence-state.ts';
+import { SequenceTurnState } from './features/sequence-state.ts';
 
 /** Facts that stay true until the transaction ends, even after ROLLBACK TO SAVEPOINT. */
 type Mark =
@@ -57,7 +57,7 @@ export class Transaction {
   readonly lease = new TransactionLease();
   readonly schema = new SchemaChanges();
   readonly advisory = new TransactionLocks();
-  readonly sequenceFetch = new SequenceFetch();
+  readonly sequenceTurn = new SequenceTurnState();
   readonly fastPath = new FastPath();
   readonly searchPath = new CachedSearchPath();
   /** The access mode that BEGIN or SET has specified. If in doubt, it is 'read write'. */

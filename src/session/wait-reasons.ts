@@ -62,7 +62,7 @@ export const WAIT_REASONS = {
   /** Transactions on any node still use the tables that a migration will lock. */
   'table users': { cancel: 'fails', timeout: 'delegated', conflict: 'fails' },
   /** The statement's sequences are moving to this node, so that their values are in time order. */
-  'sequence handover': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
+  'sequence handover': { cancel: 'fails', timeout: 'fails', conflict: 'ends' },
   /** The cluster has yet to grant an advisory lock that the statement names. */
   'advisory lock': { cancel: 'delegated', timeout: 'delegated', conflict: 'fails' },
   /**

@@ -45,7 +45,7 @@ interface TimedWait {
   readonly mayQuery: boolean;
   readonly spent?: TimeSpent | undefined;
   /** Marks the lease request as urgent. Called if the session's timeout is short. */
-  readonly hurry: () => void;
+  readonly hurry?: () => void;
   /**
    * Sends a Sync after the messages forwarded so far and awaits their replies, so that the proxy can run its own SQL.
    */
@@ -221,7 +221,7 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
   const timeout = yield* readTimeout(context, style, wait.spent);
   if (context.link.status === 'E') return timeout?.error ?? CANCELLED;
   const limit = timeout?.after ?? Infinity;
-  if (limit < LEASE_TIMES.shortTimeout) wait.hurry();
+  if (limit < LEASE_TIMES.shortTimeout) wait.hurry?.();
   const activeAfter = wait.mayQuery ? LEASE_TIMES.backendActiveAfter - (wait.spent?.statement_timeout ?? 0) : Infinity;
   const mayIdle = idleTimeout.rows.at(0)?.[0] === '0';
   if (mayIdle) yield* within(context, began + Math.min(limit, activeAfter) - performance.now(), isOver);

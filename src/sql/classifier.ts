@@ -11,7 +11,7 @@ import type { Charset } from './grammar.ts';
 import { isAsciiSafe } from './encodings.ts';
 import { examine } from './lexer.ts';
 import type { Verdict } from './lexer.ts';
-import { hashNames } from './names.ts';
+import { hashNames, isIncomplete } from './names.ts';
 import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
 import { HashedSideEffects } from './side-effects.ts';
 import type { WordHashes } from './side-effects.ts';
@@ -19,6 +19,9 @@ import { UnsafeSince } from './unsafe-since.ts';
 import { charsetOf, lenient } from './reading.ts';
 import type { LexicalSettings } from './reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
+import { hashName } from './hash-name.ts';
+import type { SequenceNames } from './last-value.ts';
+import { NO_STORED_XIDS, tokensOf, type StoredXids } from './stored-xids.ts';
 
 /** The longest text to cache, in bytes. Longer texts seldom repeat, and would push useful entries out of the cache. */
 const MAX_CACHED_LENGTH = 8192;
@@ -96,6 +99,27 @@ export class Classifier {
   /** Whether a function of the database may derive advisory lock keys from OIDs. */
   get hidesLocksByOid(): boolean {
     return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;
+  }
+
+  get sequenceNames(): SequenceNames | undefined {
+    return this.#safety().sequenceNames;
+  }
+
+  get storedXids(): StoredXids {
+    return this.#safety().storedXids ?? NO_STORED_XIDS;
+  }
+
+  /** Whether `sequenceNames` and `storedXids` may lack an object that exists. */
+  get isIncomplete(): boolean {
+    return isIncomplete(this.#safety());
+  }
+
+  /** Whether a text may name a sequence, or an object that concerns stored transaction IDs. */
+  namesWatched(text: Buffer): boolean {
+    const { watched, sequences } = this.#names();
+    return tokensOf(text.toString())
+      .map(hashName)
+      .some((hash) => watched.has(hash) || sequences.has(hash));
   }
 
   examine(bytes: Buffer, start: number, end: number): Verdict {

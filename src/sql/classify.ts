@@ -48,7 +48,7 @@ import { mayEndTransactions } from './procedure-text.ts';
 import { hasComputedBound, asNestedStatement } from './partition-bounds.ts';
 import { isTemporaryReleasing } from './releasing-routines.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
-import { withClusterSignals } from './signals.ts';
+import { withClusterFunctions } from './cluster-functions.ts';
 import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
@@ -187,7 +187,7 @@ function classifyStatement(
   if (ofSubscriptions !== undefined) return ofSubscriptions;
   const isSelect = name === 'SelectStmt' && kind === POSSIBLE_WRITE;
   const instead = isSelect
-    ? withClusterSignals(textOf(statement, sql, charset))
+    ? withClusterFunctions(textOf(statement, sql, charset))
     : withoutNotify(statement, () => textOf(statement, sql, charset));
   if (kind.type === 'ddl' && namesTemporarySchema(statement)) {
     const definition = instead?.sql ?? textOf(statement, sql, charset);

@@ -58,6 +58,7 @@ const INSERT = hashName('insert');
 const MERGE = hashName('merge');
 const EXPLAIN = hashName('explain');
 const SHOW = hashName('show');
+const [FROM, JOIN, TABLE, WHERE, BY] = ['from', 'join', 'table', 'where', 'by'].map(hashName);
 
 /**
  * Classifies a query string in one pass, following "Lexical Structure" in PostgreSQL's manual. An ordinary statement
@@ -73,6 +74,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
   /** The hash of the previous token if it was a name, otherwise 0. A name before a parenthesis counts as a call. */
   let name = 0;
   let afterDot = false;
+  let inFrom = false;
   while (at < end) {
     const c = bytes[at];
     if (c <= 0x20) {
@@ -117,6 +119,9 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
         reading = false;
       }
       if (!reading && CATALOG.has(hash) && BEFORE_TABLE.has(name)) return 'parse';
+      if (names.watched.has(hash) || (inFrom && names.sequences.has(hash))) return 'parse';
+      if (hash === FROM || hash === JOIN || hash === TABLE) inFrom = true;
+      else if (hash === WHERE || hash === BY) inFrom = false;
       words?.push(hash);
       name = hash;
       afterDot = false;
@@ -133,6 +138,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
       at++;
       if (!reading && CATALOG.has(hash | 0) && BEFORE_TABLE.has(name)) return 'parse';
       name = hash | 0;
+      if (names.watched.has(name) || (inFrom && names.sequences.has(name))) return 'parse';
       words?.push(name);
       if (names.tainted.has(name) || (afterDot && names.volatile.has(name))) {
         if (names.locking.has(name)) return 'parse';

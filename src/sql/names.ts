@@ -4,7 +4,9 @@ import { LOCK_FUNCTIONS } from './advisory.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
-import { SIGNAL_FUNCTIONS } from './signals.ts';
+import { CLUSTER_FUNCTIONS } from './cluster-functions.ts';
+import type { SequenceNames } from './last-value.ts';
+import { NO_STORED_XIDS, SNAPSHOT_FUNCTIONS, type StoredXids } from './stored-xids.ts';
 
 /** The session state that constraints, generated columns, indexes and domains read when a row is written. */
 export interface SessionDependence {
@@ -34,6 +36,9 @@ export interface SafetyNames {
   /** The session state that CHECK constraints, generated columns, indexes and domains read. Undefined if none. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers?: DefersTriggers;
+  /** Undefined until all relations have been read. */
+  readonly sequenceNames?: SequenceNames | undefined;
+  readonly storedXids?: StoredXids;
   /** The side-effect analysis. Undefined just after a schema change, or if the schema rules out the fast path. */
   readonly sideEffects?: SideEffects | undefined;
   /**
@@ -83,26 +88,51 @@ export interface NameHashes {
    * The volatile operators, as strings to search for in the text. The lexer skips operators, so it cannot hash them.
    */
   readonly operators: readonly string[];
-  /** The functions whose calls need the parser: they take advisory locks, signal a backend or are migrations. */
+  /** The functions whose calls need the parser: they take advisory locks, reach other nodes or are migrations. */
   readonly needsParser: ReadonlySet<number>;
   /** The relations that take advisory locks when they are read. A query that names one needs the parser. */
   readonly locking: ReadonlySet<number>;
+  /** The names that need the parser because of session/query/node-state.ts: anywhere, or in a FROM clause. */
+  readonly watched: ReadonlySet<number>;
+  readonly sequences: ReadonlySet<number>;
 }
 
 const NONE: ReadonlySet<number> = new Set();
+
+/** Whether the lists may lack a sequence or table that exists. */
+export const isIncomplete = (names: SafetyNames): boolean =>
+  names.changingSince !== undefined || (names.storedXids !== undefined && names.sequenceNames === undefined);
+
+/** A schema change replaces the names several times, mostly without changing the sequences. */
+let lastSequences = { names: '', hashes: NONE };
+
+function hashSequences(names: SequenceNames = ''): ReadonlySet<number> {
+  if (names === lastSequences.names) return lastSequences.hashes;
+  const entries = names.split('\0').filter((entry) => entry.indexOf('.') > 0);
+  // Either part of an entry may contain a period.
+  const bare = entries.flatMap((entry) =>
+    [entry.indexOf('.'), entry.lastIndexOf('.')].map((at) => entry.slice(at + 1)),
+  );
+  lastSequences = { names, hashes: new Set([...new Set(bare)].map(hashName)) };
+  return lastSequences.hashes;
+}
 
 /** Hashes the names for the lexer. `followLocks` is true if advisory locks are cluster-wide. */
 export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
+  const { defaultTables, functions, views } = names.storedXids ?? NO_STORED_XIDS;
+  const positions = ['pg_sequences', 'is_called', ...(isIncomplete(names) ? ['last_value'] : [])];
   return {
+    watched: new Set([...positions, ...SNAPSHOT_FUNCTIONS, ...defaultTables, ...functions, ...views].map(hashName)),
+    sequences: hashSequences(names.sequenceNames),
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
     // Treat any statement that mentions pg_temp as a possible write. `names` does not list temporary functions, but
     // PostgreSQL requires every call of such a function to name its schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
     needsParser: new Set(
-      [...advisory, ...SIGNAL_FUNCTIONS, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName),
+      [...advisory, ...CLUSTER_FUNCTIONS, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName),
     ),
     locking: followLocks && hidden !== undefined ? new Set([...hidden.relations].map(hashName)) : NONE,
   };

@@ -13,7 +13,7 @@ import type { ClaimNotice, ClaimStep, LeaseRequest, TicketState } from '../ports
 import type { Migration, MigrationStep, SchemaWaits } from '../ports/migrations.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
-import type { AnnouncedDdl, JobWait, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
+import type { AnnouncedDdl, JobWait, SequenceGrant, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { SchemaCursor } from '../sql/scopes/schema.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
@@ -53,11 +53,6 @@ export interface MirroredState {
   /** The databases with pending migrations. Undefined while some proxy is too old to coordinate migrations. */
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
-  /**
-   * The value of `SequenceMover.edition`. `ServedState` does not check this field when it decides whether the workers'
-   * cached state is stale. The code that changes the value invalidates those caches directly.
-   */
-  readonly frontsEdition: number;
 }
 
 export interface Settings {
@@ -218,7 +213,10 @@ export interface SchemaCalls {
   claimSequence: Sequences['allocateUsed'];
   extendSequence: Sequences['extend'];
   suspectSequences: Sequences['extendAfterDuplicate'];
-  fetchFronts: SequenceMover['fetch'];
+  beginSequenceTurn(number: number, ...request: Parameters<SequenceMover['beginTurn']>): Promise<SequenceGrant>;
+  endSequenceTurn(number: number): void;
+  reportSkipped: SequenceMover['reportSkipped'];
+  reportUnordered: SequenceMover['reportUnordered'];
   sharedObjects(database: string): Promise<SharedObjects>;
   /** Returns the number of the new mailbox. */
   openMailbox(database: string): number;

@@ -126,7 +126,8 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     ]) {
       await client.query(change);
       const now = await known.refresh(await known.findChanged());
-      expect(now, change).toEqual(await loadSafety(client));
+      // Opening a database does not read its sequences.
+      expect({ ...now, sequenceNames: undefined }, change).toEqual(await loadSafety(client));
       expect(now, change).not.toEqual(before);
       before = now;
     }

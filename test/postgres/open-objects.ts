@@ -18,6 +18,7 @@ export const READABLE: Readonly<Record<string, string>> = {
     'transactions',
   ),
   ...group('Each node reads its part as the current user.', 'activity', 'blockers'),
+  pg_sequences: 'It tests the same privileges as the system view.',
 };
 
 /** Functions that run with the caller's privileges, so the caller could run their statements itself. */
@@ -66,6 +67,9 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'from_nodes(text,integer,integer)',
     'node_of_backend(integer)',
     'pg_cancel_backend(integer)',
+    'dumped_position(oid,bigint,boolean)',
+    'pg_get_sequence_data(regclass)',
+    'pg_sequence_last_value(regclass)',
     'pg_terminate_backend(integer,bigint)',
     'signal_quietly(integer,bigint)',
     'terminate_backend(integer,integer,bigint)',
@@ -163,7 +167,8 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
-  'dumped_position(oid,bigint,boolean)': 'It changes nothing, and reports only on a sequence that the caller may read.',
+  'cluster_position(oid,bigint,boolean)':
+    'It changes nothing, and reports only on a sequence that the caller may read.',
   'ask_proxy(integer,text,text)': 'It returns the content of a mailbox only if that has the random token of this call.',
   'apply_on_commit(boolean)': "It drops or empties only the session's temporary tables, and fires no trigger.",
   'defines_only_temporary()': "It reports only on the caller's transaction, and changes settings that any role may.",

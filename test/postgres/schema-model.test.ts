@@ -98,7 +98,10 @@ describe.each(BOTH_VERSIONS)('the schema model, on $name', ({ postgresBin: bin }
           await resultsOf(await loadModel(control)),
         );
       }
-      expect(unordered(await loadSafety(control))).toEqual(unordered(await model.refresh([])));
+      // Opening a database does not read its sequences.
+      expect(unordered(await loadSafety(control))).toEqual(
+        unordered({ ...(await model.refresh([])), sequenceNames: undefined }),
+      );
       expect(done.length).toBeGreaterThan(STEPS / 4);
     }
   });

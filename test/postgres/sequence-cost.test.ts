@@ -2,8 +2,7 @@ import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { WRITER_SETTINGS } from '../../src/sequences/allocation-writer.ts';
-import { FRONTS } from '../../src/sequences/handovers.ts';
-import { LAGGING } from '../../src/sequences/sequence-order.ts';
+import { LAGGING } from '../../src/sequences/lagging-blocks.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 const SEQUENCES = 1700;
@@ -73,7 +72,8 @@ describe.each(BOTH_VERSIONS)('among many sequences on $name', ({ postgresBin: bi
   });
 
   it.each([
-    ['find the front', FRONTS, ['theirs', true], '"node":2'],
+    ['find the front', 'SELECT * FROM multimaster.order_state($1)', ['theirs_id_seq'], '"front":2'],
+    ['report a position', 'SELECT multimaster.known_positions($1)', [['public.s6']], 'called'],
     ['hand a block over', 'SELECT multimaster.hand_over($1, 2)', ['s3'], 'recipient'],
     ['find a lagging sequence', LAGGING, [['theirs_id_seq', 's4']], 'theirs_id_seq'],
     ['check a duplicate key', `SELECT multimaster.extend_owned('public', $1, '{1,2}', '{}')`, ['theirs'], 'null'],
@@ -88,10 +88,10 @@ describe.each(BOTH_VERSIONS)('among many sequences on $name', ({ postgresBin: bi
       );
   });
 
-  it('a deferrable trigger on a temporary table prevents handovers', async () => {
-    await client.query(`SELECT multimaster.execute_quietly('CREATE TEMP TABLE own ();
-      CREATE CONSTRAINT TRIGGER late AFTER INSERT ON own DEFERRABLE FOR EACH ROW
-      EXECUTE FUNCTION suppress_redundant_updates_trigger()')`);
-    expect((await writer.query(FRONTS, ['theirs', true])).rows).toEqual([]);
+  it('a node refuses to exchange a reserve from which a deferred trigger may have taken a value', async () => {
+    const receive = `SELECT multimaster.receive_values($1, 1, '[[1, "{[500,900)}", true]]', true)`;
+    await client.query(`SELECT nextval('s7')`);
+    await expect(writer.query(receive, ['s7'])).rejects.toMatchObject({ code: '40001' });
+    await writer.query(receive, ['s8']);
   });
 });

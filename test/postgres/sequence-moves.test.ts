@@ -28,7 +28,7 @@ describe.each(BOTH_VERSIONS)('the blocks of a sequence on $name', ({ postgresBin
     for (const client of [other, ...nodes]) await client.connect();
     await nodes[0].query(`DROP SEQUENCE IF EXISTS s; CREATE SEQUENCE s;
       CREATE OR REPLACE FUNCTION take(n int) RETURNS bigint LANGUAGE sql
-      AS $$SELECT max(nextval('s')) FROM generate_series(1, n)$$`);
+      AS $$SELECT max(nextval(chr(115))) FROM generate_series(1, n)$$`);
   });
   afterEach(async () => {
     for (const client of [other, ...nodes]) await client.end();
@@ -134,15 +134,14 @@ describe.each(BOTH_VERSIONS)('the blocks of a sequence on $name', ({ postgresBin
     expect(await dumped(1)).toEqual([String(Math.sign(step)), 'false']);
     const [, , furthest] = await inTurn(HIDDEN);
     expect(await dumped(3)).toEqual([String(furthest), 'true']);
-    const steps = (Number((await dumped(1))?.[0]) - furthest) / step;
-    expect([Number.isInteger(steps), steps >= 0, steps < FIRST_BLOCK]).toEqual([true, true, true]);
+    expect(await dumped(1)).toEqual([String(furthest), 'true']);
   });
 
   it('are not revealed to a role that may not read the sequence', async () => {
     await value(2, HIDDEN);
     const position = `SELECT last_value FROM multimaster.dumped_position('s'::regclass, 1, false)`;
-    expect(await value(1, position)).toBe(2 * FIRST_BLOCK);
-    await nodes[0].query('REVOKE SELECT ON s FROM CURRENT_USER');
+    expect(await value(1, position)).toBe(FIRST_BLOCK + 1);
+    await nodes[0].query('REVOKE ALL ON s FROM CURRENT_USER');
     expect(await value(1, position)).toBe(1);
   });
 });

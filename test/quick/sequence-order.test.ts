@@ -3,6 +3,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { SharedCluster } from '../support/shared-cluster.ts';
 import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { queryOnce } from '../support/query-once.ts';
 
 const NODES = [1, 2, 3];
 const INSERT = 'INSERT INTO t (v) VALUES (0) RETURNING id';
@@ -56,7 +57,9 @@ describe('the order of sequence values', () => {
   /** Takes enough values for a node to leave its block when another one overtakes it. */
   const THIRD_OF_BLOCK = `SELECT max(nextval('t_id_seq')) FROM generate_series(1, 11000)`;
 
-  const position = (node: number): Promise<number> => take(nodes[node - 1], 'SELECT last_value FROM t_id_seq');
+  const position = async (node: number, sequence = 't_id_seq'): Promise<number> =>
+    (await queryOnce<{ n: number }>(cluster.node(node).postgresUri, `SELECT last_value::int AS n FROM ${sequence}`))[0]
+      .n;
 
   const WITH_VALUE = 'INSERT INTO t (v) VALUES ($1) RETURNING id';
   const SNAPSHOT = 'BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t';
@@ -68,6 +71,12 @@ describe('the order of sequence values', () => {
     ['blocks in the extended protocol', (client) => inBlock(client, 'BEGIN', WITH_VALUE, [0])],
     ['blocks in one Query', (client) => take(client, `BEGIN; ${INSERT}; COMMIT`)],
     ['blocks with an earlier snapshot', (client) => inBlock(client, SNAPSHOT)],
+    [
+      'EXECUTE',
+      async (client) => client.query(`DEALLOCATE ALL; PREPARE p AS ${INSERT}`).then(() => take(client, 'EXECUTE p')),
+    ],
+    ['a name in a parameter', (client) => take(client, 'SELECT nextval($1)', ['t_id_seq'])],
+    ['dynamic SQL', (client) => take(client, `DO $$BEGIN EXECUTE '${INSERT}'; END$$; SELECT lastval()`)],
     ['nextval()', (client) => take(client, `SELECT nextval('public."t_id_seq"')`)],
   ])('counts without a gap on all nodes, with %s', async (_way, one) => {
     expect(await inTurn(one), TIMING).toEqual([1, 2, 3, 4]);
@@ -116,9 +125,43 @@ describe('the order of sequence values', () => {
       CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO t (v) VALUES (0); RETURN NULL; END$$;
       CREATE TRIGGER log AFTER INSERT ON u EXECUTE FUNCTION log()`);
     await take(nodes[0]);
-    await nodes[2].query('INSERT INTO u VALUES (0)');
+    await nodes[2].query('SET multimaster.write_lease = off; INSERT INTO u VALUES (0); RESET multimaster.write_lease');
+    const metrics = await (await fetch(cluster.node(3).metrics)).text();
+    expect(metrics).toMatch(/sequence_unordered_total\{reason="unforeseen"\} [1-9]/);
     const highest = await take(nodes[0], 'SELECT max(id) FROM t');
     expect(await inTurn(), TIMING).toEqual([1, 2, 3, 4].map((step) => highest + step));
+  });
+
+  it.each(['READ COMMITTED', 'REPEATABLE READ'])(
+    'counts on while %s transactions stay open everywhere',
+    async (level) => {
+      for (const client of nodes) await client.query(`BEGIN ISOLATION LEVEL ${level}`);
+      expect([...(await inTurn()), ...(await inTurn())], TIMING).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
+      for (const client of nodes) await client.query('COMMIT');
+      expect(await inTurn(), TIMING).toEqual([9, 10, 11, 12]);
+    },
+  );
+
+  it('gives a deferred trigger the value that is next at COMMIT', async () => {
+    await nodes[0].query(`CREATE TABLE u (v int);
+      CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql
+        AS $$BEGIN INSERT INTO t (v) VALUES (1); RETURN NULL; END$$;
+      CREATE CONSTRAINT TRIGGER log AFTER INSERT ON u INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION log()`);
+    await nodes[1].query('BEGIN; INSERT INTO u VALUES (0)');
+    expect(await take(nodes[2]), TIMING).toBe(1);
+    await nodes[1].query('COMMIT');
+    expect(await take(nodes[0], 'SELECT id FROM t WHERE v = 1'), TIMING).toBe(2);
+  });
+
+  it('follows the search path among many schemas', async () => {
+    await nodes[0].query(
+      [1, 2, 3, 4].map((n) => `CREATE SCHEMA tenant${n} CREATE TABLE own (id serial, v int)`).join(';'),
+    );
+    for (const client of nodes) await client.query('SET search_path = tenant3');
+    const sql = 'INSERT INTO own (v) VALUES (0) RETURNING id';
+    expect(await inTurn((client) => take(client, sql)), TIMING).toEqual([1, 2, 3, 4]);
+    expect(await inTurn((client) => take(client, sql.replace('0', '$1'), [0])), TIMING).toEqual([5, 6, 7, 8]);
+    expect(await inTurn((client) => inBlock(client, 'BEGIN', sql)), TIMING).toEqual([9, 10, 11, 12]);
   });
 
   it('neither waits for an open transaction that has taken values, nor fails it', async () => {
@@ -126,6 +169,8 @@ describe('the order of sequence values', () => {
     await open.query('BEGIN ISOLATION LEVEL REPEATABLE READ');
     const first = await take(open);
     await take(nodes[0], THIRD_OF_BLOCK);
+    await nodes[1].query('SET multimaster.write_lease = off');
+    await open.query('SET LOCAL multimaster.write_lease = off');
     const other = await take(nodes[1]);
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
     const second = await take(open);
@@ -142,14 +187,14 @@ describe('the order of sequence values', () => {
     // Once node 1 has moved t_id_seq ahead, the same background pass would also have moved sequence s.
     const other = await take(nodes[1]);
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
-    expect(await take(nodes[0], 'SELECT last_value FROM s')).toBe(1);
+    expect(await position(1, 's')).toBe(1);
   });
 
   it('moves an idle node ahead when it is far behind', async () => {
     await nodes[0].query('CREATE SEQUENCE s INCREMENT 50');
     await nodes[2].query('SET multimaster.write_lease = off');
     const highest = await take(nodes[2], `SELECT max(nextval('s')) FROM generate_series(1, 200000)`);
-    await expect.poll(() => take(nodes[0], 'SELECT last_value FROM s'), PATIENT).toBeGreaterThan(highest);
+    await expect.poll(() => position(1, 's'), PATIENT).toBeGreaterThan(highest);
   });
 
   it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {

@@ -42,6 +42,22 @@ export function diagnoseUnscannedWal(status: ClusterStatus): Finding[] {
   ];
 }
 
+export function diagnoseStoredXids(status: ClusterStatus): Finding[] {
+  const objects = status.observed?.storedXids ?? [];
+  if (objects.length === 0) return [];
+  const more = objects.length > 5 ? ` and ${objects.length - 5} more` : '';
+  return [
+    finding(
+      'stored-transaction-ids',
+      [],
+      'An application stores snapshots, or compares stored transaction IDs with one',
+      'Each node counts its own transaction IDs, so the application can skip rows without an error. ' +
+        `This concerns ${objects.slice(0, 5).join(', ')}${more}. See docs/how-to/outbox.md.`,
+      [runHere(status, 'check', 'to list all such objects')],
+    ),
+  ];
+}
+
 export function diagnoseDifferences(status: ClusterStatus): Finding[] {
   const differences = status.comparison?.differences ?? [];
   if (differences.length === 0) return [];

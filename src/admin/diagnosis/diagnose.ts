@@ -7,6 +7,7 @@ import {
   diagnoseDrift,
   diagnoseInDoubt,
   diagnoseSecretChange,
+  diagnoseStoredXids,
   diagnoseUnscannedWal,
   diagnoseVersions,
 } from './data.ts';
@@ -67,6 +68,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...diagnoseSecretChange(facts),
     ...diagnoseMembers(facts, peers),
     ...diagnoseUnscannedWal(facts),
+    ...diagnoseStoredXids(facts),
   ];
 }
 

@@ -49,6 +49,7 @@ export const SEVERITIES = {
   'servers-differ': 'warning',
   'old-proxy': 'warning',
   'possibly-bypassed': 'notice',
+  'stored-transaction-ids': 'notice',
   'secret-change': 'notice',
   starting: 'notice',
   'awaiting-voters': 'notice',

@@ -63,6 +63,8 @@ export interface Observations {
   readonly proxyConnections?: Usage | undefined;
   /** Why the proxy does not use its decision log or its PostgreSQL server. */
   readonly failure?: Failure | undefined;
+  /** The objects that store snapshots, or compare stored transaction IDs with one. */
+  readonly storedXids?: readonly string[] | undefined;
   /** The databases that refuse writes because their replication slots are not ready. */
   readonly unreadyDatabases?: readonly { readonly database: string; readonly reason: string }[] | undefined;
   /** The error with which catch-up repeatedly fails to replay a log entry. */

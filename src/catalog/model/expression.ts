@@ -13,6 +13,8 @@ export interface Expression {
   readonly writes: boolean;
   /** Whether the expression chooses among values, as CASE, COALESCE and GREATEST do. */
   readonly isConditional: boolean;
+  /** If nextval() is called: the constants that may name its sequence. */
+  readonly sequences?: readonly (number | string)[];
 }
 
 export const NEXTVAL = 1574;
@@ -27,6 +29,16 @@ function numbersIn(tree: string, field: RegExp): readonly number[] {
   return numbers.size === 0 ? NONE : [...numbers];
 }
 
+/** Matches a constant of type regclass or text, whose bytes are listed in the server's byte order. */
+const NAME_CONSTANT = /\{CONST :consttype (2205|25) [^{}]*:constvalue \d{1,3} \[ ([-\d ]+) \]/g;
+
+const sequencesIn = (tree: string): (number | string)[] =>
+  Array.from(tree.matchAll(NAME_CONSTANT), ([, type, listed]) => {
+    const bytes = Buffer.from(listed.split(' ').map(Number));
+    if (type === '25') return bytes.toString('utf8', 4);
+    return bytes.readUInt32LE() || bytes.readUInt32BE(bytes.length - 4);
+  });
+
 /** Searches the text of stored trees. Deparsing them instead would lock their tables. */
 export function readExpression(tree: string | null): Expression | undefined {
   if (tree === null || tree === '') return undefined;
@@ -39,6 +51,7 @@ export function readExpression(tree: string | null): Expression | undefined {
     locksRows: tree.includes(':rowMarks ('),
     writes: /:resultRelation [1-9]/.test(tree),
     isConditional: /\{(?:CASE|COALESCE|MINMAX)/.test(tree),
+    ...(tree.includes(`:funcid ${NEXTVAL} `) && { sequences: sequencesIn(tree) }),
   };
 }
 

@@ -12,6 +12,7 @@ import type { SchemaDefinition, TypeDefinition } from './objects.ts';
 import { FIRST_USER_OID, OidQuery } from './query.ts';
 import { RELATIONS, type RelationDefinition } from './relations.ts';
 import { SessionDependenceCache } from './session-dependence.ts';
+import { SequenceNameList } from './sequence-names.ts';
 
 const CONSTRAINED_DOMAINS = `ARRAY(
   SELECT contypid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contypid >= ${FIRST_USER_OID})`;
@@ -39,6 +40,7 @@ export class SchemaModel {
   readonly #client: ClientBase;
   readonly #log = new ChangeLog();
   readonly #dependence = new SessionDependenceCache();
+  readonly #sequenceNames = new SequenceNameList();
   readonly #relations: ObjectCache<RelationDefinition>;
   readonly #functions: ObjectCache<FunctionDefinition>;
   readonly #types: ObjectCache<TypeDefinition>;
@@ -67,6 +69,7 @@ export class SchemaModel {
       for (const key of now?.keys ?? []) this.#tablesOfKeys.set(key.oid, oid);
       for (const { type } of now?.columns ?? []) this.#requireType(type);
       log.relationChanged(oid, before, now);
+      this.#sequenceNames.relationChanged(oid, before, now);
       this.#dependence.relationChanged(oid, before?.rowExpressions, now?.rowExpressions);
       this.#safety = undefined;
       if ([before, now].some((relation) => relation !== undefined && affectsSafety(relation))) invalidateSafety();
@@ -109,7 +112,8 @@ export class SchemaModel {
    * incomplete until the result of `findChanged` has been passed to `refresh`.
    */
   async open(): Promise<FunctionSafety> {
-    return await this.refresh([WHOLE_LIST, ...(await listSafetyRelations(this.#client))]);
+    const safety = await this.refresh([WHOLE_LIST, ...(await listSafetyRelations(this.#client))]);
+    return { ...safety, sequenceNames: undefined };
   }
 
   /**
@@ -145,7 +149,11 @@ export class SchemaModel {
     this.#analyzed ??= await analyzeSafety(client, this.#definitions);
     this.#analyzed = await withImplicitLocks(client, this.#definitions, this.#analyzed);
     if (this.#safety?.hiddenAdvisory !== this.#analyzed.hiddenAdvisory)
-      this.#safety = { ...this.#analyzed, dependsOnSession: await this.#dependence.read(client) };
+      this.#safety = {
+        ...this.#analyzed,
+        dependsOnSession: await this.#dependence.read(client),
+        sequenceNames: this.#sequenceNames.read(this.#definitions),
+      };
     return this.#safety;
   }
 

@@ -22,8 +22,8 @@ const FILES: readonly string[] = [
   'sequences/bounds.sql',
   'sequences/moves.sql',
   'sequences/renewal.sql',
+  'sequences/suspension.sql',
   'sequences/order.sql',
-  'sequences/dump.sql',
   'security/write-guard.sql',
   // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
   // installed. Every function that they call must therefore be installed before the trigger function itself.
@@ -80,6 +80,7 @@ const FILES: readonly string[] = [
   'monitoring/cluster-views.sql',
   'transactions/gate.sql',
   'monitoring/activity.sql',
+  'sequences/last-value.sql',
   'transactions/kept-cursors.sql',
   'triggers/user-event-triggers.sql',
   'transactions/two-phase.sql',

@@ -11,6 +11,7 @@ import type { CheckResult } from './result.ts';
 import { checkSize } from './sizes.ts';
 import { checkUnlogged } from './unlogged.ts';
 import { commandText, shellWord } from '../../runtime/command-text.ts';
+import { checkStoredXids } from './stored-xids.ts';
 
 /** Checks that a replicated database exists, accepts connections, and can be used for logical replication. */
 export async function checkDatabase(client: pg.Client, config: Config, name: string): Promise<CheckResult[]> {
@@ -62,7 +63,7 @@ async function checkObjects(config: Config, name: string): Promise<CheckResult[]
     const firing = await findFiringOnReplay(client);
     const others = [...(await checkNotify(client, name)), ...(await checkExtensions(client, name))];
     others.push(...(await checkUnlogged(client, name)), ...(await checkKeys(client, name)));
-    others.push(...(await checkSize(client, name)));
+    others.push(...(await checkStoredXids(client, name)), ...(await checkSize(client, name)));
     if (firing.length === 0) return [ok(title, 'none fires on replay'), ...others];
     const found =
       `${firing.map(({ what }) => what).join(', ')}: these also fire on replay, so their effects would be ` +

@@ -44,7 +44,7 @@ export function proxyConfig(input: ProxyConfigInput): string {
     ...(node !== witness && {
       postgres: { host: postgresHost, port: ports.postgres(node), user: 'postgres', database: 'postgres' },
       databases: input.localTemplate === true ? ['postgres'] : ['postgres', 'template1'],
-      session: { max_connections: MAX_CLIENTS },
+      session: { max_connections: MAX_CLIENTS, stored_transaction_ids: 'refuse' },
       guard: 'on',
       reclone: {
         mode: 'automatic',

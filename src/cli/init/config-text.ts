@@ -25,6 +25,7 @@ export interface WrittenConfig {
   readonly peerTls: object | undefined;
   readonly admin: Pick<Config['admin'], 'access' | 'join'>;
   readonly guard: Config['guard'];
+  readonly storedXids?: Config['session']['storedTransactionIds'];
   /** The entries of `nodes`, including the entry of this node. */
   readonly nodes: readonly object[];
   /** Other settings that must be the same on all nodes. */
@@ -57,7 +58,13 @@ export function configText(config: WrittenConfig): string {
     ],
     [
       'How many clients this node accepts; PostgreSQL needs a few more. For pools, see docs/reference/connections.md.',
-      { session: { max_connections: maxConnections, ...poolSettings(config.poolTimes ?? {}) } },
+      {
+        session: {
+          max_connections: maxConnections,
+          ...poolSettings(config.poolTimes ?? {}),
+          stored_transaction_ids: config.storedXids,
+        },
+      },
     ],
     [
       'Where the other nodes connect. Keep it behind a firewall.',

@@ -274,7 +274,14 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
   digests: { id: count, buckets: z.array(z.tuple([text, text])).nullable(), error: text.optional() },
   cancel: { id: count, pid: number, key: bytes },
   'cancel-answer': { id: count, isFound: flag },
-  'want-activity': { id: count, action: z.enum(ACTIVITY_ACTIONS), database: text, role: text, pid: number },
+  'want-activity': {
+    id: count,
+    action: z.enum(ACTIVITY_ACTIONS),
+    database: text,
+    role: text,
+    pid: number,
+    sequences: z.array(text).optional(),
+  },
   activity: { id: count, rows: text.optional(), error: errorReport.optional() },
   report: {
     version: text,

@@ -235,6 +235,7 @@ export class KnownSchema {
       const isUnknown = lists.includes(undefined);
       this.#found = await model.refresh(isUnknown ? await model.findChanged() : lists.flatMap((oids) => oids ?? []));
       this.#isComplete ||= isUnknown;
+      if (!this.#isComplete) this.#found = { ...this.#found, sequenceNames: undefined };
     } catch (error) {
       this.#pending.add(UNKNOWN);
       throw error;

@@ -58,8 +58,6 @@ export interface Prepared extends Demand {
   locks: boolean;
   /** The statement's text. Kept only for schema statements, temporary objects, jobs and calls, which need it later. */
   readonly text: ClientText | undefined;
-  /** The tables that the statement inserts into, and the sequences that it names; see sql/sequence-targets.ts. */
-  readonly targets?: readonly string[];
   /** True if the statement uses a function or view whose result the proxy supplies; see features/questions.ts. */
   readonly asksProxy: boolean;
   /** True if the text mentions pg_prepared_xacts. */

@@ -84,6 +84,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   const clientName = context.transaction.clientPrepared?.name;
   const gid = context.ensureGid();
 
+  context.transaction.sequenceTurn.willPrepare();
   context.phase.beginCommit();
   if (possibleLocks !== undefined) context.locks.carry(gid, possibleLocks);
   const sql = unprepared === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* unprepared.begin(gid);

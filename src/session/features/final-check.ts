@@ -64,5 +64,5 @@ export function* allocateLateSequences(context: Context, style: Style): Coroutin
   yield* answeredOrLost(context, query);
   const late = query.rows.at(0)?.[0] ?? '';
   for (const relation of late === '' ? [] : late.split(',').map(Number))
-    yield* waitForResult(context, 'sequence allocation', ddl.sequences.allocateUsed(database, relation, false));
+    yield* waitForResult(context, 'sequence allocation', ddl.sequences.allocateUsed(database, relation, false, true));
 }

@@ -8,6 +8,7 @@ import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
 import { waitFor, type TimeSpent } from '../wait.ts';
+import { sequencesFor } from './sequence-order.ts';
 
 const ACCESS_MODE = /only|write/i;
 
@@ -87,10 +88,11 @@ export function* leaseFor(context: Context, style: Style, demand: Demand): Corou
 
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
 
-/** Waits for the scopes that deferred triggers and constraints need at COMMIT. Returns the error, if any. */
+/** Waits for the scopes and sequences that deferred triggers and constraints need. Returns the error, if any. */
 export function* leaseForDeferred(context: Context, style: Style): Coroutine<PgError | undefined> {
-  if (context.transaction.lease.claim === undefined || takeScopes(context, COMMIT)) return undefined;
-  return yield* awaitScopes(context, style, COMMIT);
+  const isGranted = context.transaction.lease.claim === undefined || takeScopes(context, COMMIT);
+  const error = isGranted ? undefined : yield* awaitScopes(context, style, COMMIT);
+  return error ?? (yield* sequencesFor(context, style, COMMIT));
 }
 
 /**

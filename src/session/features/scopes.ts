@@ -26,7 +26,7 @@ export function leaseRequest(context: Context): LeaseRequest {
 }
 
 /** Returns a demand in whose text each EXECUTE is replaced by its prepared statement, if those are known. */
-function expandExecute({ backend, link }: Context, demand: Demand): Demand {
+export function expandExecute({ backend, link }: Context, demand: Demand): Demand {
   const { source, locks } = demand;
   if (!locks || source === undefined || !link.standardStrings || !isAsciiSafe(link.encoding)) return demand;
   const text = withoutExecute(source.text, (name) => backend.statements.definitionOf(name));

@@ -1,86 +1,134 @@
 import type { SequenceMover } from '../../ports/schema.ts';
-import type { PgError } from '../../runtime/errors.ts';
+import { PgError } from '../../runtime/errors.ts';
 import { TokenBucket } from '../../runtime/token-bucket.ts';
+import type { NamedSequence } from '../../sql/scopes/sequences.ts';
+import type { Style } from '../backend/injected.ts';
+import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
+import { isReadOnly } from '../query/route.ts';
 import { waitFor } from '../wait.ts';
+import { expandExecute } from './scopes.ts';
+import { readSearchPath } from './search-path.ts';
 
-/** The rate limit for each table or sequence. Statements beyond it run without waiting for a sequence handover. */
+/** The rate limit for each sequence. Statements beyond it run without a turn, unless the order is strict. */
 const [BURST, PER_SECOND] = [50, 5];
-/**
- * How many statements may wait for the same handover. A longer queue would mean that the sequence is in heavy use, so
- * further statements run without waiting.
- */
-const MAX_WAITING = 3;
-const MAX_TARGETS = 10_000;
+/** Milliseconds between the reports of such statements. */
+const REPORT_INTERVAL = 250;
+const MAX_SEQUENCES = 10_000;
 
-interface Target {
-  readonly name: string;
-  readonly uses: TokenBucket;
-  /** `SequenceMover.edition` at the last handover request. No new request is needed until that counter changes. */
-  edition: number | undefined;
-  waiting: number;
+interface Usage {
+  readonly rate: TokenBucket;
+  isStrict: boolean | undefined;
+  unreported: number;
+  reportedAt: number;
 }
 
-/** The state of each table or sequence, by name and database. All sessions of the process share it. */
-const TARGETS = new WeakMap<SequenceMover, Map<string, Target>>();
+/** The use of each sequence, by OID and database. All sessions of the process share it. */
+const USAGES = new WeakMap<SequenceMover, Map<string, Usage>>();
 
-function targetOf(sequenceMover: SequenceMover, database: string, name: string): Target {
-  const known = TARGETS.get(sequenceMover) ?? new Map<string, Target>();
-  const key = `${name}\0${database}`;
-  let target = known.get(key);
-  if (target !== undefined) return target;
-  if (known.size >= MAX_TARGETS) known.clear();
-  target = { name, uses: new TokenBucket(BURST, PER_SECOND), edition: undefined, waiting: 0 };
-  TARGETS.set(sequenceMover, known.set(key, target));
-  return target;
+function usageOf(mover: SequenceMover, database: string, { oid }: NamedSequence): Usage {
+  const known = USAGES.get(mover) ?? new Map<string, Usage>();
+  const key = `${oid} ${database}`;
+  let usage = known.get(key);
+  if (usage !== undefined) return usage;
+  if (known.size >= MAX_SEQUENCES) known.clear();
+  usage = { rate: new TokenBucket(BURST, PER_SECOND), isStrict: undefined, unreported: 0, reportedAt: -Infinity };
+  USAGES.set(mover, known.set(key, usage));
+  return usage;
 }
 
-/**
- * Starts the handover of a statement's sequences to this node if necessary (sequences/handovers.ts). Returns true if
- * the statement has to wait. The statement is dispatched again after the handover, and that call returns false.
- */
-export function lacksSequences(context: Context, names: readonly string[]): boolean {
-  const { transaction, database, link } = context;
-  const { sequenceMover } = context.ddl;
-  if (names.length === 0 || sequenceMover === undefined || !context.usesLease || link.status === 'E') return false;
-  const { state } = transaction.sequenceFetch;
-  if (state === 'done') transaction.sequenceFetch.forget();
-  if (state !== 'none') return state === 'in progress';
-  const [{ edition }, now] = [sequenceMover, performance.now()];
-  const due = names
-    .map((name) => targetOf(sequenceMover, database, name))
-    .filter((target) => target.uses.take(now) && target.edition !== edition && target.waiting < MAX_WAITING);
-  if (due.length === 0) return false;
-  const onFetched = transaction.sequenceFetch.begin();
-  const wanted = due.map(({ name }) => name);
-  for (const target of due) target.waiting += 1;
-  void sequenceMover.fetch(database, wanted).then(() => {
-    for (const target of due) {
-      target.edition = edition;
-      target.waiting -= 1;
-    }
-    onFetched();
+function needsTurn(mover: SequenceMover, database: string, sequence: NamedSequence): boolean {
+  const [usage, now] = [usageOf(mover, database, sequence), performance.now()];
+  if (usage.rate.take(now) || usage.isStrict !== false) return true;
+  usage.unreported += 1;
+  if (now - usage.reportedAt < REPORT_INTERVAL) return false;
+  void mover.reportSkipped(database, sequence, usage.unreported).then((isStrict) => (usage.isStrict = isStrict));
+  usage.unreported = 0;
+  usage.reportedAt = now;
+  return false;
+}
+
+/** Returns the sequences that a statement may use, or undefined while the schema or search path has yet to be read. */
+function sequencesOf(context: Context, demand: Demand): readonly NamedSequence[] | undefined {
+  const { transaction, classifier, commits, database, hooks, link } = context;
+  const { type, fills } = demand.kind;
+  if (type === 'commit') return transaction.sequenceTurn.deferred;
+  const { claims } = commits.lease;
+  if (claims === undefined || (type !== 'write' && type !== 'locking' && fills !== true)) return [];
+  const { source } = expandExecute(context, demand);
+  if (source === undefined || isReadOnly(context) || commits.refusal(database) !== undefined) return [];
+  const analysis = transaction.lease.analyze(classifier, claims, database, hooks.log);
+  if (!analysis.isReady(context.wake)) return undefined;
+  const sequences = analysis.analyzer?.sequencesOf(source, link, transaction.searchPath) ?? [];
+  if (transaction.searchPath.isWanted) return undefined;
+  transaction.lease.scopesFound();
+  for (const sequence of sequences) if (sequence.isDeferred) transaction.sequenceTurn.defer(sequence);
+  return sequences;
+}
+
+/** Requests a statement's turn at its sequences (sequences/sequence-order.ts). Returns true once it has the answer. */
+function requestTurn(context: Context, mover: SequenceMover, demand: Demand): boolean {
+  const { database, transaction } = context;
+  const { sequenceTurn } = transaction;
+  if (sequenceTurn.state !== 'none') return sequenceTurn.state === 'answered';
+  if (context.isSettled) sequenceTurn.statementsEnded();
+  const due = sequencesOf(context, demand)?.filter((one) => !sequenceTurn.has(one) && needsTurn(mover, database, one));
+  if (due === undefined || due.length === 0) return due !== undefined;
+  void sequenceTurn.request(mover.beginTurn(database, due), due).then(({ strict }) => {
+    for (const sequence of due) usageOf(mover, database, sequence).isStrict = strict.includes(sequence.name);
     context.wake();
   });
-  return true;
-}
-
-/** Waits for the handover that `lacksSequences` has started. Returns the error that has ended the wait, if any. */
-export function* awaitSequences(context: Context): Coroutine<PgError | undefined> {
-  const { transaction } = context;
-  const isOver = (): boolean => transaction.sequenceFetch.state !== 'in progress';
-  const error = yield* waitFor(context, 'sequence handover', { isOver });
-  if (!transaction.mayHaveSnapshot) context.link.idleAt = performance.now();
-  return error;
+  return false;
 }
 
 /**
- * Starts a sequence handover if necessary, and waits for it. Use this if the caller runs the statement directly after
- * the wait, without calling `lacksSequences` a second time.
+ * Returns true if a statement has to wait for its sequences. The caller then runs `awaitSequences`, and dispatches the
+ * statement again.
  */
-export function* sequencesFor(context: Context, names: readonly string[]): Coroutine<PgError | undefined> {
-  if (!lacksSequences(context, names)) return undefined;
-  const error = yield* awaitSequences(context);
-  context.transaction.sequenceFetch.forget();
+export function lacksSequences(context: Context, demand: Demand): boolean {
+  const { sequenceMover } = context.ddl;
+  const { sequenceTurn } = context.transaction;
+  if (sequenceMover === undefined || !context.usesLease || context.link.status === 'E') return false;
+  if (!requestTurn(context, sequenceMover, demand) || sequenceTurn.refused !== undefined) return true;
+  sequenceTurn.willRun();
+  return false;
+}
+
+/** Waits for the turn that `lacksSequences` has requested. Returns the error that has ended the wait, if any. */
+export function* awaitSequences(
+  context: Context,
+  style: Style,
+  demand: Demand,
+  awaitReplies?: () => Coroutine<boolean>,
+): Coroutine<PgError | undefined> {
+  const { sequenceTurn, searchPath, mayHaveSnapshot } = context.transaction;
+  const isOver = (): boolean => {
+    if (sequenceTurn.state !== 'none') return sequenceTurn.state === 'answered';
+    if (!requestTurn(context, context.ddl.sequenceMover!, demand)) return searchPath.isWanted;
+    sequenceTurn.needsNone();
+    return true;
+  };
+  const wait = { isOver, timed: { style, awaitReplies, mayQuery: true } };
+  let error = yield* waitFor(context, 'sequence handover', wait);
+  if (error === undefined && searchPath.isWanted && (awaitReplies === undefined || (yield* awaitReplies())))
+    error = (yield* readSearchPath(context, style)) ?? (yield* waitFor(context, 'sequence handover', wait));
+  if (!mayHaveSnapshot) context.link.idleAt = performance.now();
+  if (sequenceTurn.refused !== undefined) error ??= notObtained(sequenceTurn.refused);
+  if (error !== undefined || sequenceTurn.state !== 'answered') sequenceTurn.end();
   return error;
 }
+
+/** Requests a statement's sequences and waits for them. The caller must then run the statement, unless that fails. */
+export function* sequencesFor(...request: Parameters<typeof awaitSequences>): Coroutine<PgError | undefined> {
+  const [context, , demand] = request;
+  if (!lacksSequences(context, demand)) return undefined;
+  const error = yield* awaitSequences(...request);
+  context.transaction.sequenceTurn.willRun();
+  return error;
+}
+
+const notObtained = (sequence: string): PgError =>
+  new PgError('55P03', `could not obtain the next value of sequence "${sequence}" in time`, {
+    detail: 'The sequence is listed in sequences.strict, and another node has not handed it over.',
+    hint: 'Retry the transaction.',
+  });

@@ -1,3 +1,6 @@
+import type { SequenceGrant, SequenceTurn } from '../../ports/schema.ts';
+import type { NamedSequence } from '../../sql/scopes/sequences.ts';
+
 interface TableName {
   readonly schema: string;
   readonly table: string;
@@ -38,24 +41,57 @@ export class SequenceFailures {
   }
 }
 
-/** The state of the sequence handover for which a transaction's next statement waits (sequence-order.ts). */
-export class SequenceFetch {
-  #current: { state: 'in progress' | 'done' } | undefined;
+/** A transaction's turns at its sequences (sequence-order.ts). */
+export class SequenceTurnState {
+  /** The sequences that deferred triggers may use. */
+  readonly deferred: NamedSequence[] = [];
+  /** The turns of the statements that may still be running. */
+  readonly #turns: { readonly turn: SequenceTurn; readonly sequences: readonly NamedSequence[] }[] = [];
+  /** The request of the next statement. */
+  #next: { grant?: SequenceGrant } | undefined;
 
-  get state(): 'none' | 'in progress' | 'done' {
-    return this.#current?.state ?? 'none';
+  get state(): 'none' | 'waiting' | 'answered' {
+    return this.#next === undefined ? 'none' : this.#next.grant === undefined ? 'waiting' : 'answered';
   }
 
-  /** Marks a handover as in progress. The returned callback marks it as done, and never affects a newer handover. */
-  begin(): () => void {
-    this.#current = { state: 'in progress' };
-    const fetch = this.#current;
-    return () => {
-      fetch.state = 'done';
-    };
+  get refused(): string | undefined {
+    return this.#next?.grant?.refused;
   }
 
-  forget(): void {
-    this.#current = undefined;
+  has({ oid }: NamedSequence): boolean {
+    return this.#turns.some(({ sequences }) => sequences.some((one) => one.oid === oid));
+  }
+
+  defer(sequence: NamedSequence): void {
+    if (!this.deferred.some(({ oid }) => oid === sequence.oid)) this.deferred.push(sequence);
+  }
+
+  async request(turn: SequenceTurn, sequences: readonly NamedSequence[]): Promise<SequenceGrant> {
+    const next: { grant?: SequenceGrant } = (this.#next = {});
+    this.#turns.push({ turn, sequences });
+    return (next.grant = await turn.granted);
+  }
+
+  /** Records that the next statement may run without a turn. */
+  needsNone(): void {
+    this.#next = { grant: { strict: [], refused: undefined } };
+  }
+
+  willRun(): void {
+    this.#next = undefined;
+  }
+
+  /** Only deferred triggers take values during PREPARE TRANSACTION. */
+  willPrepare(): void {
+    if (this.deferred.length === 0) this.end();
+  }
+
+  statementsEnded(): void {
+    if (this.#next === undefined) this.end();
+  }
+
+  end(): void {
+    this.#next = undefined;
+    while (this.#turns.length > 0) this.#turns.pop()?.turn.end();
   }
 }

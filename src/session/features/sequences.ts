@@ -32,6 +32,8 @@ export function* completeAllocations(
   style: Style,
   allocations: SequenceAllocations,
 ): Coroutine<CommitError> {
+  const disorder = yield* checkOrder(context, allocations);
+  if (disorder !== undefined) return yield* abortWith(context, style, errorResponse(disorder));
   const { toSend, lost, due } =
     allocations.lost === undefined ? yield* allocateSeparately(context, allocations) : allocations;
   if (lost !== undefined) {
@@ -44,6 +46,19 @@ export function* completeAllocations(
   }
   const failed = toSend === undefined ? undefined : yield* sendAllocations(context, style, toSend);
   return failed === undefined ? undefined : yield* abortWith(context, style, failureOf(context, failed));
+}
+
+/** Returns an error if the transaction has taken values out of order from a sequence whose order is strict. */
+function* checkOrder(context: Context, { unordered }: SequenceAllocations): Coroutine<PgError | undefined> {
+  const { sequenceMover } = context.ddl;
+  if (unordered.length === 0 || sequenceMover === undefined) return undefined;
+  const report = sequenceMover.reportUnordered(context.database, unordered);
+  const sequence = yield* waitForResult(context, 'sequence allocation', report);
+  if (sequence === undefined) return undefined;
+  return new PgError('55000', `a value of sequence "${sequence}" was taken out of order`, {
+    detail: 'The sequence is listed in sequences.strict, and was used on this node during the turn of another node.',
+    hint: 'Name the sequence or its table in the statement or function, and leave multimaster.write_lease on.',
+  });
 }
 
 /**

@@ -37,6 +37,7 @@ import { Session } from '../session.ts';
 import { databaseOf, fatal, planStartup } from './startup.ts';
 import type { StartupPlan, Login } from './startup.ts';
 import { refuseClient } from './refuse-client.ts';
+import type { XidPolicy } from '../../sql/stored-xids.ts';
 
 interface ListenerLimits {
   readonly maxConnections: number;
@@ -52,6 +53,7 @@ interface ListenerLimits {
   /** Milliseconds for which a write waits for the node to rejoin the cluster, before its session ends. */
   readonly readmissionTimeout?: number | undefined;
   readonly walAudit?: WalAudit | undefined;
+  readonly storedXids?: XidPolicy | undefined;
   /** The number of statement texts per database whose classification is cached. */
   readonly statementCache?: number;
 }
@@ -348,6 +350,7 @@ export class Reception {
       retryBytes: this.#limits.retryBytes,
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
+      storedXids: this.#limits.storedXids,
       walAudit: this.#limits.walAudit,
       readmissionTimeout: this.#limits.readmissionTimeout,
       onKey: ({ pid, key }) => {

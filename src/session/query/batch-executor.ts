@@ -2,7 +2,6 @@ import { RELEASED } from '../../sql/advisory.ts';
 import { commitsInternally, type JobStatement } from '../../sql/jobs.ts';
 import { rewriteOf, isSetting, locksTables, POSSIBLE_WRITE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
-import { NO_TARGETS } from '../../sql/sequence-targets.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readExecute } from '../../wire/frontend-fields.ts';
@@ -77,9 +76,10 @@ export class BatchExecutor {
     this.#sender.setFlushing(false);
     const demand = this.#context.backend.statements.demandOf(readExecute(bytes, start, end));
     yield* this.ensureBlockAndLease(prepared, demand);
-    if (this.#sender.failed) return;
-    const cancelled = yield* sequencesFor(this.#context, prepared.targets ?? NO_TARGETS);
+    if (this.#hasFailed()) return;
+    const cancelled = yield* sequencesFor(this.#context, 'extended', demand, () => this.#sender.awaitReplies());
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
+    if (this.#hasFailed()) return;
     if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
     if (this.#block.state !== 'none' && needsSettingsReport(this.#context, prepared)) {
       if (!(yield* this.#sender.awaitReplies())) return;
@@ -187,6 +187,10 @@ export class BatchExecutor {
     });
     this.#block.syncWithServer();
     return true;
+  }
+
+  #hasFailed(): boolean {
+    return this.#sender.failed;
   }
 
   /** Opens the implicit transaction and takes the write lease, if the statement needs them. */

@@ -1,7 +1,13 @@
 import type { Context, Coroutine } from '../context.ts';
 import { classifyStatements, classifyUnparsed } from './classify.ts';
-import type { Classified, ClassifyState } from './classify.ts';
+import type { Classified } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
+import { Analysis } from '../analysis.ts';
+import { recordClassification } from './effects.ts';
+import { watchedIn } from './node-state.ts';
+import { readable } from '../../sql/reading.ts';
+import type { Statement } from '../../sql/classify.ts';
+import type { ClassifyState } from './classify-state.ts';
 
 /**
  * Classifies a long or deeply nested text in the parser thread, and waits for the result. The client's later statements
@@ -16,6 +22,8 @@ export function* classifyLater(
 ): Coroutine<Classified> {
   const text = bytes.subarray(start, end);
   const { encoding, standardStrings } = context.link;
+  const here = context.classifier.classify(readable(text, context.link), context.link);
+  if (here.type === 'statements') return yield* afterCatalogs(context, state, here.statements, text);
   const parsing = watch(
     context,
     context.classifier.classifyLater(text, { encoding, standardStrings }).then(
@@ -31,7 +39,24 @@ export function* classifyLater(
     return { type: 'syntax-error', mayControl: true };
   }
   if (found.statements === undefined) return classifyUnparsed(text);
-  const query = classifyStatements(state, found.statements, text);
-  context.backend.recordCursors(query.holdsCursor);
+  return yield* afterCatalogs(context, state, found.statements, text);
+}
+
+/** Classifies parsed statements. If they may name a new sequence or table, first waits until the proxy knows it. */
+function* afterCatalogs(
+  context: Context,
+  state: ClassifyState,
+  statements: readonly Statement[],
+  text: Buffer,
+): Coroutine<Classified> {
+  const { classifier, commits, database, hooks, wake } = context;
+  const { claims } = commits.lease;
+  if (claims !== undefined && classifier.isIncomplete && watchedIn(state, statements, text).length > 0) {
+    const analysis = Analysis.of(classifier, claims, database, hooks.log);
+    const cancelled = yield* waitFor(context, 'parser thread', { isOver: () => analysis.isReady(wake) });
+    if (cancelled !== undefined) return { type: 'refused', error: cancelled };
+  }
+  const query = classifyStatements(state, statements, text);
+  recordClassification(context, query);
   return query;
 }

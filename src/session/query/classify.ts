@@ -1,6 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { RELEASED } from '../../sql/advisory.ts';
-import type { Classifier } from '../../sql/classifier.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isAsciiSafe } from '../../sql/encodings.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
@@ -19,17 +18,19 @@ import {
   unsupported,
 } from '../../sql/kinds.ts';
 import { charsetOf, readable } from '../../sql/reading.ts';
-import type { LexicalSettings } from '../../sql/reading.ts';
 import { callsReleasing } from '../../sql/releasing-routines.ts';
 import { split } from '../../sql/split.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
-import type { Statements } from '../backend/statements.ts';
 import { refused } from '../context.ts';
+import { watchedIn, withPositions, xidProblem } from './node-state.ts';
+import type { ClassifyState } from './classify-state.ts';
 
 /** A summary of a query text, from which route.ts decides how to run it. */
 export type Classification = Outline & {
   /** Set if a statement in the text declares a cursor WITH HOLD. */
   readonly holdsCursor?: HoldableCursors;
+  /** A warning for the client about stored transaction IDs. */
+  readonly warning?: PgError;
 };
 
 type Outline =
@@ -59,7 +60,7 @@ type Outline =
    */
   | { readonly type: 'syntax-error'; readonly mayControl: boolean }
   | { readonly type: 'refused'; readonly error: PgError }
-  /** The text must be parsed in another thread, so as not to delay other sessions; see classify-later.ts. */
+  /** The text must be parsed in another thread, or after the catalogs have been read; see classify-later.ts. */
   | { readonly type: 'later' };
 
 /** A final classification: any result except 'later', which defers the text to the parser thread. */
@@ -78,16 +79,6 @@ const LOCKING_MAYBE: Plain = { ...PLAIN_MAYBE, locks: true };
 const LOCKING_WRITE: Plain = { ...PLAIN_WRITE, locks: true };
 
 const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
-
-/** The state on which a classification depends. `Context` provides it; no function in this file changes it. */
-export interface ClassifyState {
-  readonly classifier: Pick<Classifier, 'examine' | 'classify'>;
-  readonly link: LexicalSettings;
-  readonly backend: { readonly statements: Pick<Statements, 'find'> };
-  readonly readsMayWrite?: boolean;
-  readonly queriesMayLock?: boolean;
-  readonly transaction?: { readonly advisory: { readonly releasing: ReadonlySet<string> | undefined } };
-}
 
 /** Classifies the text of a Query or Parse. */
 export function classify(state: ClassifyState, bytes: Buffer, start: number, end: number): Classification {
@@ -122,6 +113,8 @@ function classifyReadable(
   const classified = state.classifier.classify(text, state.link);
   if (classified.type === 'later') return classified;
   if (classified.type === 'syntax-error') return classifyUnparsed(text);
+  if (state.classifier.isIncomplete && watchedIn(state, classified.statements, text).length > 0)
+    return { type: 'later' };
   return classifyStatements(state, classified.statements, original ?? text);
 }
 
@@ -140,6 +133,19 @@ export function classifyUnparsed(text: Buffer): Classified {
 }
 
 export function classifyStatements(state: ClassifyState, statements: readonly Statement[], text: Buffer): Classified {
+  const watched = watchedIn(state, statements, text);
+  if (watched.length === 0) return classifyFinal(state, statements, text);
+  const problem = xidProblem(state, watched, text);
+  if (problem?.severity === 'ERROR') return { type: 'refused', error: problem };
+  const followsDdl =
+    state.transaction?.schema?.any === true ||
+    statements.some(({ query, kind }) => !query && (kind.type === 'ddl' || 'temporary' in kind));
+  const changed = new Map(watched.map((one) => [one, withPositions(state, one, text, followsDdl)]));
+  const rewritten = statements.map((one) => changed.get(one) ?? one);
+  return { ...classifyFinal(state, rewritten, text), ...(problem && { warning: problem }) };
+}
+
+function classifyFinal(state: ClassifyState, statements: readonly Statement[], text: Buffer): Classified {
   if (!statements.every((statement) => isExecutable(state, statement)))
     return { type: 'refused', error: NOT_BY_EXECUTE };
   if (statements.some((statement) => isMisread(state, statement, text))) return { type: 'refused', error: MISREAD };

@@ -39,8 +39,6 @@ import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
 import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
-import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
-import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { awaitReadmission, awaitsReadmission, countsAsWrite, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
 
@@ -245,14 +243,6 @@ export class Dispatcher {
   #query(): Dispatched {
     const context = this.#context;
     const { bytes, start, end, taken } = context.stream;
-    const forDump =
-      context.transaction.accessMode === 'read only'
-        ? sequenceDumpQuery(bytes.subarray(start + 5, end - 1))
-        : undefined;
-    if (forDump !== undefined) {
-      context.stream.unshift(queryMessage(forDump));
-      return 'passed';
-    }
     let query: Classification | undefined = this.#classified?.message === taken ? this.#classified.query : undefined;
     this.#classified = undefined;
     if (query === undefined) {
@@ -311,9 +301,7 @@ export class Dispatcher {
     const demand = this.#demandOf(query);
     if (this.#lacksLease(demand)) return awaitLease(context, 'simple', demand);
     if (query.type !== 'plain') return undefined;
-    const { bytes, start, end } = context.stream;
-    const targets = sequenceTargets(demand.kind, bytes, start + 5, end);
-    return lacksSequences(context, targets) ? awaitSequences(context) : undefined;
+    return lacksSequences(context, demand) ? awaitSequences(context, 'simple', demand) : undefined;
   }
 
   /** Puts the current message back into the stream, so that it is dispatched again when `wait` has finished. */
@@ -535,9 +523,9 @@ export class Dispatcher {
       case Frontend.execute: {
         const portal = readExecute(bytes, start, end);
         const prepared = statements.portal(portal);
-        const isPlain = routeExecute(context, prepared) !== 'batch' && !this.#lacksLease(statements.demandOf(portal));
-        if (!isPlain || lacksSequences(context, prepared.targets ?? NO_TARGETS))
-          return new Batch(context, context.link.open).run(true);
+        const demand = statements.demandOf(portal);
+        const isPlain = routeExecute(context, prepared) !== 'batch' && !this.#lacksLease(demand);
+        if (!isPlain || lacksSequences(context, demand)) return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         recordCalls(context, prepared.kind, prepared.source?.text ?? prepared.readText);
         if (locksTables(prepared.kind)) context.takeConflictPriority();

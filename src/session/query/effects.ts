@@ -6,6 +6,7 @@ import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { mayEndReadOnly, recordAccessMode } from '../features/lease.ts';
 import { setsLocalTimeout } from '../features/local-timeouts.ts';
+import { noticeResponse } from '../../wire/backend-messages.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 const MAX_SET_BYTES = 4096;
@@ -21,7 +22,18 @@ export function recordText(context: Context, query: Classification, bytes: Buffe
   if (context.link.status === 'T' && mayEndReadOnly(context))
     recordAccessMode(context, bytes.toString('latin1', start, Math.min(end, start + MAX_SET_BYTES)));
   context.backend.attemptTraces.recordText(bytes, start, end);
-  context.backend.recordCursors(query.holdsCursor);
+  recordClassification(context, query);
+}
+
+/** Records a text's cursors WITH HOLD, and sends its warning unless that repeats the session's last one. */
+export function recordClassification(context: Context, { holdsCursor, warning }: Classification): void {
+  context.backend.recordCursors(holdsCursor);
+  if (warning !== undefined && warning.message !== context.lastWarning?.notice.message)
+    context.lastWarning = { notice: warning, isSent: false };
+  // In a pipeline, the client may be receiving a long row. The warning then precedes a later statement.
+  if (context.lastWarning?.isSent !== false || context.link.midMessage) return;
+  context.lastWarning.isSent = true;
+  context.client.push(noticeResponse(context.lastWarning.notice));
 }
 
 /**

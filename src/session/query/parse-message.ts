@@ -11,7 +11,6 @@ import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
 import { changesReads, rewriteOf, isCommitOrPrepare, mayCommit } from '../../sql/kinds.ts';
-import { sequenceTargets } from '../../sql/sequence-targets.ts';
 import { checksOf } from '../backend/replication-role.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordText, statementWords } from './effects.ts';
@@ -80,7 +79,6 @@ function register(
         : undefined,
     readText: kind.type === 'read' ? copyIfNamed(name, bytes.subarray(textStart, textEnd)) : undefined,
     words: statementWords(context, kind, bytes, textStart, textEnd),
-    targets: sequenceTargets(kind, bytes, textStart, textEnd),
     asksProxy: asksProxy(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),

@@ -43,7 +43,6 @@ import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
 import { leaseFor, leaseForSerializable, mayEndReadOnly, recordAccessMode } from '../features/lease.ts';
 import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
-import { sequenceTargets } from '../../sql/sequence-targets.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',
@@ -194,8 +193,9 @@ export class Script {
     if (part.setsReads) reads.expectChange();
     else if (!isPlain(kind)) reads.expectTransactionControl();
     if (!(yield* this.#lease(part))) return;
-    if (!(yield* this.#block.tables({ kind, locks: part.locks, source: { text: this.#sql(part) } }))) return;
-    const cancelled = yield* sequencesFor(this.#context, sequenceTargets(kind, this.#text, part.start, part.end));
+    const demand = { kind, locks: part.locks, source: { text: this.#sql(part) } };
+    if (!(yield* this.#block.tables(demand))) return;
+    const cancelled = yield* sequencesFor(this.#context, 'simple', demand);
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     switch (kind.type) {
       case 'begin':

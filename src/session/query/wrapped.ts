@@ -1,5 +1,4 @@
 import { POSSIBLE_WRITE, READ, WRITE } from '../../sql/kinds.ts';
-import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
@@ -65,9 +64,7 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   const kind = certain ? WRITE : parts.isRead === true ? READ : POSSIBLE_WRITE;
   const source = isQuery ? { text: message.subarray(5, -1) } : undefined;
   const demand = { kind, locks: parts.locks, source };
-  const interrupted =
-    (yield* leaseFor(context, style, demand)) ??
-    (yield* sequencesFor(context, isQuery ? sequenceTargets(kind, message, 5, message.length) : NO_TARGETS));
+  const interrupted = (yield* leaseFor(context, style, demand)) ?? (yield* sequencesFor(context, style, demand));
   if (interrupted !== undefined) {
     yield* rollBack(context, style);
     context.sendError(interrupted);

@@ -8,7 +8,7 @@ import { charsetOf } from '../reading.ts';
 import type { LexicalSettings } from '../reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
 import { catchesLockTimeout, UNREPEATABLE } from '../unrepeatable.ts';
-import type { Database } from './effects.ts';
+import type { Database } from './database.ts';
 import { existingRowsOf, type ExistingRows } from './existing-rows.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
 import type { Plan, StatementScope, TableNames } from './plan.ts';
@@ -21,6 +21,7 @@ import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
 import { parametersOf, Values } from './values.ts';
 import type { WideReason } from './wide.ts';
+import { SequenceUses, type UsedSequence } from './sequences.ts';
 
 export interface StatementSource {
   readonly text: Buffer;
@@ -38,6 +39,11 @@ const MAX_SHAPES = 1000;
 const LARGE_PLAN = 16 * 1024;
 const MAX_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
+/** Up to this many sequences are handed over without asking which of them the search path selects. */
+const FEW_SEQUENCES = 3;
+const MAX_SEQUENCES = 32;
+/** The bytes that are searched for names at the start of a statement that cannot be analyzed. */
+const GUESSED_BYTES = 4096;
 
 /** Computes the scopes that statements may lock, from a copy of a database's lock schema (docs/internals/scopes.md). */
 export class ScopeAnalyzer {
@@ -94,7 +100,7 @@ export class ScopeAnalyzer {
     paths?: PathSource,
   ): readonly StatementScope[] {
     try {
-      const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
+      const shape = this.#shapeOf(text, reading);
       const general = shape && this.#planOf(shape.text, charsetOf(reading));
       if (shape === undefined || general === undefined) return [WHOLE_DATABASE];
       const path = general.dependsOnPath ? paths?.get() : undefined;
@@ -111,6 +117,36 @@ export class ScopeAnalyzer {
     }
   }
 
+  /** Returns the sequences from which a text may take values. */
+  sequencesOf(source: StatementSource, reading: LexicalSettings, paths?: PathSource): readonly UsedSequence[] {
+    const all = this.#sequencesUnder(undefined, source, reading);
+    const names = new Set(all.map(({ name }) => name.slice(name.indexOf('.'))));
+    const path = all.length > FEW_SEQUENCES && names.size < all.length ? paths?.get() : undefined;
+    const found = path === undefined ? all : this.#sequencesUnder(path, source, reading);
+    return found.length > MAX_SEQUENCES ? [] : found;
+  }
+
+  #sequencesUnder(
+    path: SearchPath | undefined,
+    { text, parameterTypes, bind }: StatementSource,
+    reading: LexicalSettings,
+  ): UsedSequence[] {
+    try {
+      const shape = this.#shapeOf(text, reading);
+      const plan = shape && this.#planOf(shape.text, charsetOf(reading), path);
+      if (shape !== undefined && plan !== undefined && plan.reason !== 'too_complex') {
+        if (plan.sequences.isEmpty) return [];
+        const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
+        return plan.sequences.with(new Values(shape, parameters, reading, this.#database.kinds), path);
+      }
+    } catch (error) {
+      if (!(error instanceof GrammarFailure || error instanceof RangeError)) throw error;
+    }
+    const guessed = new SequenceUses(this.#database);
+    guessed.guess(text.toString('utf8', 0, GUESSED_BYTES), { path });
+    return guessed.with(undefined, path);
+  }
+
   /** Returns false only if a text certainly reads no materialized view. */
   mayReadMaterialized(text: Buffer, reading: LexicalSettings): boolean {
     const plan = this.#generalPlan(text, reading);
@@ -120,7 +156,7 @@ export class ScopeAnalyzer {
   /** Returns the plan that holds for every search path, or undefined if the text cannot be analyzed. */
   #generalPlan(text: Buffer, reading: LexicalSettings): Plan | undefined {
     try {
-      const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
+      const shape = this.#shapeOf(text, reading);
       return shape && this.#planOf(shape.text, charsetOf(reading));
     } catch (error) {
       if (error instanceof GrammarFailure || error instanceof RangeError) return undefined;
@@ -130,7 +166,7 @@ export class ScopeAnalyzer {
 
   /** Returns why `scopesOf` has just given a text the whole database. */
   reasonOf(text: Buffer, reading: LexicalSettings): WideReason {
-    const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
+    const shape = this.#shapeOf(text, reading);
     if (shape === undefined) return 'too_complex';
     const key = charsetOf(reading) + shape.text;
     const plan = this.#plans.get(key) ?? this.#largePlans.get(key);
@@ -168,6 +204,10 @@ export class ScopeAnalyzer {
 
   lookupOf(scope: Scope): Lookup | undefined {
     return lookupOf(this.#database.tables, scope);
+  }
+
+  #shapeOf(text: Buffer, reading: LexicalSettings): Shape | undefined {
+    return text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
   }
 
   /**

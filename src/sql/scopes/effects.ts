@@ -3,45 +3,19 @@ import type { Scope, ScopeMode } from '../core/scopes.ts';
 import { Budget } from './budget.ts';
 import { ANY_ROWS } from './conditions.ts';
 import type { Selection } from './conditions.ts';
+import type { Database, Manner } from './database.ts';
 import { Plan } from './plan.ts';
 import type { Template } from './plan.ts';
-import type { Body, Routines } from './routines.ts';
+import type { Body } from './routines.ts';
 import { TriggerType } from './schema.ts';
-import type { ForeignKey, Key, Trigger, Uses, ValueKind } from './schema.ts';
-import { pathInside, type NameResolver, type SearchPath } from './search-path.ts';
-import type { Table, Tables } from './tables.ts';
+import type { ForeignKey, Key, Trigger, Uses } from './schema.ts';
+import { pathInside } from './search-path.ts';
+import type { Table } from './tables.ts';
 import { cast, DEFAULT, hasAlternatives, NULL, oneOf, PERHAPS_DEFAULT, roundedTo, UNKNOWN } from './terms.ts';
 import type { Row, Term, Variable } from './terms.ts';
 import { fieldsOfRow } from './variables.ts';
 import type { WideReason } from './wide.ts';
-
-/** The tables, routines and types of a database, indexed for computing scopes. */
-export interface Database {
-  readonly tables: Tables;
-  readonly routines: Routines;
-  readonly resolver: NameResolver;
-  readonly kinds: ReadonlyMap<number, ValueKind>;
-  readonly kindOf: (typeName: string) => ValueKind | undefined;
-  readonly typeUses: Uses | undefined;
-  readonly eventUses?: Uses | undefined;
-}
-
-/** The circumstances of an operation on a table. They are passed on to its consequences, such as cascaded deletes. */
-export interface Manner {
-  /** The operation may not happen, as in a branch of a trigger. Its scopes are then never marked `isExact`. */
-  readonly isUncertain?: boolean;
-  /** The table's name is unqualified, and several schemas have a table of that name. */
-  readonly isAmbiguous?: boolean;
-  readonly isDeferred?: boolean;
-  readonly path?: SearchPath;
-  /**
-   * An ambiguous table name is analyzed once for each table that it may mean, and this is the current candidate's OID.
-   * Undefined if the name is not ambiguous, or if it appears in a routine's body instead of the client's statement.
-   */
-  readonly target?: number;
-  /** The statement's NOWAIT or SKIP LOCKED option. It applies only to row locks on `table`. */
-  readonly waiting?: { readonly table: string; readonly policy: Scope['policy'] };
-}
+import { SequenceUses } from './sequences.ts';
 
 /** Walks a routine's body, and calls `Effects.insert`, `update` and so on for its statements. */
 type RunBody = (body: Body, manner: Manner, variables: readonly Variable[]) => void;
@@ -78,7 +52,7 @@ const across = (table: Table, row: Row, from: readonly string[], to: readonly st
  */
 export class Effects {
   readonly budget = new Budget();
-  readonly plan = new Plan(this.budget);
+  readonly plan: Plan;
   hasPassedValues = false;
   readonly #database: Database;
   readonly #run: RunBody;
@@ -87,6 +61,7 @@ export class Effects {
 
   /** Without `passesValues`, the arguments of routines and the rows of triggers are unknown values. */
   constructor(database: Database, run: RunBody, passesValues: boolean) {
+    this.plan = new Plan(this.budget, new SequenceUses(database));
     this.#passesValues = passesValues;
     this.#database = database;
     this.#run = run;
@@ -94,12 +69,18 @@ export class Effects {
 
   lockWholeDatabase({ isDeferred = false }: Manner, reason?: WideReason): void {
     this.plan.reason ??= reason;
+    if (reason === 'dynamic_sql') this.plan.sequences.unknowns += 1;
     this.plan.isUnbounded = true;
     this.plan.mayChangePath = true;
     this.plan.isDeferred ||= isDeferred;
   }
 
   call(oid: number, manner: Manner, variablesOf?: (body: Body) => Variable[]): void {
+    const { body = '' } = this.#database.routines.get(oid) ?? {};
+    this.plan.sequences.inBody(body, manner, () => this.#call(oid, manner, variablesOf));
+  }
+
+  #call(oid: number, manner: Manner, variablesOf?: (body: Body) => Variable[]): void {
     const { routines } = this.#database;
     // A volatile C function can have effects outside the database, such as an HTTP request.
     if (routines.unrepeatable.has(oid) || routines.get(oid)?.language === 'c') this.plan.isRepeatable = false;
@@ -123,6 +104,7 @@ export class Effects {
     this.plan.mayChangePath ||= uses.setsConfig;
     if (uses.isUnrepeatable) this.plan.isRepeatable = false;
     if (uses.isMaterialized) this.plan.readsMaterialized = true;
+    this.plan.sequences.add(uses.sequences, manner);
     for (const oid of uses.functions) this.call(oid, manner);
     for (const oid of uses.relations) {
       const table = this.#database.tables.get(oid);
@@ -243,7 +225,8 @@ export class Effects {
     this.budget.spend(table.columns.size + table.triggers.length);
     this.evaluate(table.relation.readUses, manner);
     this.evaluate(this.#database.typeUses, manner);
-    for (const { kind, writeUses } of table.lineage) {
+    for (const { kind, writeUses, ruleUses } of table.lineage) {
+      if (ruleUses !== undefined) this.plan.sequences.guessUses(ruleUses, manner);
       if (kind === 'opaque') this.lockWholeDatabase(manner);
       this.evaluate(writeUses, manner);
     }

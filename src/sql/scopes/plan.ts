@@ -6,6 +6,7 @@ import type { Term } from './terms.ts';
 import { MAX_VALUES } from './values.ts';
 import type { Values } from './values.ts';
 import type { WideReason } from './wide.ts';
+import type { SequenceUses } from './sequences.ts';
 
 export interface StatementScope extends Scope {
   /**
@@ -70,12 +71,14 @@ export class Plan {
   readonly unknownTables = new Map<string, boolean>();
   /** The temporary tables that the statement itself creates, as in a function. */
   readonly createdTables = new Set<string>();
+  readonly sequences: SequenceUses;
   readonly #entries = new Map<string, { template: Template; rows: Map<string, readonly Term[]> }>();
   readonly #budget: Budget;
   /** The approximate memory use of the plan, in characters. */
   size = 0;
 
-  constructor(budget: Budget) {
+  constructor(budget: Budget, sequences: SequenceUses) {
+    this.sequences = sequences;
     this.#budget = budget;
   }
 

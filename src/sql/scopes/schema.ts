@@ -38,6 +38,8 @@ export interface Uses {
   readonly isUnrepeatable?: boolean;
   /** Set in the `readUses` of a materialized view, whose query a read does not run. */
   readonly isMaterialized?: boolean;
+  /** The OIDs or names of the sequences that nextval() may be called with. */
+  readonly sequences?: readonly (number | string)[];
 }
 
 export interface Column {
@@ -97,6 +99,7 @@ export interface Relation {
   readonly name: string;
   /** A write to an `opaque` relation, such as a foreign table or a table with rules, may do anything. */
   readonly kind: 'table' | 'partitioned' | 'view' | 'opaque';
+  readonly isSequence?: boolean;
   readonly parents: readonly number[];
   readonly columns: readonly Column[];
   readonly partitionedBy: readonly string[];
@@ -115,6 +118,8 @@ export interface Relation {
   readonly refreshUses?: Uses;
   /** The objects used by check constraints, index expressions, partition keys and trigger conditions. */
   readonly writeUses?: Uses;
+  /** The objects used by rules. They yield no scopes, because the relation is opaque. */
+  readonly ruleUses?: Uses;
 }
 
 export interface RoutineParameter {

@@ -39,7 +39,7 @@ import { changesOf, conflictOf, isLimited, newRowOf, newRowsOf, targetsIn } from
 import { aliasOf, ANY_ROWS, equatedIn, narrowed, selectionOf } from './conditions.ts';
 import { ANY_NAME } from './dynamic-sql.ts';
 import { Effects, uncertain } from './effects.ts';
-import type { Database, Manner } from './effects.ts';
+import type { Database, Manner } from './database.ts';
 import type { Plan } from './plan.ts';
 import { parseBody } from './routines.ts';
 import { changesPath, setsPath, type SearchPath } from './search-path.ts';
@@ -113,6 +113,9 @@ export function planOf(statements: readonly RawStatement[], database: Database, 
 
 const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
   schemaname === undefined ? queries.get(relname) : undefined;
+
+/** Only a client's SELECT is redirected to the cluster's last_value (sql/last-value.ts). Others need a handover. */
+const readsLocalPosition = ({ source, statement }: Context): boolean => !source.isShape || 'relation' in statement;
 
 /** Whether EXPLAIN executes anything. EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */
 const explainRuns = (explain: ExplainStmt): boolean =>
@@ -261,6 +264,8 @@ class Walker {
     const { manner, source } = context;
     const { routines, resolver, kinds } = this.#database;
     const [name, schema = ''] = stringsOf(call.funcname).reverse();
+    if (name === 'nextval' || (name === 'pg_sequence_last_value' && readsLocalPosition(context)))
+      this.effects.plan.sequences.addArgument(call, source, manner);
     const named = routines.named(name, schema);
     if (named === undefined) return this.effects.lockWholeDatabase(manner);
     this.effects.plan.mayChangePath ||= setsPath(call, source.isShape);
@@ -302,11 +307,7 @@ class Walker {
         return this.#copy(node, context);
       case 'DoStmt': {
         const { language, body = '' } = bodyIn(node);
-        // This language marks a dynamic query (dynamic-sql.ts). It needs `use`, so that it waits for migrations.
-        if (language === 'sql') this.effects.plan.writes = true;
-        const statements = parseBody(language, body, this.effects.budget)?.statements;
-        if (statements === undefined) return this.effects.lockWholeDatabase(context.manner, 'dynamic_sql');
-        return this.run(statements, uncertain(context.manner), false);
+        return this.effects.plan.sequences.inBody(body, context.manner, () => this.#do(language, body, context.manner));
       }
       case 'CallStmt':
       case 'ExplainStmt':
@@ -318,6 +319,14 @@ class Walker {
           this.effects.lockWholeDatabase(context.manner, name === 'ExecuteStmt' ? 'dynamic_sql' : 'schema_change');
       }
     }
+  }
+
+  #do(language: string, body: string, manner: Manner): void {
+    // This language marks a dynamic query (dynamic-sql.ts). It needs `use`, so that it waits for migrations.
+    if (language === 'sql') this.effects.plan.writes = true;
+    const statements = parseBody(language, body, this.effects.budget)?.statements;
+    if (statements === undefined) this.effects.lockWholeDatabase(manner, 'dynamic_sql');
+    else this.run(statements, uncertain(manner), false);
   }
 
   /**
@@ -347,7 +356,11 @@ class Walker {
     const isTransition = !context.source.isShape && tables.isTransitionTable(name);
     const isSystem = schema === '' ? name.startsWith('pg_') || isTransition : SYSTEM_SCHEMAS.includes(schema);
     if (isSystem && tables.named(schema, name).length === 0) return;
-    for (const [{ relation }, manner] of this.#tables(range, context)) this.effects.evaluate(relation.readUses, manner);
+    for (const [{ relation }, manner] of this.#tables(range, context)) {
+      this.effects.evaluate(relation.readUses, manner);
+      if (relation.isSequence === true && readsLocalPosition(context))
+        this.effects.plan.sequences.add([relation.oid], manner);
+    }
   }
 
   #lock(select: SelectStmt, clause: LockingClause, context: Context): void {

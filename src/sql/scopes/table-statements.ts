@@ -3,7 +3,8 @@ import type { RefreshMatViewStmt } from '@pgsql/types';
 import { FILL, VIEW_REPLACE } from '../core/scopes.ts';
 import type { StatementNode } from '../tree.ts';
 import { ANY_NAME } from './dynamic-sql.ts';
-import type { Database, Effects, Manner } from './effects.ts';
+import type { Database, Manner } from './database.ts';
+import type { Effects } from './effects.ts';
 
 /** RowExclusiveLock in lockdefs.h: the strongest table lock that ordinary queries take. */
 const ROW_EXCLUSIVE = 3;

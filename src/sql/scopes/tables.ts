@@ -36,6 +36,12 @@ function reachable(start: Relation, next: (relation: Relation) => readonly Relat
   return [...found];
 }
 
+/** The identity column of a partition has no sequence of its own. */
+function withIdentityOf(root: Relation, column: Column): Column {
+  if (column.defaultUses?.sequences?.length !== 0) return column;
+  return { ...column, defaultUses: root.columns.find(({ name }) => name === column.name)?.defaultUses };
+}
+
 /** Finds the tables of a database by name or OID. */
 export class Tables {
   readonly #byOid = new Map<number, Relation>();
@@ -116,7 +122,7 @@ export class Tables {
     const lineage = [...reachable(relation, up), ...reachable(relation, down).slice(1)];
     const spansTree = (owner: Relation): boolean =>
       owner === root && (root === relation || root.kind === 'partitioned');
-    const columns = new Map(relation.columns.map((column) => [column.name, column]));
+    const columns = new Map(relation.columns.map((column) => [column.name, withIdentityOf(root, column)]));
     const inKeys = new Set(lineage.flatMap(({ keys }) => keys.flatMap((key) => key.columns)));
     const caseless = [...columns.keys()]
       .map((name) => [caselessName(name), name] as const)

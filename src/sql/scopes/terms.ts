@@ -20,6 +20,8 @@ export type Supplied = {
   /** True for an unquoted number, which can be read only as an integer or numeric. */
   readonly isNumber?: boolean;
   readonly isArray?: boolean;
+  /** True if a long value must not be replaced by its hash. */
+  readonly isVerbatim?: boolean;
 } & (
   | { readonly type: 'constant'; readonly text: string }
   /**

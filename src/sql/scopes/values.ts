@@ -125,6 +125,11 @@ export class Values {
     }
   }
 
+  /** The known values of a term, in full length. */
+  texts(term: Term): string[] {
+    return this.of('kind' in term ? { ...term, isVerbatim: true } : term).filter((value) => typeof value === 'string');
+  }
+
   #numbered(number: number, term: Supplied): Value[] {
     if (number === 0) return [undefined];
     return term.type === 'literal' ? this.#fromText(this.#literal(number), term) : this.#parameter(number, term);
@@ -202,7 +207,7 @@ export class Values {
     });
   }
 
-  #canonical(input: string | Buffer, { kind, conversions = [] }: Supplied): Value {
+  #canonical(input: string | Buffer, { kind, conversions = [], isVerbatim = false }: Supplied): Value {
     if (kind === undefined) return undefined;
     this.#budget.spendOn(input);
     let value = typeof input === 'string' ? fromText(input, kind) : fromBinary(input, kind);
@@ -210,7 +215,8 @@ export class Values {
     if (value === undefined) return undefined;
     if (this.#reading.encoding !== 'UTF8' && !isAscii(value)) return undefined;
     // The hash is longer than LONGEST_VALUE, so it cannot equal an unhashed value.
-    if (value.length > LONGEST_VALUE) return `#${createHash('sha256').update(value, 'latin1').digest('hex')}`;
+    if (value.length > LONGEST_VALUE && !isVerbatim)
+      return `#${createHash('sha256').update(value, 'latin1').digest('hex')}`;
     // Copy the value. It may be a slice of the statement's text, which it would keep in memory.
     return kind === 'integer' ? value : Buffer.from(value, 'latin1').toString();
   }

@@ -9,6 +9,7 @@ export function remoteSchema(
   mirror: Mirror,
   carry: Sequences['allocationMessage'],
 ): Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>> {
+  let turns = 0;
   return {
     jobs: remoteJobs(core),
     sharedObjects: (database) => core.request('sharedObjects', database),
@@ -21,10 +22,13 @@ export function remoteSchema(
       };
     },
     sequenceMover: {
-      get edition() {
-        return mirror.state.frontsEdition;
+      beginTurn: (...request) => {
+        const number = ++turns;
+        const granted = core.request('beginSequenceTurn', number, ...request);
+        return { granted, end: () => core.notify('endSequenceTurn', number) };
       },
-      fetch: (database, targets) => core.request('fetchFronts', database, targets),
+      reportSkipped: (...report) => core.request('reportSkipped', ...report),
+      reportUnordered: (...report) => core.request('reportUnordered', ...report),
     },
     sequences: {
       allocationMessage: carry,
@@ -32,7 +36,7 @@ export function remoteSchema(
       get nodes() {
         return mirror.settings.nodes;
       },
-      allocateUsed: (database, relation, wasSet) => core.request('claimSequence', database, relation, wasSet),
+      allocateUsed: (...request) => core.request('claimSequence', ...request),
       extend: (database, relation) => core.request('extendSequence', database, relation),
       extendAfterDuplicate: (database, schema, table) => core.request('suspectSequences', database, schema, table),
     },

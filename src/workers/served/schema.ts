@@ -1,4 +1,4 @@
-import type { JobWait, Mailbox } from '../../ports/schema.ts';
+import type { JobWait, Mailbox, SequenceTurn } from '../../ports/schema.ts';
 import type { SchemaCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
@@ -6,6 +6,7 @@ import type { CorePorts } from './ports.ts';
 export class ServedSchema {
   readonly calls: SchemaCalls;
   readonly #mailboxes = new Map<number, Mailbox>();
+  readonly #turns = new Map<number, SequenceTurn>();
   readonly #jobs = new Map<number, JobWait>();
 
   constructor(worker: ToWorker, { sequenceMover, jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
@@ -16,10 +17,20 @@ export class ServedSchema {
       if (job.result !== undefined) this.#jobs.delete(number);
     };
     this.calls = {
-      claimSequence: (database, relation, wasSet) => sequences.allocateUsed(database, relation, wasSet),
+      claimSequence: (...request) => sequences.allocateUsed(...request),
       extendSequence: (database, relation) => sequences.extend(database, relation),
       suspectSequences: (database, schema, table) => sequences.extendAfterDuplicate(database, schema, table),
-      fetchFronts: (database, targets) => sequenceMover.fetch(database, targets),
+      beginSequenceTurn: (number, ...request) => {
+        const turn = sequenceMover.beginTurn(...request);
+        this.#turns.set(number, turn);
+        return turn.granted;
+      },
+      endSequenceTurn: (number) => {
+        this.#turns.get(number)?.end();
+        this.#turns.delete(number);
+      },
+      reportSkipped: (...report) => sequenceMover.reportSkipped(...report),
+      reportUnordered: (...report) => sequenceMover.reportUnordered(...report),
       sharedObjects,
       openMailbox: (database) => {
         const opened = mailbox(database);
@@ -47,6 +58,8 @@ export class ServedSchema {
   onWorkerExit(): void {
     for (const mailbox of this.#mailboxes.values()) mailbox.close();
     this.#mailboxes.clear();
+    for (const turn of this.#turns.values()) turn.end();
+    this.#turns.clear();
     this.#jobs.clear();
   }
 }

@@ -52,7 +52,6 @@ export class ServedState {
       checksRemovals: commits.lease.claims?.checksRemovals === true,
       migrating: commits.lease.migrations?.databases,
       inBlocks: ddl.sequences.inBlocks(),
-      frontsEdition: ddl.sequenceMover.edition,
     };
     this.#state = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();

@@ -58,6 +58,7 @@ describe('metrics', () => {
         'pgmm_referee_up',
         'pgmm_replay_rows_total',
         'pgmm_retention_wal_bytes',
+        'pgmm_sequence_unordered_total',
       ],
       ...[
         'pgmm_slot_retained_wal_bytes',

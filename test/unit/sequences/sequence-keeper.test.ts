@@ -21,6 +21,7 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     log,
     databases: () => [],
     nodes: () => [],
+    reportUnordered: () => Promise.resolve(undefined),
     supportsBlocks: () => true,
     safety: () => undefined,
     carry: unused,

@@ -129,9 +129,15 @@ const CASES: Record<WaitReason, Case> = {
     },
   },
   'sequence handover': {
-    endsBy: ['cancel'],
-    queries: [INSERT],
-    arrange: ({ options }) => Object.assign(options.ddl, { sequenceMover: { edition: 1, fetch: never } }),
+    endsBy: ['cancel', 'timeout'],
+    queries: ['BEGIN', INSERT],
+    arrange: ({ options }) => {
+      const analyzer = { privileges: { limit: () => [] }, scopesOf: () => [], sequencesOf: () => [{ oid: 1 }] };
+      vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(true);
+      vi.spyOn(Analysis.prototype, 'analyzer', 'get').mockReturnValue(analyzer as never);
+      Object.assign(options.commits.lease, { claims: { schema: never } });
+      Object.assign(options.ddl, { sequenceMover: { beginTurn: () => ({ granted: never(), end: nothing }) } });
+    },
   },
   'advisory lock': {
     endsBy: ['cancel', 'timeout'],

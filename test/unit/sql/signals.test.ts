@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { withClusterSignals } from '../../../src/sql/signals.ts';
+import { withClusterFunctions } from '../../../src/sql/cluster-functions.ts';
 
 it.each([
   [`SELECT 'é',PG_CANCEL_BACKEND (1)`, `SELECT 'é', multimaster.PG_CANCEL_BACKEND (1)`],
@@ -8,5 +8,5 @@ it.each([
   [`SELECT 'pg_cancel_backend(1)' pg_cancel_backend -- pg_cancel_backend(1)`, undefined],
   ['SELECT FROM t AS pg_cancel_backend (a)', undefined],
 ])('%s is sent as %s', (sql, expected) => {
-  expect(withClusterSignals(sql)?.sql).toBe(expected);
+  expect(withClusterFunctions(sql)?.sql).toBe(expected);
 });

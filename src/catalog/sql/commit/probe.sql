@@ -148,7 +148,7 @@ pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 
 PERFORM FROM multimaster.sequence_run k
 WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
   AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
-  AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
+  AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high AND {{is_latest_run(k)}};
 
 -- @define is_own_write_lock
 -- Whether `l` is a RowExclusiveLock of this session. nextval() holds that lock until the transaction ends.

@@ -546,6 +546,7 @@ BEGIN
     ELSIF dropped.object_type = 'sequence' THEN
       DELETE FROM multimaster.sequence k WHERE k.sequence = dropped.objid;
       DELETE FROM multimaster.sequence_run k WHERE k.sequence = dropped.objid;
+      DELETE FROM multimaster.sequence_suspension k WHERE k.sequence = dropped.objid;
       DELETE FROM multimaster.sequence_block k WHERE k.sequence = dropped.objid;
     ELSE
       -- Dropping a type or a function can cascade to a table's primary key. pg_event_trigger_ddl_commands() does not

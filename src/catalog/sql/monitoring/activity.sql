@@ -148,7 +148,7 @@ BEGIN
 END
 $function$;
 
--- The session calls these two functions in place of the built-in ones (sql/signals.ts).
+-- The session calls these two functions in place of the built-in ones (sql/cluster-functions.ts).
 CREATE OR REPLACE FUNCTION multimaster.pg_cancel_backend(pid integer) RETURNS boolean
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

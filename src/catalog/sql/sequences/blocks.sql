@@ -125,6 +125,8 @@ BEGIN
     CASE WHEN now.sign > 0 THEN since ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -since END)
   ON CONFLICT (sequence) DO UPDATE SET (filenode, ascending, first, quiet_low, quiet_high)
     = (excluded.filenode, excluded.ascending, excluded.first, excluded.quiet_low, excluded.quiet_high);
+  UPDATE multimaster.sequence_suspension s SET resume_at = NULL
+  WHERE s.sequence = relation AND s.resume_at IS NOT NULL AND s.first <> note_run.first;
 END
 $function$;
 
@@ -255,7 +257,8 @@ $function$;
 -- Checks the values that the transaction has taken from one sequence, and allocates them if necessary. "moved" is true
 -- if the transaction has called setval(). Returns null if there is nothing to do, and otherwise one of these:
 --
--- - An allocation message, which must be sent to the other nodes.
+-- - An allocation message, which must be sent to the other nodes. It has the key "unordered" if the values were taken
+--   without a handover.
 -- - "lost": another node uses these values.
 -- - "due": the next block should be allocated.
 -- - "apart": the proxy must repeat this call in a separate transaction.
@@ -269,10 +272,11 @@ DECLARE
   was_set boolean := moved;
   is_taken boolean;
   settled jsonb;
+  unordered jsonb := '{}';
 BEGIN
   PERFORM FROM multimaster.sequence_run k
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved
-    AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
+    AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high AND {{is_latest_run(k)}};
   IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
     WHERE c.oid = relation LIMIT 1)
   THEN
@@ -284,6 +288,13 @@ BEGIN
   END IF;
   -- This call locks the sequence, so that no other transaction can move it with ALTER SEQUENCE from here on.
   PERFORM pg_sequence_last_value(relation);
+  -- If the current run has no values yet, the transaction's values came from a run that a handover has checked. The
+  -- commit then need not wait for that handover's locks.
+  PERFORM FROM multimaster.sequence_run k JOIN multimaster.sequence_suspension s USING (sequence, filenode),
+    multimaster.sequence_range(relation) r
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved AND {{is_latest_run(k)}}
+    AND pg_sequence_last_value(relation)::numeric * r.sign + r.step = k.first;
+  IF FOUND THEN RETURN NULL; END IF;
   -- At these isolation levels, the snapshot may not show the node's current block. So the proxy must allocate the
   -- values in a separate transaction. That allocation remains even if this transaction rolls back. This is correct
   -- after setval() too, because a rollback does not undo setval() either.
@@ -318,6 +329,9 @@ BEGIN
     END IF;
     settled := multimaster.share_anew(relation, run.first, nodes);
     IF settled IS NOT NULL THEN RETURN settled; END IF;
+    IF now.next < run.first AND NOT moved THEN
+      run.first := coalesce(multimaster.interrupted_resume(relation), run.first);
+    END IF;
     -- The sequence has gone backwards, because of setval() or because it has begun a new cycle.
     IF now.next < run.first THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
     gone := numrange(run.first, now.next);
@@ -326,6 +340,10 @@ BEGIN
     IF moved AND is_taken THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
     IF moved THEN moved := multimaster.retire_blocks(relation, now.next); END IF;
     IF isempty(gone) AND NOT moved THEN RAISE SQLSTATE 'MM000'; END IF;
+    IF NOT was_set AND multimaster.front_of(relation) <> multimaster.own_node() AND {{is_ordered(relation)}} THEN
+      unordered := jsonb_build_object('unordered',
+        jsonb_build_object('oid', relation::oid::bigint, 'name', multimaster.plain_name(relation)));
+    END IF;
     IF own.held @> gone AND NOT moved THEN
       IF own.used THEN
         IF pg_sequence_last_value(relation) NOT BETWEEN run.quiet_low AND run.quiet_high THEN
@@ -335,7 +353,7 @@ BEGIN
       END IF;
       UPDATE multimaster.sequence_block b SET used = true WHERE b.sequence = relation AND b.node = own.node;
       PERFORM multimaster.note_run(relation, run.first);
-      RETURN multimaster.told_values(relation, ARRAY[own.node], false);
+      RETURN multimaster.told_values(relation, ARRAY[own.node], false) || unordered;
     END IF;
     IF is_taken THEN
       settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
@@ -345,7 +363,7 @@ BEGIN
     settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next),
       NOT isempty(gone), nodes, false);
     PERFORM multimaster.note_run(relation, run.first);
-    RETURN settled;
+    RETURN settled || unordered;
   EXCEPTION WHEN SQLSTATE 'MM000' THEN
     RETURN settled;
   END;

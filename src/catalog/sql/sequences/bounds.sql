@@ -159,7 +159,9 @@ DECLARE
   run multimaster.sequence_run;
 BEGIN
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
-  IF now.next > run.first AND (before - held) && numrange(run.first, now.next) THEN
+  IF now.next > run.first AND (before - held) && numrange(run.first, now.next) OR EXISTS (
+    SELECT FROM {{suspension}} AND before @> s.resume_at AND (before - held) && numrange(NULL, s.resume_at)
+  ) THEN
     RAISE EXCEPTION 'too few values of sequence % are left for all nodes', relation
       USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';

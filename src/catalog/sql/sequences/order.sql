@@ -7,73 +7,65 @@
 -- node uses a higher block, the node eventually moves to a new block above it. Moving wastes the rest of the old block,
 -- so the node first takes enough values from it (docs/internals/sequences.md).
 --
--- The proxy calls these functions in transactions of its own (sequences/sequence-order.ts).
+-- The proxy calls these functions in transactions of its own (sequences/handovers.ts).
 
 -- @install
 
--- Returns the node that could hand over its block to node "asker". That is the node with the highest used block. If no
--- block has been used yet, it is the node with the lowest block. Returns null if that node is the asker itself, or if
--- the asker has no block to give in exchange.
-CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
+DROP FUNCTION IF EXISTS multimaster.front_for(regclass, integer);
+DROP FUNCTION IF EXISTS multimaster.find_fronts(text);
+DROP FUNCTION IF EXISTS multimaster.forbids_handovers(boolean);
+
+-- Returns the node with the highest used block. If no block has been used yet, it is the node with the lowest block.
+CREATE OR REPLACE FUNCTION multimaster.front_of(relation regclass) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN (
-    SELECT f.node FROM multimaster.sequence_block a, (
-      SELECT b.node, b.held FROM multimaster.sequence_block b
-      WHERE b.sequence = relation AND b.node <> 0 AND NOT isempty(b.held)
-      ORDER BY b.used DESC, CASE WHEN b.used THEN -upper(b.held) ELSE lower(b.held) END LIMIT 1
-    ) f
-    WHERE a.sequence = relation AND a.node = asker AND f.node <> asker AND NOT isempty(a.held)
-      AND {{is_ordered(relation)}});
+    SELECT b.node FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> 0 AND NOT isempty(b.held)
+    ORDER BY b.used DESC, CASE WHEN b.used THEN -upper(b.held) ELSE lower(b.held) END LIMIT 1);
 END
 $function$;
 
--- Finds the sequences for which this node could request a handover, and returns each with the node to ask. "target" is
--- the name of a sequence, or of a table that uses sequences, as written in a client's statement.
-CREATE OR REPLACE FUNCTION multimaster.find_fronts(target text) RETURNS TABLE (sequence text, node integer)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
-DECLARE
-  parts name[] := parse_ident(target);
-  relations oid[] := ARRAY(
-    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE c.relname = parts[cardinality(parts)] AND c.relpersistence <> 't'
-      AND n.nspname = coalesce(parts[cardinality(parts) - 1], n.nspname) LIMIT 4);
-  relation regclass;
-BEGIN
-  -- The client's search_path is not known here, so an unqualified name matches in every schema. With many matches, as
-  -- with one schema for each tenant, no handover is attempted.
-  IF cardinality(relations) > 3 THEN RETURN; END IF;
-  relations := relations || ARRAY(SELECT a.relid::oid FROM unnest(relations) r, pg_partition_ancestors(r) a);
-  FOR relation IN
-    SELECT unnest(relations)
-    UNION SELECT d.objid FROM pg_depend d
-    WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = ANY (relations) AND d.deptype = 'i'
-      AND d.classid = 'pg_class'::regclass
-    UNION SELECT d.refobjid FROM pg_attrdef a, LATERAL (
-      SELECT * FROM pg_depend d WHERE d.classid = a.tableoid AND d.objid = a.oid OFFSET 0) d
-    WHERE a.adrelid = ANY (relations) AND d.refclassid = 'pg_class'::regclass
-  LOOP
-    node := multimaster.front_for(relation, multimaster.own_node());
-    CONTINUE WHEN node IS NULL;
-    sequence := relation::text;
-    RETURN NEXT;
-  END LOOP;
-END
+-- Returns the name of a sequence as the setting sequences.strict has it.
+CREATE OR REPLACE FUNCTION multimaster.plain_name(relation regclass) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT array_to_string(object_names, '.') FROM pg_identify_object_as_address('pg_class'::regclass, relation, 0)
 $function$;
 
--- Whether a deferrable trigger rules out handovers. Sequence values that such a trigger takes are allocated to this
--- node only after the commit. By then, a handover could have given their block to another node.
+-- Describes this node's part in a sequence, if that is kept in order. "is_locked" refers to other transactions.
+-- "block" is one of these:
 --
--- "only_temporary" means that no permanent table has such a trigger, so pg_trigger need not be read in full.
-CREATE OR REPLACE FUNCTION multimaster.forbids_handovers(only_temporary boolean) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+-- - unused or used: the run lies in this node's block.
+-- - unallocated: values were taken that no commit has allocated yet.
+-- - altered: an open transaction has altered or restarted the sequence.
+-- - none: the node has no block to continue in.
+CREATE OR REPLACE FUNCTION multimaster.order_state(sequence_oid regclass)
+RETURNS TABLE (sequence text, front integer, block text, is_suspended boolean, is_locked boolean)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  last numeric;
 BEGIN
-  IF NOT only_temporary THEN RETURN {{defers_triggers}}; END IF;
-  RETURN EXISTS (
-    SELECT FROM pg_namespace n,
-      LATERAL (SELECT * FROM pg_depend WHERE refclassid = n.tableoid AND refobjid = n.oid OFFSET 0) d,
-      LATERAL (SELECT * FROM pg_trigger WHERE tgrelid = d.objid OFFSET 0) t
-    WHERE n.nspname ~ '^pg_temp_' AND d.classid = 'pg_class'::regclass AND t.tgdeferrable AND NOT t.tgisinternal);
+  IF NOT {{is_ordered(sequence_oid)}} OR multimaster.front_of(sequence_oid) IS NULL THEN RETURN; END IF;
+  -- The caller's statement may be in the transaction that has altered the sequence, so this must not wait for it.
+  IF EXISTS (SELECT FROM {{other_transaction_locks}} AND l.pid IS NOT NULL AND l.granted
+    AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
+    AND (SELECT a.application_name NOT LIKE 'pgmm%' FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL))
+  THEN
+    RETURN QUERY SELECT sequence_oid::text, multimaster.front_of(sequence_oid), 'altered', false, true;
+    RETURN;
+  END IF;
+  last := pg_sequence_last_value(sequence_oid);
+  is_suspended := multimaster.resume_position(sequence_oid) IS NOT NULL;
+  front := multimaster.front_of(sequence_oid);
+  RETURN QUERY
+  SELECT sequence_oid::text, front, CASE
+      WHEN b.used AND (is_suspended OR b.held @> k.first) THEN 'used'
+      WHEN CASE WHEN k.ascending THEN last ELSE -last END >= k.first THEN 'unallocated'
+      WHEN is_suspended OR b.held @> k.first THEN 'unused'
+      ELSE 'none' END,
+    is_suspended, EXISTS (SELECT FROM {{other_transaction_locks}})
+  FROM multimaster.sequence_run k
+    LEFT JOIN multimaster.sequence_block b ON b.sequence = k.sequence AND b.node = multimaster.own_node()
+  WHERE k.sequence = sequence_oid AND k.filenode = pg_relation_filenode(sequence_oid);
 END
 $function$;
 
@@ -91,26 +83,35 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END
 $function$;
 
+-- Makes this server's sequence continue at "place". The caller must have either suspended or locked it.
+CREATE OR REPLACE FUNCTION multimaster.continue_at(relation regclass, place numeric, is_suspended boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF is_suspended THEN UPDATE multimaster.sequence_suspension s SET resume_at = place WHERE s.sequence = relation;
+  ELSE PERFORM multimaster.put_sequence_to(relation, place, true);
+  END IF;
+END
+$function$;
+
 -- Turns the rest of this node's used block into an unused block, which it can exchange in a handover. Returns the
 -- allocation messages, or null if the sequence is in use or no handover is possible.
 CREATE OR REPLACE FUNCTION multimaster.make_reserve(relation regclass) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
 DECLARE
-  own integer := multimaster.own_node();
-  file oid := pg_relation_filenode(relation);
-  block nummultirange;
-  rest nummultirange;
+  sequence_oid ALIAS FOR relation;
+  {{handover_variables}}
 BEGIN
-  IF NOT multimaster.lock_idle_sequence(relation) THEN RETURN NULL; END IF;
-  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node IN (0, own) FOR UPDATE;
-  rest := multimaster.rest_of_block(relation, file);
-  IF rest IS NULL OR multimaster.front_for(relation, own) IS NULL THEN RETURN NULL; END IF;
-  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own;
+  IF NOT is_suspended THEN
+    IF NOT multimaster.lock_idle_sequence(sequence_oid) THEN RETURN NULL; END IF;
+  END IF;
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own) FOR UPDATE;
+  {{read_rest}}
+  IF rest IS NULL OR multimaster.front_of(sequence_oid) = own THEN RETURN NULL; END IF;
   UPDATE multimaster.sequence_block b
   SET used = b.node = 0, held = CASE b.node WHEN 0 THEN b.held + (block - rest) ELSE rest END
-  WHERE b.sequence = relation AND b.node IN (0, own);
-  PERFORM multimaster.put_sequence_to(relation, lower(rest), true);
-  RETURN jsonb_build_array(multimaster.told_values(relation, ARRAY[0, own], false))::text;
+  WHERE b.sequence = sequence_oid AND b.node IN (0, own);
+  PERFORM multimaster.continue_at(sequence_oid, lower(rest), is_suspended);
+  RETURN jsonb_build_array(multimaster.told_values(sequence_oid, ARRAY[0, own], false))::text;
 END
 $function$;
 
@@ -119,51 +120,84 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.hand_over(sequence_oid regclass, recipient integer) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
 DECLARE
-  own integer := multimaster.own_node();
-  file oid := pg_relation_filenode(sequence_oid);
-  block nummultirange;
+  {{handover_variables}}
   reserve nummultirange;
-  rest nummultirange;
+  place numeric;
 BEGIN
-  IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
-  -- Decline the handover if several transactions, or a long-running one, use the sequence. The handover would have to
-  -- wait for its lock on the sequence, and every nextval() would queue behind it.
-  IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
-      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
-        < now() - current_setting('lock_timeout')::interval)
-    FROM {{other_transaction_locks}})
-  THEN RETURN NULL; END IF;
-  IF NOT multimaster.try_lock_sequence(sequence_oid) THEN RETURN NULL; END IF;
+  IF multimaster.front_of(sequence_oid) IS DISTINCT FROM own THEN RETURN NULL; END IF;
+  IF NOT is_suspended THEN
+    -- Do not wait for the lock if several transactions, or a long-running one, use the sequence. Every nextval() would
+    -- queue behind the request.
+    IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
+        (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
+          < now() - current_setting('lock_timeout')::interval)
+      FROM {{other_transaction_locks}})
+    THEN RETURN NULL; END IF;
+    IF NOT multimaster.try_lock_sequence(sequence_oid) THEN RETURN NULL; END IF;
+  END IF;
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient)
   FOR UPDATE;
-  IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
-  rest := multimaster.rest_of_block(sequence_oid, file);
-  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = own;
+  IF multimaster.front_of(sequence_oid) IS DISTINCT FROM own THEN RETURN NULL; END IF;
+  {{read_rest}}
   SELECT b.held INTO reserve FROM multimaster.sequence_block b
-  WHERE b.sequence = sequence_oid AND b.node = recipient AND NOT b.used;
+  WHERE b.sequence = sequence_oid AND b.node = recipient AND NOT b.used AND NOT isempty(b.held);
   IF rest IS NULL OR reserve IS NULL THEN RETURN NULL; END IF;
   UPDATE multimaster.sequence_block b SET used = b.node <> own,
     held = CASE b.node WHEN 0 THEN b.held + (block - rest) WHEN own THEN reserve ELSE rest END
   WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient);
-  PERFORM multimaster.put_sequence_to(sequence_oid, multimaster.own_place(sequence_oid), true);
+  place := multimaster.own_place(sequence_oid);
+  IF is_suspended AND NOT {{can_resume_at(place)}} THEN RETURN NULL; END IF;
+  PERFORM multimaster.continue_at(sequence_oid, place, is_suspended);
   RETURN jsonb_build_array(multimaster.told_values(sequence_oid, ARRAY[0, own, recipient], false)
     || jsonb_build_object('recipient', recipient))::text;
 END
 $function$;
 
+DROP FUNCTION IF EXISTS multimaster.receive_values(regclass, integer, jsonb);
 -- Moves the recipient's sequence into the block that it gets in a handover. Replay calls this before divide_values()
--- stores the blocks. If a client's transaction is using the sequence, the handover fails instead of waiting, because a
--- blocked replay would get that transaction aborted.
-CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, recipient integer, blocks jsonb)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+-- stores the blocks. If a client's transaction is in the way, the handover fails instead of waiting, because a blocked
+-- replay would get that transaction aborted. "may_refuse" is false if the log has already decided.
+CREATE OR REPLACE FUNCTION multimaster.receive_values(
+  sequence_oid regclass, recipient integer, blocks jsonb, may_refuse boolean
+) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  place numeric := (
+    SELECT lower((b ->> 1)::nummultirange) FROM jsonb_array_elements(blocks) b WHERE (b ->> 0)::integer = recipient);
+  is_suspended boolean;
+  is_possible boolean;
 BEGIN
   IF recipient <> multimaster.own_node() THEN RETURN; END IF;
-  IF NOT multimaster.lock_idle_sequence(sequence_oid) THEN
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = recipient
+  FOR UPDATE SKIP LOCKED;
+  is_suspended := FOUND AND multimaster.resume_position(sequence_oid) IS NOT NULL AND {{can_resume_at(place)}};
+  is_possible := is_suspended OR multimaster.lock_idle_sequence(sequence_oid);
+  -- The values of a deferred trigger are allocated only after its commit, so the reserve may be unused only by name.
+  IF is_possible AND may_refuse AND NOT is_suspended THEN
+    SELECT k.first = (multimaster.sequence_now(sequence_oid)).next INTO is_possible
+    FROM multimaster.sequence_run k WHERE k.sequence = sequence_oid;
+  END IF;
+  IF NOT is_possible THEN
     RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
       USING ERRCODE = 'serialization_failure';
   END IF;
-  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange), true)
-  FROM jsonb_array_elements(blocks) b WHERE (b ->> 0)::integer = recipient;
+  PERFORM multimaster.continue_at(sequence_oid, place, is_suspended);
+END
+$function$;
+
+-- Makes this node the front without a handover, by beginning a block above all used ones. Returns the allocation
+-- messages, or null if the sequence would have to move but is in use.
+CREATE OR REPLACE FUNCTION multimaster.overtake(relation regclass) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+BEGIN
+  PERFORM pg_sequence_last_value(relation);
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation FOR UPDATE;
+  IF NOT {{is_above_used}} THEN PERFORM multimaster.move_ahead(ARRAY[relation::oid]); END IF;
+  IF NOT {{is_above_used}} THEN RETURN NULL; END IF;
+  UPDATE multimaster.sequence_block b SET used = true WHERE b.sequence = relation AND b.node = own;
+  PERFORM multimaster.note_run(relation, k.first) FROM multimaster.sequence_run k WHERE k.sequence = relation;
+  RETURN jsonb_build_array(multimaster.told_values(relation, ARRAY[0, own], false))::text;
 END
 $function$;
 
@@ -195,6 +229,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
       WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
         <= {{values_per_taken}} * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
     END AND k.filenode = pg_relation_filenode(k.sequence) AND {{is_ordered(k.sequence)}}
+    AND NOT EXISTS (
+      SELECT FROM multimaster.sequence_suspension u WHERE u.sequence = k.sequence AND u.resume_at IS NOT NULL)
 $function$;
 
 -- For each sequence, gives this node a new block above all other blocks. Returns the allocation messages.
@@ -264,6 +300,32 @@ BEGIN
   IF multimaster.skip_to(relation, block, place) THEN PERFORM multimaster.note_run(relation, place); END IF;
 END
 $function$;
+
+-- @define handover_variables
+own integer := multimaster.own_node();
+file oid := pg_relation_filenode(sequence_oid);
+is_suspended boolean := multimaster.resume_position(sequence_oid) IS NOT NULL;
+block nummultirange;
+rest nummultirange;
+
+-- @define read_rest
+-- Reads this node's block and the values that remain in it, after the node's row has been locked.
+SELECT b.held, CASE WHEN NOT is_suspended THEN multimaster.rest_of_block(sequence_oid, file)
+  WHEN p IS NOT NULL THEN b.held * nummultirange(numrange(p, NULL)) END
+INTO block, rest FROM multimaster.sequence_block b, multimaster.resume_position(sequence_oid) p
+WHERE b.sequence = sequence_oid AND b.node = own AND {{is_ordered(sequence_oid)}};
+
+-- @define can_resume_at(place)
+-- shift_sequence() leaves is_called set, so the value before the position must lie within the bounds.
+EXISTS (SELECT FROM multimaster.sequence_range(sequence_oid) r WHERE {{place}} - r.step >= r.low)
+
+-- @define is_above_used
+-- Whether this node's run lies in its block, and above the used blocks of all other nodes.
+EXISTS (
+  SELECT FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence)
+  WHERE b.sequence = relation AND b.node = own AND b.held @> k.first AND NOT EXISTS (
+    SELECT FROM multimaster.sequence_block o
+    WHERE o.sequence = relation AND o.node <> own AND o.used AND upper(o.held) > k.first))
 
 -- @define values_per_taken
 -- Limits the waste of sequence values: a node may allocate at most this many values for each one that it uses. With 3,

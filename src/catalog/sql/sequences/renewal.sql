@@ -111,7 +111,8 @@ BEGIN
     -- touched_sequences() also finds the uses that no counter shows, such as that of a cached value.
     CONTINUE WHEN candidates IS NOT NULL AND pg_stat_get_xact_blocks_fetched(relation) = 0;
     PERFORM FROM multimaster.sequence_run k WHERE k.sequence = relation
-      AND CASE WHEN k.filenode <> pg_relation_filenode(relation) THEN true ELSE {{has_unallocated_values(k)}} END;
+      AND CASE WHEN k.filenode <> pg_relation_filenode(relation) OR NOT {{is_latest_run(k)}} THEN true
+        ELSE {{has_unallocated_values(k)}} END;
     IF FOUND THEN RETURN true; END IF;
   END LOOP;
   RETURN false;

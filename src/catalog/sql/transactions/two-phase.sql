@@ -94,7 +94,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_ke
   ) l
   JOIN multimaster.sequence_run k ON k.sequence = l.relation
   WHERE CASE WHEN NOT {{was_set(l.relation)}} THEN k.filenode <> pg_relation_filenode(l.relation)
-    OR (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
+    OR (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE
+    OR NOT {{is_latest_run(k)}} END
 $function$;
 
 DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);

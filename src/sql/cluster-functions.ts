@@ -1,15 +1,20 @@
 import type { Rewrite } from './kinds.ts';
 import { Words } from './words.ts';
 
-export const SIGNAL_FUNCTIONS: readonly string[] = ['pg_cancel_backend', 'pg_terminate_backend'];
-const MAY_SIGNAL = new RegExp(SIGNAL_FUNCTIONS.join('|'), 'i');
+export const CLUSTER_FUNCTIONS: readonly string[] = [
+  'pg_cancel_backend',
+  'pg_terminate_backend',
+  'pg_sequence_last_value',
+  'pg_get_sequence_data',
+];
+const MAY_CALL = new RegExp(CLUSTER_FUNCTIONS.join('|'), 'i');
 
 /**
- * Redirects a query's calls of `SIGNAL_FUNCTIONS` to the functions of the same names that reach all nodes
- * (catalog/sql/monitoring/activity.sql). Returns undefined if the query has no such call.
+ * Redirects a query's calls of `CLUSTER_FUNCTIONS` to the functions of the same names that reach all nodes
+ * (catalog/sql/monitoring/activity.sql, catalog/sql/sequences/last-value.sql). Returns undefined if there is none.
  */
-export function withClusterSignals(query: string): Rewrite | undefined {
-  if (!MAY_SIGNAL.test(query)) return undefined;
+export function withClusterFunctions(query: string): Rewrite | undefined {
+  if (!MAY_CALL.test(query)) return undefined;
   const bytes = Buffer.from(query);
   const tokens: { readonly word: string; readonly start: number }[] = [];
   for (const words = new Words(bytes, 0, bytes.length); words.next();) {
@@ -18,7 +23,7 @@ export function withClusterSignals(query: string): Rewrite | undefined {
   }
   let [sql, copied] = ['', 0];
   for (const [at, { word, start }] of tokens.entries()) {
-    if (!SIGNAL_FUNCTIONS.includes(word) || tokens.at(at + 1)?.word !== '(') continue;
+    if (!CLUSTER_FUNCTIONS.includes(word) || tokens.at(at + 1)?.word !== '(') continue;
     const before = tokens[at - 1].word;
     if (before === 'as' || before === 'with' || (before === '.' && tokens[at - 2].word !== 'pg_catalog')) continue;
     sql += `${bytes.toString('utf8', copied, before === '.' ? tokens[at - 2].start : start)} multimaster.`;

@@ -1,0 +1,68 @@
+import { forEachPaced } from '../../runtime/pace.ts';
+import { findXidUse, SNAPSHOT_FUNCTIONS, tokensOf, type StoredXids } from '../../sql/stored-xids.ts';
+import type { Expression } from './expression.ts';
+import type { Definitions } from './objects.ts';
+import type { ColumnDefinition, RelationDefinition } from './relations.ts';
+
+const [BIGINT, XID8] = [20, 5069];
+/** txid_snapshot and pg_snapshot. */
+const SNAPSHOT_TYPES = [2970, 5038];
+/** txid_current() and pg_current_xact_id(). */
+const CURRENT_ID = [2943, 5059];
+const ID_COLUMN = /(?:^|_)(?:t?xid|tx_id|xact_id|transaction_id)$/;
+
+const isSnapshot = ({ type }: ColumnDefinition): boolean => SNAPSHOT_TYPES.includes(type);
+const isId = ({ type, name, expression }: ColumnDefinition): boolean =>
+  type === XID8 ||
+  (type === BIGINT && ID_COLUMN.test(name)) ||
+  expression?.functions.some((oid) => CURRENT_ID.includes(oid)) === true;
+
+export const storesXids = ({ kind, columns }: RelationDefinition): boolean =>
+  kind !== 'v' && columns.some((column) => isId(column) || isSnapshot(column));
+
+/** A query for the relations for which `storesXids` may be true. */
+export const XID_RELATIONS = `SELECT attrelid FROM pg_catalog.pg_attribute
+WHERE atttypid IN (${[XID8, ...SNAPSHOT_TYPES].join()}) OR atttypid = ${BIGINT} AND attname ~ '${ID_COLUMN.source}'
+UNION SELECT adrelid FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ':funcid (${CURRENT_ID.join('|')}) '`;
+
+/** Finds the tables that store transaction IDs or snapshots, and the functions and views that rely on them. */
+export async function findStoredXids({ relations, functions, builtIns }: Definitions): Promise<StoredXids> {
+  const found: Record<keyof StoredXids, string[]> = {
+    idTables: [],
+    snapshotTables: [],
+    defaultTables: [],
+    functions: [],
+    views: [],
+  };
+  const asTokens = (query: Expression | undefined): string[] => [
+    ...(query?.functions ?? []).flatMap((oid) => [
+      (functions.get(oid) ?? builtIns.functions.get(oid))?.name ?? '',
+      '(',
+    ]),
+    ...(query?.relations ?? []).flatMap((oid) => ['from', relations.get(oid)?.name ?? 'pg_']),
+  ];
+  const candidates: { list: string[]; name: string; words: readonly string[]; source: string; query: string[] }[] = [];
+  await forEachPaced(relations.values(), (relation) => {
+    const { kind, name, columns, onRead } = relation;
+    if (kind === 'v') candidates.push({ list: found.views, name, words: [], source: '', query: asTokens(onRead) });
+    if (columns.some((column) => isSnapshot(column) && column.expression !== undefined)) found.defaultTables.push(name);
+    const list = columns.some(isSnapshot) ? found.snapshotTables : found.idTables;
+    if (storesXids(relation) && !list.includes(name)) list.push(name);
+  });
+  for (const { name, words, source, body, isInSystemSchema, isCompiled } of functions.values())
+    if (!isInSystemSchema && !isCompiled)
+      candidates.push({ list: found.functions, name, words, source, query: asTokens(body) });
+  // Each round examines the definitions that name an object of the previous round.
+  for (let added = [...SNAPSHOT_FUNCTIONS, ...found.defaultTables]; added.length > 0;) {
+    const [names, next] = [new Set(added), [] as string[]];
+    await forEachPaced(candidates, ({ list, name, words, source, query }) => {
+      if (list.includes(name) || ![words, query].some((all) => all.some((word) => names.has(word)))) return;
+      if (findXidUse([...tokensOf(source), ...query], found) === undefined) return;
+      list.push(name);
+      next.push(name);
+    });
+    added = next;
+  }
+  for (const list of Object.values(found)) list.sort();
+  return found;
+}

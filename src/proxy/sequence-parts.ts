@@ -1,0 +1,47 @@
+import type { Metrics } from '../admin/metrics.ts';
+import { SequenceMessages } from '../catalog/sequence-message.ts';
+import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_SINCE } from '../commit/core/protocol-version.ts';
+import type { Config } from '../config/schema.ts';
+import { connect } from '../postgres/connect.ts';
+import { APPLICATION_NAME } from '../replication/commit/origins.ts';
+import type { LocalReplica } from '../replication/local-replica.ts';
+import { SequenceKeeper } from '../sequences/sequence-keeper.ts';
+import { SequenceOrder } from '../sequences/sequence-order.ts';
+import type { JobParts } from './job-parts.ts';
+import { dataNodes } from './parts.ts';
+
+type Parts = JobParts & { readonly links: PeerLinks; readonly replica: LocalReplica; readonly metrics: Metrics };
+
+export function createSequences(
+  config: Config,
+  { node, commits, databases, log, links, replica, metrics }: Parts,
+  signingSecret: () => string,
+): [SequenceKeeper, SequenceOrder] {
+  const shared = { nodes: () => dataNodes(config).map(({ id }) => id), databases: () => replica.databases, log };
+  const keeper: SequenceKeeper = new SequenceKeeper({
+    ...shared,
+    commits,
+    objects: databases,
+    safety: (database) => replica.lastKnown(database)?.safety,
+    supportsBlocks: () => node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
+    carry: (gid, claims) => new SequenceMessages(signingSecret()).encode(gid, claims),
+    connect: (database) => connect(config, databases.nameOf(database), `${APPLICATION_NAME} sequences`),
+    reportUnordered: (database, sequences) => order.reportUnordered(database, sequences),
+  });
+  const order = new SequenceOrder({
+    ...shared,
+    self: config.node,
+    writer: keeper.writer,
+    isAvailable: () => config.sequences.ordered && node.core.logState.version >= HANDOVERS_SINCE,
+    hasStrict: () => config.sequences.strict !== undefined,
+    isStrict: (key, sequence) =>
+      config.sequences.strict?.some((one) =>
+        [databases.nameOf(key), `${databases.nameOf(key)}.${sequence}`].includes(one),
+      ) === true,
+    isMember: (id) => node.core.logState.members.has(id),
+    send: (to, message) => links.send(to, message),
+    countDisorder: (reason, statements) => metrics.unorderedSequences.inc({ reason }, statements),
+  });
+  return [keeper, order];
+}

@@ -1,0 +1,25 @@
+import type { Classifier } from '../../sql/classifier.ts';
+import type { LexicalSettings } from '../../sql/reading.ts';
+import type { TableNames } from '../../sql/scopes/plan.ts';
+import type { XidPolicy } from '../../sql/stored-xids.ts';
+import type { Statements } from '../backend/statements.ts';
+
+/** The state on which a classification depends. `Context` provides it, and classifying does not change it. */
+export interface ClassifyState {
+  readonly classifier: Pick<
+    Classifier,
+    'examine' | 'classify' | 'namesWatched' | 'sequenceNames' | 'storedXids' | 'isIncomplete'
+  >;
+  readonly link: LexicalSettings;
+  readonly backend: {
+    readonly statements: Pick<Statements, 'find'>;
+    readonly temporary?: { readonly names: TableNames };
+  };
+  readonly storedXids?: XidPolicy | undefined;
+  readonly readsMayWrite?: boolean;
+  readonly queriesMayLock?: boolean;
+  readonly transaction?: {
+    readonly advisory: { readonly releasing: ReadonlySet<string> | undefined };
+    readonly schema?: { readonly any: boolean };
+  };
+}

@@ -1,0 +1,83 @@
+// Recognizes SQL that stores a snapshot, or compares stored transaction IDs with one (docs/how-to/outbox.md).
+
+/** The objects of a database that take part in that, by their unqualified names. */
+export interface StoredXids {
+  /** The tables with a column that seems to store transaction IDs. That alone is harmless. */
+  readonly idTables: readonly string[];
+  /** The tables that store snapshots. */
+  readonly snapshotTables: readonly string[];
+  /** Those of them in which a default takes the snapshot, so that an INSERT need not call a function. */
+  readonly defaultTables: readonly string[];
+  /** The functions and views that store or compare snapshots, also through others. */
+  readonly functions: readonly string[];
+  readonly views: readonly string[];
+}
+
+export const NO_STORED_XIDS: StoredXids = {
+  idTables: [],
+  snapshotTables: [],
+  defaultTables: [],
+  functions: [],
+  views: [],
+};
+
+/** The values of the setting `session.stored_transaction_ids`. */
+export const XID_POLICIES = ['allow', 'warn', 'refuse'] as const;
+export type XidPolicy = (typeof XID_POLICIES)[number];
+
+export const XID_RISK =
+  'Each node counts its own transaction IDs, so a reader that compares them with a snapshot ' +
+  'skips rows without an error.';
+
+export const SNAPSHOT_FUNCTIONS: readonly string[] = ['pg', 'txid'].flatMap((prefix) =>
+  ['current_snapshot', 'snapshot_xmin', 'snapshot_xmax', 'snapshot_xip', 'visible_in_snapshot'].map(
+    (name) => `${prefix}_${name}`,
+  ),
+);
+
+const BOUND = String.raw`(?:pg_catalog \. )?(?:pg|txid)_snapshot_xm(?:in|ax)`;
+const COLUMN = String.raw`[a-z_]\w* (?!\()`;
+/** Matches a column that is compared with a snapshot, in tokens that are separated by spaces. */
+const COMPARISON = new RegExp(
+  String.raw` ${COLUMN}[<>] (?:= )?(?:\( select )?${BOUND}|${BOUND} \( \w+ \( \) \) [<>] (?:= )?${COLUMN}|` +
+    String.raw`_visible_in_snapshot \( ${COLUMN}`,
+);
+const BEFORE_RELATION = ['from', 'join', 'table', 'only'];
+
+/** Splits a text into names and signs. The contents of strings count too, because they may be dynamic SQL. */
+export const tokensOf = (sql: string): string[] =>
+  (sql.match(/"(?:[^"]|"")+"|[a-z_\u0080-\uffff](?:[\w\u0080-\uffff]|\$\w)*|\S/gi) ?? []).map((token) =>
+    token.startsWith('"') ? token.slice(1, -1).replaceAll('""', '"') : token.toLowerCase(),
+  );
+
+/** Returns the object through which a statement or a function's body is affected, such as `table "outbox"`. */
+export function findXidUse(tokens: readonly string[], known: StoredXids): string | undefined {
+  const calls = new Set(tokens.filter((_, at) => tokens[at + 1] === '('));
+  /** Returns the schema or name, and the name, of each relation that follows one of the key words. */
+  const after = (words: readonly string[]): string[][] =>
+    tokens.flatMap((token, at) => {
+      const end = tokens[at + 2] === '.' ? at + 3 : at + 1;
+      return words.includes(token) && end < tokens.length ? [[tokens[at + 1], tokens[end]]] : [];
+    });
+  const routine = known.functions.find((name) => calls.has(name));
+  if (routine !== undefined) return `function "${routine}"`;
+  const read = after(BEFORE_RELATION);
+  const view = read.find(([, name]) => known.views.includes(name));
+  if (view !== undefined) return `view "${view[1]}"`;
+  let table = after(['into']).find(([, name]) => known.defaultTables.includes(name))?.[1];
+  if (SNAPSHOT_FUNCTIONS.some((name) => calls.has(name))) {
+    const named = new Set(tokens);
+    table ??= [...known.snapshotTables, ...known.idTables].find((name) => named.has(name));
+    // The system column xmin is local, like the snapshot.
+    if (!named.has('xmin') && COMPARISON.test(`${tokens.join(' ')} `))
+      table ??= read.find(([first, name]) => /^(?!pg_)[^(]/.test(first) && !calls.has(name))?.[1];
+  }
+  return table && `table "${table}"`;
+}
+
+/** Lists the objects that an operator must know of. */
+export const describeStoredXids = ({ snapshotTables, functions, views }: StoredXids): string[] => [
+  ...snapshotTables.map((name) => `table ${name}`),
+  ...functions.map((name) => `function ${name}`),
+  ...views.map((name) => `view ${name}`),
+];

@@ -1,0 +1,85 @@
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { endOf } from '../support/lease-cases.ts';
+import { sessionOn } from '../support/other-sessions.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
+
+let c: ReplayCluster<SharedCluster>;
+const on = (node: number, user = 'postgres') => sessionOn(c.cluster.node(node), user);
+const onAll = (sql: string, ...values: unknown[]) =>
+  Promise.all(
+    [1, 2, 3].map(async (node) => (await (await on(node)).rows(sql, ...values)).map(([first]) => String(first)).join()),
+  );
+
+beforeAll(async () => {
+  c = await ReplayCluster.shared({ asSuperuser: true });
+  await c.on(
+    1,
+    `CREATE ROLE ann LOGIN; CREATE SEQUENCE s; CREATE SEQUENCE "Down" INCREMENT -5; CREATE SEQUENCE unused`,
+  );
+  for (const node of [1, 3, 2]) await c.on(node, `SELECT nextval('s'), nextval('"Down"')`);
+});
+afterAll(() => c.cluster.stop());
+
+describe('last_value on every node', () => {
+  it.each([
+    ['SELECT last_value, is_called FROM s', '3'],
+    ['TABLE public.s', '3'],
+    ['SELECT * FROM ONLY "Down"', '-11'],
+    ['SELECT public.s.last_value + d.v FROM public . s, "Down" AS d (v)', '-8'],
+    [`SELECT (SELECT CASE WHEN is_called THEN last_value END FROM s), 'é'`, '3'],
+    [`SELECT pg_catalog.pg_sequence_last_value('s')`, '3'],
+    ['SELECT last_value FROM pg_sequences ORDER BY sequencename', '-11,3,null'],
+    ['SELECT concat(last_value, is_called) FROM unused', '1f'],
+    ['WITH s AS (SELECT 9 AS last_value) TABLE s', '9'],
+  ])('with %s', async (sql, expected) => {
+    expect(await onAll(sql)).toEqual([expected, expected, expected]);
+  });
+
+  it('with parameters, and under an old snapshot', async () => {
+    const reader = await on(1);
+    await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT 1');
+    for (const node of [1, 3]) await c.on(node, `SELECT nextval('s')`);
+    expect(await reader.rows('SELECT last_value::int + $1 FROM s', 10)).toEqual([[15]]);
+  });
+
+  it('inside a function', async () => {
+    await c.on(1, `CREATE FUNCTION seen() RETURNS bigint LANGUAGE sql AS 'SELECT last_value FROM "Down"'`);
+    expect(await (await on(3)).rows('SELECT seen()::int')).toEqual([[-11]]);
+  });
+
+  it('right after its creation, and after values without order', async () => {
+    await c.on(2, 'CREATE SEQUENCE fresh; CREATE SEQUENCE cached CACHE 10');
+    expect(await onAll('SELECT last_value FROM fresh')).toEqual(['1', '1', '1']);
+    for (const node of [3, 1]) await (await on(node)).rows(`${NO_LEASE}; SELECT nextval('fresh'), nextval('cached')`);
+    expect(new Set(await onAll('TABLE fresh UNION ALL TABLE cached'))).toEqual(new Set(['65537,65546']));
+  });
+
+  it.each([
+    [`SELECT setval('s', 77)`, 77],
+    ['ALTER SEQUENCE "Down" RESTART; ALTER SEQUENCE s RESTART 40', 40],
+    ['CREATE TEMP TABLE s AS SELECT 8 AS last_value', 8],
+  ])("is the transaction's own after %s", async (sql, expected) => {
+    const session = await on(1);
+    await session.rows(`BEGIN; ${sql}`);
+    expect(await session.rows('SELECT last_value::int FROM s')).toEqual([[expected]]);
+    await session.rows('COMMIT');
+  });
+
+  it('with a name in another encoding', async () => {
+    const [writer, reader] = [await on(1), await on(2)];
+    for (const session of [writer, reader]) await session.rows('SET client_encoding = LATIN1');
+    await writer.rows(`CREATE SEQUENCE "é"; SELECT nextval('é')`);
+    expect(await reader.rows('SELECT last_value, is_called FROM public."é"')).toEqual([['1', true]]);
+  });
+
+  it('needs the privilege', async () => {
+    const ann = await on(3, 'ann');
+    expect(await endOf(ann.rows('TABLE fresh'))).toBe('42501');
+    expect(await ann.rows('SELECT DISTINCT last_value FROM pg_sequences')).toEqual([[null]]);
+    expect(await ann.rows(`SELECT * FROM multimaster.cluster_position('fresh'::regclass, 0, false)`)).toEqual([
+      ['0', false],
+    ]);
+  });
+});

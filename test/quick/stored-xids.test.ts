@@ -1,0 +1,101 @@
+import { readFileSync } from 'node:fs';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { checkStoredXids } from '../../src/cli/check/stored-xids.ts';
+import { waitForFinding } from '../support/findings.ts';
+import { sessionOn } from '../support/other-sessions.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
+
+const XMIN = 'pg_snapshot_xmin(pg_current_snapshot())';
+const OLD_XMIN = 'txid_snapshot_xmin(txid_current_snapshot())';
+let c: ReplayCluster<SharedCluster>;
+const on = (node: number) => sessionOn(c.cluster.node(node));
+
+beforeAll(async () => {
+  c = await ReplayCluster.shared({ asSuperuser: true });
+  await c.on(
+    1,
+    `CREATE TABLE audit (tx xid8 DEFAULT pg_current_xact_id(), poll int); CREATE TABLE plain (n bigint);
+    CREATE TABLE tick (taken txid_snapshot DEFAULT txid_current_snapshot());
+    CREATE VIEW finished AS SELECT * FROM audit WHERE tx < ${XMIN};
+    CREATE FUNCTION poll() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT count(*) FROM finished';
+    CREATE FUNCTION ticker() RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.tick DEFAULT VALUES; END';
+    CREATE FUNCTION horizon() RETURNS xid8 RETURN ${XMIN}`,
+  );
+});
+afterAll(() => c.cluster.stop());
+
+describe('stored transaction IDs', () => {
+  it.each([
+    [`SELECT FROM audit WHERE tx < ${XMIN}`, 'table "audit"'],
+    [`WITH s AS (SELECT ${XMIN} AS x) DELETE FROM "audit" USING s WHERE tx < x`, 'table "audit"'],
+    [`SELECT FROM plain p WHERE p.n <= ${OLD_XMIN}`, 'table "plain"'],
+    [`SELECT FROM plain WHERE txid_visible_in_snapshot(n, '1:1:')`, 'table "plain"'],
+    ['INSERT INTO tick DEFAULT VALUES', 'table "tick"'],
+    ['UPDATE tick SET taken = txid_current_snapshot()', 'table "tick"'],
+    ['PREPARE p AS TABLE finished', 'view "finished"'],
+    ['SELECT poll()', 'function "poll"'],
+    ['DO $$BEGIN PERFORM ticker(); END$$', 'function "ticker"'],
+  ])('are refused in %s', async (text, object) => {
+    const { client } = await on(2);
+    for (const name of [undefined, 'extended'])
+      await expect(client.query({ text, name })).rejects.toThrow(`${object} are valid on only one node`);
+  });
+
+  it.each([
+    'INSERT INTO audit DEFAULT VALUES',
+    'SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx',
+    `SELECT ${OLD_XMIN}, horizon(), 'audit' /* poll() */`,
+    `SELECT FROM pg_stat_activity WHERE backend_xid::text::bigint < ${OLD_XMIN}`,
+    `SELECT FROM plain WHERE xmin::text::bigint < ${OLD_XMIN}`,
+    `INSERT INTO plain VALUES (${OLD_XMIN})`,
+    'TABLE tick',
+  ])('do not concern %s', async (sql) => {
+    const session = await on(3);
+    await session.rows(sql);
+    expect(session.notices).toEqual([]);
+  });
+
+  it('are named by check and by the status', async () => {
+    const node = c.cluster.node(1);
+    const { client } = await sessionOn({ ...node, uri: node.postgresUri });
+    const found = JSON.stringify(await checkStoredXids(client, 'db'));
+    expect(found).toContain('table tick, function poll, function ticker, view finished:');
+    expect((await waitForFinding(c.cluster, 2, 'stored-transaction-ids')).explanation).toContain('function ticker in');
+  });
+});
+
+describe("the manual's recipes deliver every row once", () => {
+  const page = readFileSync('docs/how-to/outbox.md', 'utf8');
+  const [outbox, take, log, append, read] = Array.from(page.matchAll(/```sql\n(.*?)```/gs), ([, sql]) => sql);
+
+  it.each([
+    ['outbox', outbox, 'INSERT INTO outbox (payload) VALUES ($1)', take],
+    ['log', log, append, read],
+  ])('%s', async (_name, schema, write, poll) => {
+    await c.on(1, schema);
+    const [readers, got] = [await Promise.all([1, 2, 3].map(on)), [] as unknown[][]];
+    const state = { isWriting: true };
+    const writers = [1, 2, 3].map(async (node) => {
+      const session = await on(node);
+      for (let n = 0; n < 5; n++) {
+        await session.rows('BEGIN');
+        await session.rows(write, 10 * node + n);
+        await session.rows(n === 2 ? 'ROLLBACK' : 'COMMIT');
+      }
+    });
+    const consume = async (): Promise<void> => {
+      for (let turn = 0, isLast = false; !isLast; turn++) {
+        isLast = !state.isWriting;
+        got.push(...(await readers[turn % 3].rows(poll, ...(poll === read ? [got.at(-1)?.[0] ?? 0] : []))));
+      }
+    };
+    await Promise.all([Promise.all(writers).finally(() => (state.isWriting = false)), consume()]);
+    expect(
+      got
+        .map(([, payload]) => String(payload))
+        .sort()
+        .join(),
+    ).toBe('10,11,13,14,20,21,23,24,30,31,33,34');
+  });
+});
