@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { tail } from '../../src/cli/dev/child.ts';
-import { hasPassed, type FileResult, type StepResult } from './results.ts';
+import { failedFiles, hasPassed, type FileResult, type StepResult } from './results.ts';
 
 /** How much the summary shows. The output above it and the kept logs have the rest. */
 const SHOWN = { failures: 3, messageLines: 15, logs: 8, logLines: 4, columns: 300, slowestFiles: 10 };
@@ -40,6 +40,12 @@ export function explain(verdict: string, { file, seed, failures, logs }: FileRes
   ];
 }
 
+/** Describes a failed file in one line, for a CI system that shows only the end of the output. */
+function headline({ file, failures }: FileResult): string {
+  const [{ test = 'outside its tests', message }] = failures;
+  return `failed: ${file}: ${message.split('\n')[0].slice(0, SHOWN.columns / 2)} (${test})`;
+}
+
 /** The durations, the failures, and "N passed, N failed, N skipped" as the last line. */
 export function summary(steps: readonly StepResult[], command: string): string[] {
   const files = steps.flatMap((step) => step.files);
@@ -53,6 +59,7 @@ export function summary(steps: readonly StepResult[], command: string): string[]
     ...steps.map(({ seconds, name }) => timed(seconds, `step: ${name}`)),
     ...steps.flatMap(({ flaky = [] }) => flaky).flatMap((file) => explain('FLAKY', file, command)),
     ...files.flatMap((file) => explain('FAILED', file, command)),
+    ...steps.flatMap(failedFiles).map(headline),
     ...problems,
     `${sum(({ passed }) => passed)} passed, ${failed} failed, ${sum(({ skipped }) => skipped)} skipped`,
   ];

@@ -36,6 +36,15 @@ describe('the gate', () => {
     },
   );
 
+  it('names every failed file in its last lines', () => {
+    const step = stepOf([FILE, 'test/quick/b.test.ts'], { ...TIMEOUT, message: 'timed out\nat line 1' });
+    expect(summary([step], 'run').slice(-3)).toEqual([
+      `failed: ${FILE}: timed out (t)`,
+      'failed: test/quick/b.test.ts: timed out (t)',
+      '2 passed, 2 failed, 0 skipped',
+    ]);
+  });
+
   it.each([
     ['a wrong result', stepOf([FILE], WRONG)],
     ['a wrong result beside a timeout', stepOf([FILE], TIMEOUT, WRONG)],
