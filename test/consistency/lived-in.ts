@@ -12,6 +12,9 @@ import { runWorkloads } from './run.ts';
 
 const SECONDS = numberFrom('PGMM_CONSISTENCY_SECONDS', 4);
 const PROGRAMS = 3 * SECONDS;
+const LONG = { timeout: 600_000 };
+/** No node fails here, but on a loaded machine a commit can wait long behind the large transactions. */
+const SETTINGS = { ...PATIENT, commit: { decision_timeout: '120s' } };
 
 /** Declares the tests of a lived-in cluster. PGMM_LIVED_IN_MAIN runs them on the dist/main.js of another build. */
 export function testLivedIn(postgresBin: string): void {
@@ -19,8 +22,8 @@ export function testLivedIn(postgresBin: string): void {
 
   beforeAll(async () => {
     const main = process.env['PGMM_LIVED_IN_MAIN'];
-    servers = await LivedInCluster.start({ postgresBin, main, relays: false, settings: PATIENT });
-  });
+    servers = await LivedInCluster.start({ postgresBin, main, relays: false, settings: SETTINGS });
+  }, LONG.timeout);
   afterAll(() => servers.stop());
 
   it('begins before the wraparound of each counter', async () => {
@@ -29,10 +32,11 @@ export function testLivedIn(postgresBin: string): void {
 
   it.each(['READ COMMITTED', 'REPEATABLE READ'] as const)(
     `is consistent across the wraparound in %s, seed ${seed}`,
+    LONG,
     async (level) => {
       const during = async (): Promise<void> => {
         const allWrapped = async (): Promise<boolean> => (await servers.wrappedCounters()).length === 3;
-        await waitFor('the counters wrap around', allWrapped, { everyMs: 2000, timeoutMs: 120_000 });
+        await waitFor('the counters wrap around', allWrapped, { everyMs: 2000 });
       };
       const options = { level, seed, seconds: SECONDS, sessions: NODES.length, during };
       const results = await runWorkloads(servers.target(), mixedApplication(servers.busy, 200), options);
@@ -43,7 +47,7 @@ export function testLivedIn(postgresBin: string): void {
     },
   );
 
-  it(`agrees with one server on the programs from seed ${seed} on`, { timeout: 600_000 }, async () => {
+  it(`agrees with one server on the programs from seed ${seed} on`, LONG, async () => {
     const plain = await startPostgres({ bin: postgresBin });
     onTestFinished(() => plain.stop());
     const findings: string[] = [];

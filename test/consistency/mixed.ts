@@ -25,7 +25,7 @@ export const mixedApplication = (busy: BusyDatabase, pauseMs: number): WorkloadK
 
 /** The SQLSTATEs of conflicts, and of the key violations that the workloads provoke. */
 const WITHOUT_FAULTS = /^(40001|40P01|23503|23505|23001)$/;
-const OF_FAULTS = /^(connection|08...|57P0[123]|40000|55P03)$/;
+const OF_FAULTS = /^(connection: .*|08...|57P0[123]|40000|55P03)$/;
 
 /** Returns the SQLSTATEs in `failures` that neither the workloads nor the faults explain. */
 export const unexplained = (failures: Readonly<Record<string, number>>, hasFaults: boolean): string[] =>

@@ -31,7 +31,7 @@ export interface RunResult {
   readonly line: string;
   readonly forbidden: readonly Finding[];
   readonly transactions: number;
-  /** The number of failed transactions by SQLSTATE. */
+  /** The sum of `Session.failures` over the sessions. */
   readonly failures: Readonly<Record<string, number>>;
   /** The numbers of unknown outcomes that were later resolved as committed and as aborted. */
   readonly settled: Pick<Settled, 'committed' | 'aborted'>;

@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { Backend } from '../../src/wire/codes.ts';
 import type { Rng } from '../sim/rng.ts';
+import { HANG_TIMEOUT } from '../support/wait-for.ts';
 import type { Outcome } from './checker/history.ts';
 import { isUnknown } from '../faults/operations.ts';
 import type { Doubt } from './doubts.ts';
@@ -56,6 +57,7 @@ export class Session {
   /** The number of transactions with an unknown outcome. `doubts` lists those whose gid is known. */
   unknown = 0;
   readonly doubts: Doubt[] = [];
+  /** The number of failed transactions by SQLSTATE, or by the message of a connection's error. */
   readonly failures: Record<string, number> = {};
 
   constructor(target: Target, options: SessionOptions) {
@@ -91,12 +93,13 @@ export class Session {
       return 'committed';
     } catch (error) {
       if (error instanceof TypeError) throw error;
-      const code = error instanceof pg.DatabaseError ? (error.code ?? '?') : 'connection';
+      const isFromServer = error instanceof pg.DatabaseError;
+      const code = isFromServer ? (error.code ?? '?') : `connection: ${(error as Error).message}`;
       this.failures[code] = (this.failures[code] ?? 0) + 1;
-      const usable = error instanceof pg.DatabaseError && (await this.#client?.query('ROLLBACK').then(yes, no));
+      const usable = isFromServer && (await this.#client?.query('ROLLBACK').then(yes, no));
       // Do not await the close, which is slow on a paused node.
       if (!usable) void this.end();
-      if (code === 'connection' || code === '57P03') await new Promise((resolve) => setTimeout(resolve, RECONNECT));
+      if (!isFromServer || code === '57P03') await new Promise((resolve) => setTimeout(resolve, RECONNECT));
       if (!committing || !isUnknown(error)) return 'aborted';
       this.unknown += 1;
       if (gid !== undefined) this.doubts.push({ gid, settle });
@@ -135,7 +138,7 @@ export class Session {
   async #connect(): Promise<pg.Client> {
     if (this.#client !== undefined) return this.#client;
     const connectionString = this.#target.uris()[this.node - 1];
-    const client = new pg.Client({ connectionString, connectionTimeoutMillis: 5000 });
+    const client = new pg.Client({ connectionString, connectionTimeoutMillis: HANG_TIMEOUT });
     client.on('error', () => undefined);
     this.#client = client;
     await client.connect();

@@ -33,7 +33,7 @@ export class Inserters {
   /** Waits until `rows` more inserts are acknowledged. */
   async advance(rows = 30): Promise<void> {
     const goal = this.ids.length + rows;
-    await waitFor('writes go on', () => this.ids.length >= goal || this.#failures.length > 0, { timeoutMs: 60_000 });
+    await waitFor('writes go on', () => this.ids.length >= goal || this.#failures.length > 0);
     if (this.#failures.length > 0) await this.stop();
   }
 

@@ -185,8 +185,8 @@ export class Machine {
   }
 
   async #answers(path: string): Promise<void> {
-    const patience = { timeoutMs: 60_000, describe: (): string => this.log.slice(-3000) };
-    await waitFor(`${this.admin}${path} says yes`, async () => (await fetch(this.admin + path)).ok, patience);
+    const describe = (): string => this.log.slice(-3000);
+    await waitFor(`${this.admin}${path} says yes`, async () => (await fetch(this.admin + path)).ok, { describe });
   }
 
   /** By default, stops the proxy cleanly, without the drain that `pgmm init` configures for SIGTERM. */

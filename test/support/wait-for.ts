@@ -2,10 +2,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
 import { poll } from '../../src/cli/dev/poll.ts';
 
+/**
+ * Milliseconds after which a test considers a server hung. On a loaded machine, a healthy node can need more than a
+ * minute to start and catch up. The limit is below that of a whole test, whose error would not name the condition.
+ */
+export const HANG_TIMEOUT = 150_000;
+
 export interface WaitOptions {
-  /**
-   * The default is 60 seconds. It is generous because it only has to end a hung test, and other tests load the machine.
-   */
+  /** The default is HANG_TIMEOUT. */
   readonly timeoutMs?: number;
   readonly everyMs?: number;
   /** Returns the state to show after a timeout. The default is the probe's last result or error. */
@@ -23,7 +27,7 @@ export async function waitFor<T>(
   probe: () => Promise<T> | T,
   options: WaitOptions = {},
 ): Promise<Truthy<T>> {
-  const { timeoutMs = 60_000, everyMs = 25, describe } = options;
+  const { timeoutMs = HANG_TIMEOUT, everyMs = 25, describe } = options;
   let took = 0;
   let last: unknown = 'nothing seen yet';
   const found = await poll<{ value: Truthy<T> }>(
