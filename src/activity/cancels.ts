@@ -10,8 +10,10 @@ const ANSWER_TIMEOUT = 5000;
 const WARNING_INTERVAL = 60_000;
 
 interface Options {
-  /** The other data nodes that understand the request. */
+  /** The other data nodes. */
   readonly peers: () => readonly NodeId[];
+  /** Whether a node does not understand the request. */
+  readonly isOlder: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: CancelMessage) => boolean;
   /** Resolves to false if no session of this node has the process ID and the key. */
   readonly cancelHere: (pid: number, key: Buffer) => Promise<boolean>;
@@ -57,8 +59,9 @@ export class Cancels {
   }
 
   async #ask(node: NodeId, pid: number, key: Buffer): Promise<boolean> {
-    const { send } = this.#options;
+    const { send, isOlder } = this.#options;
     try {
+      if (isOlder(node)) throw new Error(`node ${node} runs an older proxy`);
       return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'cancel', id, pid, key }));
     } catch (error) {
       this.#warn((error as Error).message);

@@ -23,6 +23,7 @@ import { PgError } from '../runtime/errors.ts';
 import { configOption } from './config-option.ts';
 
 export type { CheckResult } from './check/result.ts';
+import { checkStrictSequences } from './check/strict-sequences.ts';
 
 /** `pgmm check` tests whether this machine and its PostgreSQL server can be a node, and prints fixes. */
 export function checkCommand(print: (line: string) => void = console.log): Command {
@@ -76,9 +77,13 @@ export async function checkPostgres(config: Config, spareDatabases = 0): Promise
     );
     results.push(...(await checkWorkers(client, config)), ...(await checkClientTls(client, config)));
     results.push(...checkDatabaseCount(named.length + others.length));
-    for (const name of [...named, ...others.map((one) => one.name)])
-      results.push(...(await checkDatabase(client, config, name)));
-    return results;
+    const usable: string[] = [];
+    for (const name of [...named, ...others.map((one) => one.name)]) {
+      const checked = await checkDatabase(client, config, name);
+      if (checked[0].status !== 'failed') usable.push(name);
+      results.push(...checked);
+    }
+    return [...results, ...(await checkStrictSequences(config, usable))];
   } finally {
     await client.end();
   }

@@ -33,7 +33,7 @@ export function createActivity(
     const beat = node.lastHeartbeatOf(id);
     return beat !== undefined && (beat.version ?? FIRST_VERSION) < ACTIVITY_SINCE;
   };
-  const peers = (): NodeId[] => nodes().filter((id) => id !== self && !isOlder(id));
+  const peers = (): NodeId[] => nodes().filter((id) => id !== self);
   const connection = new SharedConnection((key) =>
     connect(config, databases.nameOf(key), `${APPLICATION_NAME} activity`),
   );
@@ -48,7 +48,7 @@ export function createActivity(
     },
   };
   return {
-    cancels: new Cancels({ peers, send, cancelHere, log }),
+    cancels: new Cancels({ peers, isOlder, send, cancelHere, log }),
     activity: new ClusterActivity({ self, nodes, isMember, isOlder, send, connection, waits, log }),
   };
 }

@@ -137,7 +137,7 @@ export class SequenceOrder implements SequenceMover {
     return turns.enqueue(async () => {
       await turns.drain(TURN);
       const terms = this.#termsOf(database, sequence);
-      if (performance.now() > expiry || (terms.isStrict && turns.youngest < STRICT.turn)) return false;
+      if (performance.now() > expiry || (terms.isStrict && turns.isReservedFor(STRICT.turn))) return false;
       turns.frontIn = undefined;
       return await this.#handovers.give(terms, recipient, turns.youngest < Infinity);
     });
@@ -168,7 +168,7 @@ export class SequenceOrder implements SequenceMover {
     return turns.enqueue(async () => {
       const isFront = statement.isWaiting && (await this.#becomeFront(this.#termsOf(database, sequence), turns));
       if (!isFront || !statement.isWaiting) return false;
-      turns.begin(statement);
+      turns.begin(statement, sequence.isWeak);
       statement.turns.push(turns);
       return true;
     });

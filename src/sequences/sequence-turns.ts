@@ -14,6 +14,7 @@ export class SequenceTurns {
   skippedAt = -Infinity;
   /** The running statements, each with the time at which its turn began. */
   readonly #running = new Map<object, number>();
+  readonly #weak = new WeakSet<object>();
   readonly #rate = new TokenBucket(CALM_BURST, CALM_PER_SECOND);
   #isCalm = true;
   #onEnd: (() => void) | undefined;
@@ -33,6 +34,11 @@ export class SequenceTurns {
     return performance.now() - Math.max(...this.#running.values());
   }
 
+  /** Whether a statement that has the privilege to use the sequence has run for less than `limit` milliseconds. */
+  isReservedFor(limit: number): boolean {
+    return [...this.#running].some(([one, began]) => !this.#weak.has(one) && performance.now() - began < limit);
+  }
+
   /** Runs a task after all earlier ones. The task must not reject. */
   enqueue<Result>(task: () => Promise<Result>): Promise<Result> {
     this.#queued += 1;
@@ -41,7 +47,8 @@ export class SequenceTurns {
     return done;
   }
 
-  begin(statement: object): void {
+  begin(statement: object, isWeak = false): void {
+    if (isWeak) this.#weak.add(statement);
     this.#isCalm = this.#rate.take(performance.now());
     this.#running.set(statement, performance.now());
   }

@@ -125,7 +125,7 @@ export class Context implements ContextParts {
   readonly fail: (error: PgError) => void;
   /** True once the session has tried to commit a write. */
   hasWritten = false;
-  /** The session's last warning about stored transaction IDs. */
+  /** The session's last warning about state of which each server has its own. */
   lastWarning: { readonly notice: PgError; isSent: boolean } | undefined;
   #transaction = new Transaction();
   #advisory: SessionLocks | undefined;

@@ -50,21 +50,22 @@ export const tokensOf = (sql: string): string[] =>
     token.startsWith('"') ? token.slice(1, -1).replaceAll('""', '"') : token.toLowerCase(),
   );
 
+/** Returns the schema or name, and the name, of each relation that follows one of the key words. */
+export const relationsAfter = (tokens: readonly string[], words = BEFORE_RELATION): string[][] =>
+  tokens.flatMap((token, at) => {
+    const end = tokens[at + 2] === '.' ? at + 3 : at + 1;
+    return words.includes(token) && end < tokens.length ? [[tokens[at + 1], tokens[end]]] : [];
+  });
+
 /** Returns the object through which a statement or a function's body is affected, such as `table "outbox"`. */
 export function findXidUse(tokens: readonly string[], known: StoredXids): string | undefined {
   const calls = new Set(tokens.filter((_, at) => tokens[at + 1] === '('));
-  /** Returns the schema or name, and the name, of each relation that follows one of the key words. */
-  const after = (words: readonly string[]): string[][] =>
-    tokens.flatMap((token, at) => {
-      const end = tokens[at + 2] === '.' ? at + 3 : at + 1;
-      return words.includes(token) && end < tokens.length ? [[tokens[at + 1], tokens[end]]] : [];
-    });
   const routine = known.functions.find((name) => calls.has(name));
   if (routine !== undefined) return `function "${routine}"`;
-  const read = after(BEFORE_RELATION);
+  const read = relationsAfter(tokens);
   const view = read.find(([, name]) => known.views.includes(name));
   if (view !== undefined) return `view "${view[1]}"`;
-  let table = after(['into']).find(([, name]) => known.defaultTables.includes(name))?.[1];
+  let table = relationsAfter(tokens, ['into']).find(([, name]) => known.defaultTables.includes(name))?.[1];
   if (SNAPSHOT_FUNCTIONS.some((name) => calls.has(name))) {
     const named = new Set(tokens);
     table ??= [...known.snapshotTables, ...known.idTables].find((name) => named.has(name));

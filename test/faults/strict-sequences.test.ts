@@ -5,8 +5,12 @@ import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { TIMING } from '../support/timing.ts';
+import { checkPostgres } from '../../src/cli/check.ts';
+import { loadConfig } from '../../src/config/load.ts';
 
 const NODES = [1, 2, 3];
+const STRICT = ['postgres.public.strict', 'whole', 'postgres.public.mistyped'];
 const PATIENCE = { timeoutMs: 120_000 };
 const insert = (sequence: string) => `INSERT INTO t VALUES ('${sequence}', nextval('${sequence}')) RETURNING id`;
 
@@ -24,7 +28,10 @@ const allAcceptWrites = () =>
     .toEqual([[], [], []]);
 
 beforeAll(async () => {
-  const settings = { sequences: { strict: ['postgres.public.strict'] }, session: { stored_transaction_ids: 'warn' } };
+  const settings = {
+    sequences: { strict: STRICT },
+    session: { stored_transaction_ids: 'warn' },
+  };
   cluster = await (await startCluster({ relays: false, asSuperuser: true, settings })).ready();
   await queryOnce(
     cluster.node(1).uri,
@@ -113,11 +120,42 @@ describe('strict order', { timeout: 400_000 }, () => {
     expect(await end).toBe('57014');
   });
 
+  it('takes the sequence from a statement that runs for long', async () => {
+    const [running, before] = [await on(1), await take(1)];
+    const { end } = await running.sleep(`SELECT pg_sleep(100), nextval('strict')`);
+    expect(await take(2)).toBeGreaterThan(before);
+    await running.cancelVia(cluster.node(1));
+    expect(await end).toBe('57014');
+  });
+
+  it('does not wait for a role without the privilege', async () => {
+    const waiting = await on(2);
+    await waiting.rows(`CREATE ROLE ann LOGIN; SET lock_timeout = '4s'`);
+    const [running, before] = [await sessionOn(cluster.node(1), 'ann'), await take(1)];
+    const { end } = await running.sleep(`SELECT pg_sleep(100), nextval('strict')`);
+    expect(await waiting.rows(insert('strict')).catch(String), TIMING).toEqual([[before + 1]]);
+    await running.cancelVia(cluster.node(1));
+    expect(await end).toBe('57014');
+  });
+
+  it('applies to a whole database, and check names an entry that matches nothing', async () => {
+    await (await on(1)).rows('CREATE DATABASE whole');
+    const [first, second] = await Promise.all([1, 2].map((id) => sessionOn(cluster.node(id), 'postgres', 'whole')));
+    await first.rows('CREATE SEQUENCE any_name');
+    await first.rows(`SELECT nextval('any_name')`);
+    expect(await endOf(second.rows(`BEGIN; SELECT nextval('any_' || 'name'); COMMIT`))).toBe('55000');
+    const config = loadConfig(`${cluster.dir}/node1/pgmm.yaml`);
+    const results = await checkPostgres({ ...config, sequences: { ...config.sequences, strict: STRICT } });
+    expect(results.at(-1)?.found).toBe('no database or sequence is named postgres.public.mistyped');
+  });
+
   it('continues above the block of a node that is down, which last_value covers', async () => {
     const last = await take(3);
     await cluster.dev('kill', '3', 'both');
-    const [[bound]] = await (await on(1)).rows('SELECT last_value::int FROM strict');
+    const reader = await on(1);
+    const [[bound]] = await reader.rows('SELECT last_value::int FROM strict');
     expect(bound).toBeGreaterThanOrEqual(last);
+    expect(reader.notices).toEqual(['could not read the positions of sequences on node 3']);
     const next = await take(1);
     expect([next > last, await take(2)]).toEqual([true, next + 1]);
     await cluster.dev('start', '3', 'both');
@@ -130,7 +168,7 @@ it.each(['strict', 'loose'])(
   'the values of a %s sequence stay unique through crashes',
   { timeout: 400_000 },
   async (sequence) => {
-    const { inversions } = await underLoad(sequence, async (advance) => {
+    const { inversions, committed } = await underLoad(sequence, async (advance) => {
       for (const [node, what] of [
         ['1', 'proxy'],
         ['2', 'both'],
@@ -144,7 +182,8 @@ it.each(['strict', 'loose'])(
       }
       await advance(20);
     });
-    expect(sequence === 'strict' ? inversions : []).toEqual([]);
+    const repeated = committed.filter((id, at) => committed.indexOf(id) !== at);
+    expect(sequence === 'strict' ? [...repeated, ...inversions] : repeated).toEqual([]);
   },
 );
 

@@ -24,6 +24,8 @@ const SCHEMA = `
   ${routine('by_class(name regclass) RETURNS int', 'RETURN nextval(name)')};
   ${routine('dynamic(name text) RETURNS void', `EXECUTE format('INSERT INTO %I DEFAULT VALUES', name)`)};
   ${[1, 2, 3, 4, 5].map((n) => `CREATE SCHEMA tenant${n} CREATE TABLE own (id serial)`).join(';')};
+  CREATE ROLE clerks; CREATE ROLE ann IN ROLE clerks; GRANT USAGE ON s TO clerks; GRANT INSERT ON b TO ann;
+  GRANT SELECT ON t, t_id_seq TO ann;
   SET search_path = tenant4, public`;
 const USED = `SELECT seqrelid FROM pg_sequence JOIN pg_locks ON relation = seqrelid AND mode = 'RowExclusiveLock'`;
 
@@ -42,6 +44,15 @@ describe.each(BOTH_VERSIONS)('the analysis finds the sequences that $name uses',
     analyzer = copy.analyzer!;
   });
   afterAll(() => server.stop());
+
+  it.each([
+    ['s', true],
+    ['b_id_seq', true],
+    ['t_id_seq', false],
+  ])('and whether a role may use %s', async (name, mayUse) => {
+    const { rows } = await client.query<{ oid: number }>('SELECT $1::regclass::oid', [name]);
+    expect(analyzer.privileges.mayUseSequence(rows[0].oid, 'ann')).toBe(mayUse);
+  });
 
   it.each([
     [1, `insert into t(note) values ('')`],
@@ -63,6 +74,7 @@ describe.each(BOTH_VERSIONS)('the analysis finds the sequences that $name uses',
     [0, `UPDATE t SET note = 'copy this into t'`],
     [0, `INSERT INTO t VALUES (1, 'given')`],
     [0, 'SELECT last_value FROM s'],
+    [0, 'SELECT * FROM t, b'],
   ] as [number, string][])('%i in %s', async (count, sql) => {
     await client.query(`BEGIN; ${sql}`);
     const used = (await client.query<{ seqrelid: number }>(USED)).rows.map(({ seqrelid }) => seqrelid);

@@ -4,6 +4,7 @@ import { sessionOn } from '../support/other-sessions.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
+import { TIMING } from '../support/timing.ts';
 
 let c: ReplayCluster<SharedCluster>;
 const on = (node: number, user = 'postgres') => sessionOn(c.cluster.node(node), user);
@@ -18,7 +19,9 @@ beforeAll(async () => {
     1,
     `CREATE ROLE ann LOGIN; CREATE SEQUENCE s; CREATE SEQUENCE "Down" INCREMENT -5; CREATE SEQUENCE unused`,
   );
-  for (const node of [1, 3, 2]) await c.on(node, `SELECT nextval('s'), nextval('"Down"')`);
+  const taken = [];
+  for (const node of [1, 3, 2]) taken.push(...(await c.on(node, `SELECT nextval('s') s, nextval('"Down"') down`)).rows);
+  expect(taken.at(-1), TIMING).toEqual({ s: '3', down: '-11' });
 });
 afterAll(() => c.cluster.stop());
 
@@ -37,16 +40,31 @@ describe('last_value on every node', () => {
     expect(await onAll(sql)).toEqual([expected, expected, expected]);
   });
 
+  it.each([
+    [1, 'PREPARE p AS SELECT last_value FROM s'],
+    [1, 'BEGIN; DECLARE c CURSOR FOR SELECT last_value FROM public.s'],
+    [1, `COPY (SELECT last_value FROM pg_sequences) TO '/dev/null'`],
+    [1, 'SELECT last_value, tableoid FROM s'],
+    [1, 'SELECT PADDING, last_value FROM s'],
+    [0, 'SELECT last_value FROM s'],
+    [0, 'PREPARE p AS SELECT last_value FROM multimaster.pg_sequences'],
+    [0, 'PREPARE p AS SELECT sequencename FROM pg_sequences'],
+  ])('has %i warnings in %s', async (count, sql) => {
+    const session = await on(1);
+    await session.rows(sql.replace('PADDING', `'${'x'.repeat(70_000)}'`));
+    expect(session.notices).toEqual(Array(count).fill(expect.stringContaining('position of only this node')));
+  });
+
   it('with parameters, and under an old snapshot', async () => {
     const reader = await on(1);
     await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT 1');
     for (const node of [1, 3]) await c.on(node, `SELECT nextval('s')`);
-    expect(await reader.rows('SELECT last_value::int + $1 FROM s', 10)).toEqual([[15]]);
+    expect(await reader.rows('SELECT last_value::int + $1 FROM s', 10), TIMING).toEqual([[15]]);
   });
 
   it('inside a function', async () => {
     await c.on(1, `CREATE FUNCTION seen() RETURNS bigint LANGUAGE sql AS 'SELECT last_value FROM "Down"'`);
-    expect(await (await on(3)).rows('SELECT seen()::int')).toEqual([[-11]]);
+    expect(await (await on(3)).rows('SELECT seen()::int'), TIMING).toEqual([[-11]]);
   });
 
   it('right after its creation, and after values without order', async () => {

@@ -42,6 +42,11 @@ describe('stored transaction IDs', () => {
       await expect(client.query({ text, name })).rejects.toThrow(`${object} are valid on only one node`);
   });
 
+  it('are refused at the end of a long statement', async () => {
+    const sql = `SELECT '${'x'.repeat(300_000)}' FROM audit WHERE tx < ${XMIN}`;
+    await expect((await on(2)).rows(sql)).rejects.toThrow('valid on only one node');
+  });
+
   it.each([
     'INSERT INTO audit DEFAULT VALUES',
     'SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx',

@@ -154,7 +154,7 @@ SELECT seqrelid::int8 FROM pg_catalog.pg_sequence WHERE seqrelid = ANY (ARRAY(
 const DEFINITION = `
 o.relnamespace::int8 AS schema, o.relname AS name, o.relkind AS kind, o.relrowsecurity AS "hasRowSecurity",
 coalesce((SELECT seqcache > 1 FROM pg_catalog.pg_sequence WHERE seqrelid = o.oid), false) AS "cachesValues",
-o.relowner::int8 || ${grantees('UPDATE,DELETE,TRUNCATE')} AS lockers, ${grantees('INSERT')} AS inserters,
+o.relowner::int8 || ${grantees('UPDATE,DELETE,TRUNCATE')} AS lockers, ${grantees('INSERT,USAGE')} AS inserters,
 ARRAY(SELECT inhparent::int8 FROM pg_catalog.pg_inherits WHERE inhrelid = o.oid ORDER BY inhseqno) AS parents,
 ARRAY(${SEQUENCES}) AS sequences, ${jsonRows(COLUMNS)} AS columns, ${jsonRows(KEYS)} AS keys,
 ${jsonRows(FOREIGN_KEYS)} AS "foreignKeys", ${jsonRows(TRIGGERS)} AS triggers,

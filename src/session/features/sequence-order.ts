@@ -59,7 +59,10 @@ function sequencesOf(context: Context, demand: Demand): readonly NamedSequence[]
   if (source === undefined || isReadOnly(context) || commits.refusal(database) !== undefined) return [];
   const analysis = transaction.lease.analyze(classifier, claims, database, hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
-  const sequences = analysis.analyzer?.sequencesOf(source, link, transaction.searchPath) ?? [];
+  const { analyzer } = analysis;
+  const sequences = (analyzer?.sequencesOf(source, link, transaction.searchPath) ?? []).map((one) =>
+    analyzer!.privileges.mayUseSequence(one.oid, link.user) ? one : { ...one, isWeak: true },
+  );
   if (transaction.searchPath.isWanted) return undefined;
   transaction.lease.scopesFound();
   for (const sequence of sequences) if (sequence.isDeferred) transaction.sequenceTurn.defer(sequence);

@@ -6,21 +6,29 @@ import { mayCall } from '../../sql/kinds.ts';
 import { withClusterPositions } from '../../sql/last-value.ts';
 import { charsetOf, readable } from '../../sql/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../../sql/repeated-words.ts';
-import { findXidUse, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
+import { findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
 import { Words } from '../../sql/words.ts';
 import type { ClassifyState } from './classify-state.ts';
 
-/** The longest statement to examine, in bytes. All sessions of the process wait meanwhile. */
-const MAX_EXAMINED = 64 * 1024;
+/** The longest statement to rewrite, in bytes. All sessions of the process wait meanwhile. */
+const MAX_REWRITTEN = 64 * 1024;
+/** Of a longer statement, these bytes are searched for names, and these for the words in `TELLTALE`. */
+const [HEAD, MAX_SEARCHED] = [4096, 1024 * 1024];
+const TELLTALE = /last_value|_snapshot/i;
 const READS_POSITION = /^SELECT last_value, is_called FROM (?:[\w.]|"[^"]*")+$/i;
+
+/** Returns the part of a statement's text that the functions in this file examine. */
+function examinedPart(text: Buffer, { start, end }: Statement): Buffer {
+  const part = text.subarray(start, Math.min(end, start + MAX_SEARCHED));
+  return part.length <= MAX_REWRITTEN || TELLTALE.test(part.toString('latin1')) ? part : part.subarray(0, HEAD);
+}
 
 /** Returns the statements that name a sequence, a snapshot function, or another object that this file concerns. */
 export const watchedIn = ({ classifier }: ClassifyState, statements: readonly Statement[], text: Buffer): Statement[] =>
   statements.filter(
-    ({ kind, start, end }) =>
-      (mayCall(kind) || kind.type === 'locking' || kind.type === 'lock') &&
-      end - start <= MAX_EXAMINED &&
-      classifier.namesWatched(text.subarray(start, end)),
+    (one) =>
+      (mayCall(one.kind) || one.kind.type === 'locking' || one.kind.type === 'lock') &&
+      classifier.namesWatched(examinedPart(text, one)),
   );
 
 /** Rewrites a SELECT that reads a sequence's position. `followsDdl` means that its names may have a new meaning. */
@@ -33,7 +41,8 @@ export function withPositions(
   const { classifier, link, backend } = state;
   const { kind, start, end, query } = statement;
   const [charset, original] = [charsetOf(link), text.subarray(start, end)];
-  if (kind.type !== 'write' || !query || repeatedWords(original) > MAX_REPEATED_WORDS) return statement;
+  if (kind.type !== 'write' || !query || original.length > MAX_REWRITTEN) return statement;
+  if (repeatedWords(original) > MAX_REPEATED_WORDS) return statement;
   const names = (followsDdl && !/last_value/i.test(original.toString('latin1')) ? '' : classifier.sequenceNames) ?? '';
   // If the name cannot be looked up, the columns decide. A dump must never record one node's position.
   const isEvident = (classifier.isIncomplete || charset !== 'utf8') && READS_POSITION.test(original.toString('latin1'));
@@ -45,7 +54,7 @@ export function withPositions(
     const sql = withClusterPositions(source, charset, isSequence);
     return sql === undefined ? statement : { ...statement, kind: { ...kind, instead: { sql } } };
   } catch (error) {
-    // The query is nested too deeply for this thread, and reads this node's positions.
+    // The query is nested too deeply for this thread, and gets the warning of `localPositions`.
     if (error instanceof GrammarFailure || error instanceof RangeError) return statement;
     throw error;
   }
@@ -61,12 +70,37 @@ function tokensIn(sql: Buffer): string[] {
   return tokensOf(parts.join(' '));
 }
 
+/** Returns a warning if a query that `withPositions` could not rewrite reads the `last_value` of a sequence. */
+export function localPositions(
+  state: ClassifyState,
+  unchanged: readonly Statement[],
+  text: Buffer,
+): PgError | undefined {
+  const names = state.classifier.sequenceNames ?? '';
+  const isSequence = (name: string): boolean =>
+    name === 'pg_sequences' || (names.includes(`.${name}\0`) && state.backend.temporary?.names.has(name) !== true);
+  for (const statement of unchanged) {
+    const tokens = tokensIn(examinedPart(text, statement));
+    // Other statements get a handover first.
+    if (!statement.query && !['prepare', 'declare', 'copy'].includes(tokens[0])) continue;
+    if (!tokens.some((token, at) => token === 'last_value' && tokens[at - 1] !== 'as' && tokens[at + 1] !== '('))
+      continue;
+    const read = relationsAfter(tokens).find(([, name]) => isSequence(name));
+    if (read === undefined || tokens.includes('multimaster')) continue;
+    return new PgError('01000', `last_value of "${read[1]}" is the position of only this node`, {
+      severity: 'WARNING',
+      hint: 'Call multimaster.pg_sequence_last_value(), or read multimaster.pg_sequences.',
+    });
+  }
+  return undefined;
+}
+
 /** Returns the error or warning for a statement that stores a snapshot, or compares stored IDs with one. */
 export function xidProblem(state: ClassifyState, statements: readonly Statement[], text: Buffer): PgError | undefined {
   const { classifier, storedXids: policy = 'allow' } = state;
   if (policy === 'allow') return undefined;
   const object = statements
-    .map(({ start, end }) => findXidUse(tokensIn(text.subarray(start, end)), classifier.storedXids))
+    .map((one) => findXidUse(tokensIn(examinedPart(text, one)), classifier.storedXids))
     .find((found) => found !== undefined);
   if (object === undefined) return undefined;
   const message = `the transaction IDs or snapshots of ${object} are valid on only one node`;

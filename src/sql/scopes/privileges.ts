@@ -48,6 +48,15 @@ export class Privileges {
     });
   }
 
+  /** Whether `user` may use a sequence, or write to a table whose default uses it. */
+  mayUseSequence(oid: number, user: string): boolean {
+    const roles = this.#memberships.get(user) ?? this.#rolesOf(user);
+    if (roles === 'all') return true;
+    return [this.#tables.get(oid)?.relation, ...this.#tables.usersOf(oid)].some(
+      (one) => one !== undefined && [...one.lockers, ...one.inserters].some((role) => roles.has(role)),
+    );
+  }
+
   /**
    * Removes the column values from a scope that covers several tables, unless the same roles may write all of those
    * tables. Otherwise a user who may write only one table could try different values and see which make it wait. That

@@ -109,6 +109,7 @@ export interface Relation {
   readonly hasRowSecurity: boolean;
   /** The OIDs of the roles that can lock the relation's rows, as owner or by privilege. */
   readonly lockers: readonly number[];
+  /** Those with INSERT or, on a sequence, USAGE. */
   readonly inserters: readonly number[];
   /** The OIDs of the roles that have been granted USAGE on the relation's schema. */
   readonly schemaUsers: readonly number[];

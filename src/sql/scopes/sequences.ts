@@ -12,6 +12,8 @@ export interface NamedSequence {
   readonly oid: number;
   /** The schema and the name, unquoted and joined by a period. */
   readonly name: string;
+  /** True if the session user lacks the privilege, so that other nodes wait only briefly for the statement. */
+  readonly isWeak?: boolean;
 }
 
 export interface UsedSequence extends NamedSequence {

@@ -48,6 +48,7 @@ export class Tables {
   readonly #byName = new Multimap<string, Relation>();
   readonly #children = new Multimap<number, Relation>();
   readonly #referencing = new Multimap<number, Relation>();
+  readonly #bySequence = new Multimap<number | string, Relation>();
   readonly #transitionTables = new Multimap<string, Relation>();
   readonly #unrepeatable = new Set<Relation>();
   readonly #tables = new Map<Relation, Table>();
@@ -68,6 +69,8 @@ export class Tables {
     this.#byName[action](relation.name, relation);
     const uses = [relation.readUses, relation.writeUses, ...relation.columns.map(({ defaultUses }) => defaultUses)];
     if (uses.some((one) => one?.isUnrepeatable)) this.#unrepeatable[action](relation);
+    for (const sequence of new Set(relation.columns.flatMap(({ defaultUses }) => defaultUses?.sequences ?? [])))
+      this.#bySequence[action](sequence, relation);
     for (const parent of relation.parents) this.#children[action](parent, relation);
     for (const { parent } of relation.foreignKeys) this.#referencing[action](parent, relation);
     for (const { transitionTables } of relation.triggers)
@@ -84,6 +87,11 @@ export class Tables {
   get(oid: number): Table | undefined {
     const relation = this.#byOid.get(oid);
     return relation && this.#table(relation);
+  }
+
+  /** Returns the relations with a column that takes its default from a sequence. */
+  usersOf(sequence: number): Relation[] {
+    return this.#bySequence.get(sequence);
   }
 
   get relations(): Iterable<Relation> {

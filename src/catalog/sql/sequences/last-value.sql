@@ -59,6 +59,7 @@ DECLARE
   kept text := current_setting(parameter, true);
   prefix text := format('%s %s ', stamp, page);
   names text[] := ARRAY[relation::text];
+  reply jsonb;
   answer text;
 BEGIN
   IF current_setting('multimaster.positions_failed_' || target, true) = stamp THEN RETURN NULL; END IF;
@@ -69,8 +70,13 @@ BEGIN
       WHERE s.seqrelid BETWEEN (page * {{oids_per_request}})::oid AND ((page + 1) * {{oids_per_request}} - 1)::oid
         AND multimaster.front_of(s.seqrelid) = target AND {{may_read_position(s.seqrelid)}});
   END IF;
-  answer := multimaster.send_activity_request(jsonb_build_object('action', 'positions', 'node', target,
-    'sequences', names, 'pid', 0, 'role', caller, 'isSuperuser', false)) -> 0 ->> 'rows';
+  reply := multimaster.send_activity_request(jsonb_build_object('action', 'positions', 'node', target,
+    'sequences', names, 'pid', 0, 'role', caller, 'isSuperuser', false)) -> 0;
+  answer := reply ->> 'rows';
+  IF reply ? 'error' THEN
+    RAISE NOTICE 'could not read the positions of sequences on node %', target
+      USING DETAIL = 'last_value is the end of that node''s block of values.';
+  END IF;
   PERFORM set_config('multimaster.positions_asked', stamp, true);
   IF answer IS NULL THEN PERFORM set_config('multimaster.positions_failed_' || target, stamp, true);
   ELSIF cardinality(names) > 1 THEN PERFORM set_config(parameter, prefix || answer, true);
