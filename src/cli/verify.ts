@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { parseDuration, parseSize } from '../config/values.ts';
 import { UNREACHABLE } from '../cluster/links/command-channel.ts';
+import { MIN_RATE } from '../comparison/verify/service.ts';
 import { INTERRUPTED } from '../comparison/verify/snapshot.ts';
 import { errorCode } from '../postgres/errors.ts';
 import { PRINT_INTERVAL_MS, type Print } from './progress.ts';
@@ -26,6 +27,7 @@ interface CommandOptions {
   readonly wait: number;
   readonly maxSlotLag: number;
   readonly rows: number;
+  readonly maxRate?: number;
   readonly json?: true;
 }
 
@@ -47,6 +49,7 @@ export function verifyCommand(print: Print = console.log): Command {
         .default(VERIFY_DEFAULTS.maxSlotLag, `${VERIFY_DEFAULTS.maxSlotLag / 2 ** 20}MB`),
     )
     .option('--rows <n>', 'number of differing rows to show per table', count, VERIFY_DEFAULTS.rowLimit)
+    .option('--max-rate <size>', 'how much of its tables each node reads in a second (default: no limit)', rate)
     .option('--json', 'print JSON')
     .action(async (uris: string[], options: CommandOptions, command: Command) => {
       const targets = chooseTargets(uris, options, command);
@@ -56,6 +59,7 @@ export function verifyCommand(print: Print = console.log): Command {
         waitMs: options.wait,
         maxSlotLag: options.maxSlotLag,
         rowLimit: options.rows,
+        maxRate: options.maxRate,
         progress: (text) => (step = text),
       }).finally(() => clearInterval(timer));
       if (options.json) print(JSON.stringify(report, null, 2));
@@ -74,18 +78,24 @@ function chooseTargets(uris: readonly string[], { config, dir }: CommandOptions,
 }
 
 /**
- * Compares all nodes. A difference is reported only if it persists after `waitMs`, and never after only one pass,
+ * Compares all nodes. A difference is reported only if it persists after `waitMs`, and in two passes in a row,
  * because jobs such as CREATE INDEX CONCURRENTLY reach the nodes at different times. A pass that begins after `waitMs`
  * skips the tables that were equal, so a large database is read only once.
  */
 export async function verify(targets: Targets, options: Partial<VerifyOptions> = {}): Promise<VerifyReport> {
   const { waitMs, ...settings } = { ...VERIFY_DEFAULTS, ...options };
   const deadline = Date.now() + waitMs;
-  const pass: Pass = { ...settings, timeLeft: () => Math.max(0, deadline - Date.now()), equal: new Map() };
+  const pass: Pass = {
+    ...settings,
+    timeLeft: () => Math.max(0, deadline - Date.now()),
+    equal: new Map(),
+    previous: [],
+  };
   for (let reports = 0, failures = 0; ;) {
     try {
       const report = await compareOnce(targets, pass);
-      if (report.same || (++reports > 1 && pass.timeLeft() === 0)) return report;
+      const needed = report.differences.some(({ kind }) => kind === 'interrupted') ? 3 : 2;
+      if (report.same || (++reports >= needed && pass.timeLeft() === 0)) return report;
     } catch (error) {
       const isTransient = [INTERRUPTED, UNREACHABLE].includes(errorCode(error));
       if (!isTransient || (++failures > 1 && pass.timeLeft() === 0)) throw error;
@@ -106,6 +116,11 @@ function size(text: string): number {
   const value = parseSize(text);
   if (value === undefined) throw new InvalidArgumentError('A size such as 16MB.');
   return value;
+}
+
+function rate(text: string): number {
+  if (size(text) < MIN_RATE) throw new InvalidArgumentError('At least 32kB.');
+  return size(text);
 }
 
 function count(text: string): number {

@@ -7,6 +7,7 @@ import { formatReport } from '../../src/cli/verify/report.ts';
 import { agree, closeSnapshots, openSnapshots } from '../../src/cli/verify/snapshot.ts';
 import { compareTables } from '../../src/cli/verify/tables.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import { pacedParts } from '../../src/comparison/verify/scan-pace.ts';
 
 describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with commit order %s', (order) => {
   let c: ReplayCluster;
@@ -55,6 +56,41 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
   });
 
   if (order === 'relaxed') return;
+
+  it.each([
+    ['a function', (n: number) => `CREATE OR REPLACE FUNCTION m.f() RETURNS int RETURN ${n}`],
+    ['a column', (n: number) => `ALTER TABLE m.t RENAME a${n} TO a${n + 1}`],
+    ['a view', (n: number) => `ALTER VIEW m.v${n} RENAME TO v${n + 1}`],
+    ['an enum label', (n: number) => `ALTER TYPE m.e RENAME VALUE 'a${n}' TO 'a${n + 1}'`],
+    ['an index', (n: number) => (n % 2 ? 'DROP INDEX CONCURRENTLY m.i' : 'CREATE INDEX CONCURRENTLY i ON m.t (e)')],
+  ])('reports only the real difference while migrations change %s', { timeout: 300_000 }, async (what, migration) => {
+    await c.run(`CREATE SCHEMA m; CREATE TYPE m.e AS ENUM ('a0'); CREATE TABLE m.t (a0 int UNIQUE CHECK (a0 > 0), e m.e);
+      CREATE VIEW m.v0 AS TABLE m.t; CREATE VIEW m.w AS TABLE m.v0; INSERT INTO m.t VALUES (1, 'a0')`);
+    await direct.query(`COMMENT ON SCHEMA m IS 'only here'`);
+    const stop = new AbortController();
+    const migrating = (async () => {
+      for (let n = 0; !stop.signal.aborted; n++) await c.on(1, migration(n));
+    })();
+    const { differences } = await verify(links, { waitMs: 0 }).finally(() => stop.abort());
+    await migrating;
+    await c.run('DROP SCHEMA m CASCADE');
+    const real = ({ object }: { object: string }) => object === 'comment on schema m';
+    expect(differences.filter((one) => !real(one) && ['schema', 'data'].includes(one.kind))).toEqual([]);
+    expect(differences.filter(real), what).toHaveLength(1);
+  });
+
+  it('finds the same rows when it reads a table in parts', async () => {
+    await c.run('CREATE TABLE wide AS SELECT g % 1500 AS n FROM generate_series(1, 3000) g');
+    await direct.query('UPDATE wide SET n = -1 WHERE n = 700');
+    const { differences } = await verify(links, { waitMs: 0, maxRate: 200_000 });
+    expect(differences).toEqual((await verify(links, { waitMs: 0 })).differences);
+    expect(differences[0].rows?.map(({ counts }) => Object.values(counts).join()).sort()).toEqual(['0,0,2', '2,2,0']);
+    const [{ oid }] = (await direct.query<{ oid: number }>(`SELECT 'wide'::regclass::oid`)).rows;
+    const parts = [];
+    for await (const part of pacedParts(direct, oid, 200_000)) parts.push(part);
+    expect(parts).toHaveLength(3);
+    await c.run('DROP TABLE wide');
+  });
 
   it('names the node, the table and the columns, as XX001 does', async () => {
     await c.run('CREATE TABLE t (id int PRIMARY KEY, c int)', 'INSERT INTO t VALUES (7777, 8), (1, 2)');

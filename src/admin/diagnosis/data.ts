@@ -9,8 +9,8 @@ const LONG_IN_DOUBT = 30_000;
 
 /** No repair command is suggested, because only the operator can choose which node's rows to keep. */
 const REPAIR =
-  'Compare the nodes, and decide which has the right rows. Then "pgmm repair" makes a table equal to that of the ' +
-  'node that you name.';
+  'Compare the nodes, and decide which has the right rows. Drain a node with wrong rows by "pgmm maintenance on", ' +
+  'because its writes spread them. Then "pgmm repair" makes a table equal to that of the node that you name.';
 
 export function diagnoseBypasses(status: ClusterStatus): Finding[] {
   const { node, bypasses } = status;

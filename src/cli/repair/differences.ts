@@ -1,6 +1,7 @@
 import { MAX_ROWS, PAGE_ROWS, TOO_LARGE, type Row, type Table } from '../../repair/protocol.ts';
 import type { Bucket, RowHash } from '../../repair/row-queries.ts';
 import type { Member } from './members.ts';
+import { differingBuckets } from '../../comparison/buckets.ts';
 
 /** The approximate number of row hashes that one scan returns. It limits the size of a reply. */
 const HASHES_PER_SCAN = 100_000;
@@ -23,7 +24,7 @@ export async function stageDifferences(
   const differing: Member[] = [];
   const sequences = new Set<string>();
   for (const [at, target] of members.entries()) {
-    const scans = differingBuckets(all[members.indexOf(source)], all[at]);
+    const scans = planScans(all[members.indexOf(source)], all[at]);
     if (scans.length > 0) differing.push(target);
     for (const buckets of scans) {
       const [wanted, found] = await Promise.all(
@@ -42,12 +43,11 @@ export async function stageDifferences(
 }
 
 /** Returns the numbers of the buckets that differ, in groups for one scan each. */
-function differingBuckets(...lists: [readonly Bucket[], readonly Bucket[]]): number[][] {
+function planScans(...lists: [readonly Bucket[], readonly Bucket[]]): number[][] {
   const [a, b] = lists.map((list) => new Map(list.map((bucket) => [bucket[0], bucket])));
   const scans: number[][] = [];
   let size = Infinity;
-  for (const number of new Set([...a.keys(), ...b.keys()])) {
-    if (a.get(number)?.join() === b.get(number)?.join()) continue;
+  for (const number of differingBuckets(lists.map((list) => list.map((one) => [one[0], one.join()] as const)))) {
     const rows = Math.max(a.get(number)?.[1] ?? 0, b.get(number)?.[1] ?? 0);
     if (rows > MAX_ROWS) throw new Error(TOO_LARGE);
     if (size + rows > HASHES_PER_SCAN) {

@@ -3,11 +3,11 @@ import { errorCode } from '../../postgres/errors.ts';
 import type { Print } from '../progress.ts';
 import { compareDatabases, withConfiguredDatabases } from './databases.ts';
 import { fixesFor } from './fixes.ts';
-import { findRoute, NodeError, withReader } from './node-reader.ts';
+import { findRoute, NodeError, unlessOlder, withReader, type NodeReader } from './node-reader.ts';
 import { compareOrder } from './order.ts';
 import { comparePasswords, PASSWORD_FIX } from './passwords.ts';
 import type { Difference, PasswordWarning, VerifyReport, Warning } from './report.ts';
-import { compareSchemas } from './schema.ts';
+import { compareSchemas, confirmSchema } from './schema.ts';
 import { closeSnapshots, openSnapshots } from './snapshot.ts';
 import { checkPending, compareCommitted } from './state.ts';
 import { compareTables, MAX_TABLE_ATTEMPTS, type TableReport, type TableResults } from './tables.ts';
@@ -20,6 +20,7 @@ import {
   typeOidFix,
   type NodeTypes,
 } from './type-oids.ts';
+import { confirmedBy, SchemaReadings } from './confirmation.ts';
 
 export interface VerifyOptions {
   /** How long to wait for the nodes to reach the same log index, and for differences to disappear. */
@@ -28,6 +29,8 @@ export interface VerifyOptions {
   readonly maxSlotLag: number;
   /** The maximum number of differing rows to show for each table. */
   readonly rowLimit: number;
+  /** The bytes of its tables that each node reads in a second. By default there is no limit. */
+  readonly maxRate?: number | undefined;
   /** Receives a description of each step as it begins. */
   readonly progress?: Print;
 }
@@ -38,6 +41,8 @@ export interface Pass extends Omit<VerifyOptions, 'waitMs'> {
   readonly timeLeft: () => number;
   /** The tables that were equal at one log index, by database and nodes. The pass skips these, and adds to them. */
   readonly equal: Map<string, TableResults>;
+  /** The differences that the previous pass has found. The pass replaces them with its own. */
+  previous: readonly Difference[];
 }
 
 /** How many times in a row a database's comparison is interrupted without progress before the pass fails. */
@@ -85,7 +90,10 @@ export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyRep
   }
   differences.push(...(behind === undefined ? [] : [behind]), ...pending.flat());
   const { types = [], passwords = [] } = first ?? {};
-  const cures = fixesFor(differences, all.playground);
+  // Snapshots at different log entries show differences that do not exist.
+  const confirmed = confirmedBy(behind === undefined ? pass.previous : [], differences);
+  pass.previous = behind === undefined ? differences : [];
+  const cures = fixesFor(confirmed, all.playground);
   // While the data differs, the operator must choose the donor, because a reclone discards a node's version.
   if (warnings.length > 0 && differences.length === 0)
     cures.push(...RECLONE_CAUTIONS, `${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
@@ -94,7 +102,7 @@ export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyRep
     same: differences.length === 0,
     nodes: targets.map(({ name }) => name),
     databases: compared,
-    differences,
+    differences: confirmed,
     warnings: [...warnings, ...passwords],
     notes,
     cures: all.isCluster ? cures : [],
@@ -114,6 +122,12 @@ async function findRoutes(all: Targets): Promise<{ targets: Target[]; difference
   return { targets: found.map(({ target }) => target), differences, notes: found.flatMap(({ note }) => note ?? []) };
 }
 
+async function throttle(nodes: readonly NodeReader[], rate: number): Promise<void> {
+  for (const { name, ask } of nodes)
+    if ((await unlessOlder(ask('throttle', rate))) === undefined)
+      throw new Error(`--max-rate: ${name} runs an earlier version, which cannot limit its reads`);
+}
+
 interface Catalogs {
   readonly schema: Awaited<ReturnType<typeof compareSchemas>>;
   readonly types: readonly NodeTypes[];
@@ -124,11 +138,12 @@ interface Catalogs {
 async function compareDatabase(
   targets: readonly Target[],
   database: string,
-  { rowLimit, progress, timeLeft, equal }: Pass,
+  { rowLimit, maxRate, progress, timeLeft, equal }: Pass,
 ): Promise<Catalogs & { readonly data: TableReport; readonly behind: Difference | undefined }> {
   const key = JSON.stringify([database, ...targets.map(({ name }) => name)]);
   const results: TableResults = new Map(equal.get(key));
   const interrupted = new Map<string, readonly string[]>();
+  const readings = new SchemaReadings();
   let behind: Difference | undefined;
   for (let interruptions = 0; ;) {
     progress?.('waiting for the nodes to reach the same log entry');
@@ -136,11 +151,15 @@ async function compareDatabase(
     const before = results.size;
     try {
       behind ??= compareCommitted(snapshots);
+      if (maxRate !== undefined) await throttle(snapshots, maxRate);
       const data = await compareTables(snapshots, rowLimit, results, progress, interrupted);
       // The schema must come from the last snapshots, because only it shows a table that some node lacks in them.
       progress?.('schema');
+      const reading = await compareSchemas(snapshots);
+      const differences = await confirmSchema(snapshots, reading, readings);
+      if (differences === undefined) continue;
       const catalogs: Catalogs = {
-        schema: await compareSchemas(snapshots),
+        schema: { ...reading, differences },
         types: await Promise.all(snapshots.map(readNodeTypes)),
         passwords: await comparePasswords(snapshots),
       };

@@ -16,13 +16,13 @@ export function fixesFor(differences: readonly Difference[], playground?: string
     ];
   if (of('commit index').length > 0)
     return [
-      'the nodes were compared at different log entries, so the other differences may be spurious: pause the ' +
+      'the nodes were compared at different log entries, so differences in their data may be spurious: pause the ' +
         'writes, wait until "pgmm status" shows all as members without lag, and verify again',
     ];
   if (of('interrupted').length > 0)
     return [
-      'pause the jobs that truncate or alter the tables that were not compared, and verify again before you repair ' +
-        'anything',
+      'pause the migrations and jobs that change the objects that were not compared, and verify again before you ' +
+        'repair anything',
     ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
   const fixes = contents.length === 0 ? [] : contentFixes(contents, playground);
@@ -52,7 +52,8 @@ function contentFixes(differences: readonly Difference[], playground?: string): 
     ? differences.flatMap((one) => repairFixes(one, playground))
     : [];
   return [
-    'decide from the differences which nodes have the correct data; a majority can be wrong',
+    'decide from the differences which nodes have the correct data; a majority can be wrong. Writes through another ' +
+      'node spread its wrong values: run "pgmm maintenance on" there first, and "pgmm maintenance off" afterwards',
     ...repairs,
     ...(repairs.length > 0 ? ['add --dry-run to preview a repair; the alternative is to copy all databases:'] : []),
     'save any data that only the other nodes have, and write it through a proxy after one of the following',

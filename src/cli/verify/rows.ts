@@ -1,6 +1,7 @@
 import type { FoundRow, Selection } from '../../comparison/verify/table-reader.ts';
 import { byNode, type NodeReader } from './node-reader.ts';
 import type { Difference, RowDifference } from './report.ts';
+import { differingBuckets } from '../../comparison/buckets.ts';
 
 /** The target number of rows per hash bucket in the search for differing rows. */
 const BUCKET_ROWS = 1000;
@@ -20,8 +21,9 @@ export async function findDifferingRows(
   rowCount: number,
   limit: number,
 ): Promise<Pick<Difference, 'rows' | 'key' | 'columns'>> {
-  if (limit === 0) return { rows: [] };
+  // This request fails if a schema change may have caused the difference.
   const columns = await Promise.all(nodes.map(({ ask }) => ask('columns', table)));
+  if (limit === 0) return { rows: [] };
   const names = columns.map((list) => list.map(({ name }) => name));
   const keys = columns.map((list) => list.filter(({ isKey }) => isKey).map(({ name }) => name));
   const key = new Set(keys.map(String)).size === 1 ? keys[0] : [];
@@ -57,9 +59,9 @@ async function findDifferingHashes(
   for (;;) {
     const bits = selection.bits >= wanted ? ALL_BITS : Math.min(wanted, selection.bits + BITS_PER_SCAN);
     const lists = await Promise.all(nodes.map(({ ask }) => ask('sums', { selection, bits })));
-    const sums = lists.map((list) => new Map(list.map(({ bucket, sum }) => [bucket, sum])));
-    const all = [...new Set(sums.flatMap((sum) => [...sum.keys()]))].sort();
-    const differing = all.filter((bucket) => new Set(sums.map((sum) => sum.get(bucket))).size > 1);
+    const differing = differingBuckets(
+      lists.map((list) => list.map(({ bucket, sum }) => [bucket, sum] as const)),
+    ).sort();
     if (bits === ALL_BITS) return differing;
     selection = { ...source, bits, buckets: differing.slice(0, BUCKETS_READ) };
   }

@@ -1,17 +1,19 @@
-import { byNode, readList } from './node-reader.ts';
+import { byNode, readList, unlessOlder } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';
+import { notCompared, type SchemaReading, type SchemaReadings } from './confirmation.ts';
 
 /** Compares which objects exist on each node, and their definitions as PostgreSQL prints them. */
 export async function compareSchemas(
   snapshots: readonly Snapshot[],
-): Promise<{ objects: number; differences: Difference[]; notes: string[] }> {
+): Promise<SchemaReading & { objects: number; notes: string[] }> {
   const majors = new Set(snapshots.map(({ major }) => major));
   const mixed = majors.size > 1;
   const schemas = await Promise.all(snapshots.map((snapshot) => readSchema(snapshot, mixed)));
   const objects = [...new Set(schemas.flatMap((schema) => [...schema.keys()]))].sort();
+  const isEqual = (object: string): boolean => schemas.every((one) => one.get(object) === schemas[0].get(object));
   const differences = objects
-    .filter((object) => new Set(schemas.map((schema) => schema.get(object))).size > 1)
+    .filter((object) => !isEqual(object))
     .map((object): Difference => {
       return {
         kind: 'schema',
@@ -26,7 +28,24 @@ export async function compareSchemas(
         'the versions and objects of extensions are not compared between major versions',
       ]
     : [];
-  return { objects: objects.length, differences, notes };
+  return { objects: objects.length, differences, equal: objects.filter(isEqual), notes };
+}
+
+/** Returns the real differences in a reading of the schemas, or undefined if they must be read again. */
+export async function confirmSchema(
+  snapshots: readonly Snapshot[],
+  reading: SchemaReading,
+  readings: SchemaReadings,
+): Promise<readonly Difference[] | undefined> {
+  if (reading.differences.length === 0) return [];
+  // Each node runs a job, such as CREATE INDEX CONCURRENTLY, at its own pace.
+  const jobs = await Promise.all(snapshots.map(({ ask }) => unlessOlder(ask('hasJob', null))));
+  if (jobs.includes(true)) return reading.differences.map(notCompared);
+  const now = await Promise.all(snapshots.map(({ ask }) => ask('committed', null)));
+  return readings.add(
+    reading,
+    now.every(({ highest }, at) => highest === snapshots[at].committed.contiguous),
+  );
 }
 
 /** Returns a map from each object, such as `table public.t`, to the text of its definition. */

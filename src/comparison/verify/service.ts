@@ -25,6 +25,9 @@ export const VERIFY_SERVICE = 'verify';
 /** The maximum milliseconds that a snapshot may wait for its point in the log. Commits continue meanwhile. */
 export const MAX_SNAPSHOT_WAIT = 2000;
 
+/** The lowest limit of a scan, in bytes per second. */
+export const MIN_RATE = 32 * 1024;
+
 /** The type of the items of each list that the operation `page` returns. */
 export interface Lists {
   readonly schema: SchemaObject;
@@ -37,6 +40,9 @@ const SCHEMA_CHANGED = /^(42P01|4270[34]|42809|42883|3F000|40001|40P01|55000|XX0
 
 /** client_connection_check_interval ends a running query, and so its snapshot, once the connection is closed. */
 const SESSION = `SET default_transaction_isolation = 'read committed'; SET client_connection_check_interval = '1s'`;
+
+const JOBS = `SELECT FROM pg_stat_activity
+WHERE application_name = '${APPLICATION_NAME} job' AND datname = current_database() AND state <> 'idle'`;
 
 const nothing = z.null();
 const text = z.string().refine((value) => !value.includes('\0'));
@@ -107,10 +113,14 @@ export class VerifyService implements CommandService {
       const page = await required(this.#lists.get(list), 'snapshot').next();
       return page.done === true ? null : page.value;
     }),
+    /** Limits the scans in this snapshot to a number of bytes per second. */
+    throttle: operation(z.number().min(MIN_RATE), (rate) => Promise.resolve((this.#tables.maxRate = rate))),
+    hasJob: operation(nothing, async () => (await required(this.#second, 'snapshot').query(JOBS)).rowCount !== 0),
     digest: operation(text, (table) => this.#tables.digest(table)),
-    columns: operation(text, async (table) =>
-      (await this.#tables.columns(table)).map(({ name, isKey }) => ({ name, isKey })),
-    ),
+    columns: operation(text, async (table) => {
+      await this.#tables.refuseNewTextForm(table);
+      return (await this.#tables.columns(table)).map(({ name, isKey }) => ({ name, isKey }));
+    }),
     sums: operation(z.object({ selection, bits }), (input) => this.#tables.sums(input.selection, input.bits)),
     rows: operation(selection, (input) => this.#tables.rows(input)),
   };

@@ -3,6 +3,7 @@ import { COMPARED_COLUMN, comparedRow } from '../../catalog/sql/fragments.ts';
 import { CommandError } from '../../cluster/links/command-channel.ts';
 import { COLUMN_TYPES, queryRows, type TableSource } from './read-table.ts';
 import { INTERRUPTED, pagesOf, type LocalSnapshot } from './snapshot.ts';
+import { pacedParts } from './scan-pace.ts';
 
 export interface Table extends TableSource {
   readonly oid: number;
@@ -85,6 +86,19 @@ FROM pg_attribute a WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdroppe
 
 const IS_UNCHANGED = 'SELECT WHERE to_regclass($1) = $2::oid AND pg_relation_filenode($2::oid) = $3';
 
+/** A hash of the enum labels and the attributes of composite types that a table's columns use, at any depth. */
+const TEXT_FORM = `
+WITH RECURSIVE used (oid) AS (
+  SELECT reltype FROM pg_class WHERE oid = $1
+  UNION SELECT part FROM used JOIN pg_type t USING (oid), LATERAL (
+    VALUES (t.typelem), (t.typbasetype) UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid
+    UNION ALL SELECT rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)) p (part))
+SELECT concat(
+  (SELECT sum(hashtext(concat(e.oid, ' ', e.xmin))) FROM used JOIN pg_enum e ON e.enumtypid = used.oid), ' ',
+  (SELECT sum(hashtext(concat(a.attrelid, ' ', a.xmin)))
+   FROM used JOIN pg_type t USING (oid) JOIN pg_attribute a ON a.attrelid = t.typrelid)) AS form`;
+
+const add = (a = '0', b = '0'): string => String(BigInt(a) + BigInt(b));
 const rowOf = (columns: readonly Column[]): string => `ROW(${columns.map(({ compared }) => compared).join(', ')})`;
 /** The "C" collation gives a text the same hash on every server. */
 const textOf = (row: string): string => `(${row})::text COLLATE "C"`;
@@ -96,6 +110,8 @@ const isSelected = ({ bits, buckets }: Selection): string =>
 
 /** Reads the tables of one snapshot. A caller's table name only selects an entry of `list`, and never becomes SQL. */
 export class TableReader {
+  /** The bytes that a scan may read in a second. */
+  maxRate: number | undefined;
   readonly #snapshot: LocalSnapshot;
   readonly #tables = new Map<string, KnownTable>();
 
@@ -117,29 +133,43 @@ export class TableReader {
     return CATALOGS.get(table) ?? (await this.#snapshot.client.query<Column>(COLUMNS, [this.#find(table).oid])).rows;
   }
 
+  /** Throws if a type of the table has changed since the snapshot. Output functions ignore the snapshot. */
+  async refuseNewTextForm(table: string): Promise<void> {
+    const read = async (client: pg.Client): Promise<string> =>
+      (await client.query<{ form: string }>(TEXT_FORM, [this.#find(table).oid])).rows[0].form;
+    if ((await read(this.#snapshot.client)) !== (await read(this.#snapshot.second)))
+      throw new CommandError(INTERRUPTED, `a type of table ${table} was altered while it was being compared`);
+  }
+
   /**
    * Computes a table's digest. Each row is hashed with two seeds, and the 64-bit hashes are summed for each seed, so
    * the probability of a collision is 2^-128. A sum does not depend on row order and, unlike XOR, does not let
    * identical rows cancel out. OFFSET 0 keeps the planner from computing each row's text once for each seed.
    */
   async digest(table: string): Promise<{ readonly rows: number; readonly text: string }> {
-    const [{ rows, a, b }] = await this.#query<Record<'rows' | 'a' | 'b', string>>(
+    const parts = this.#query<Record<'rows' | 'a' | 'b', string>>(
       table,
       [],
-      `SELECT count(*)::text AS rows, coalesce(sum(hashtextextended(t, 0)), 0)::text AS a,
-         coalesce(sum(hashtextextended(t, 1)), 0)::text AS b FROM (SELECT t FROM source OFFSET 0) s`,
+      (part) => `SELECT count(*)::text AS rows, coalesce(sum(hashtextextended(t, 0)), 0)::text AS a,
+         coalesce(sum(hashtextextended(t, 1)), 0)::text AS b FROM (SELECT t FROM source WHERE ${part} OFFSET 0) s`,
     );
+    let [rows, a, b] = ['0', '0', '0'];
+    for await (const part of parts) [rows, a, b] = [add(rows, part.rows), add(a, part.a), add(b, part.b)];
     return { rows: Number(rows), text: `${rows} rows, digest ${a}/${b}` };
   }
 
   /** Divides the selected rows by the lowest `bits` bits of their hashes, and returns a checksum of each bucket. */
   async sums(selection: Selection, bits: number): Promise<Record<'bucket' | 'sum', string>[]> {
-    return await this.#query(
+    const parts = this.#query<Record<'bucket' | 'count' | 'sum', string>>(
       selection.table,
       [await this.#hash(selection)],
-      `SELECT ${bucketOf(bits)}::text AS bucket, count(*) || '/' || sum(hashtextextended(t, 1)) AS sum
-       FROM source WHERE ${isSelected(selection)} GROUP BY 1`,
+      (part) => `SELECT ${bucketOf(bits)}::text AS bucket, count(*)::text, sum(hashtextextended(t, 1))::text
+       FROM source WHERE ${part} AND ${isSelected(selection)} GROUP BY 1`,
     );
+    const totals = new Map<string, readonly string[]>();
+    for await (const { bucket, count, sum } of parts)
+      totals.set(bucket, [add(totals.get(bucket)?.[0], count), add(totals.get(bucket)?.[1], sum)]);
+    return Array.from(totals, ([bucket, total]) => ({ bucket, sum: total.join('/') }));
   }
 
   async rows(selection: Selection): Promise<FoundRow[]> {
@@ -150,12 +180,17 @@ export class TableReader {
     );
     const hashes = columns.map((column) => `hashtextextended(${textOf(rowOf([column]))}, 0)`);
     const array = (items: readonly string[]): string => `ARRAY[${items.map(textOf).join(', ')}]::text[]`;
-    return await this.#query(
+    const parts = this.#query<FoundRow>(
       selection.table,
       [await this.#hash(selection), `${array(values)} AS v`, `${array(hashes)} AS hashes`],
-      `SELECT h::text AS bucket, hashtextextended(t, 1)::text AS hash, ${shortened('t', MAX_ROW)} AS row, v AS values,
-         hashes, count(*)::text AS count FROM source WHERE ${isSelected(selection)} GROUP BY 1, 2, 3, 4, 5`,
+      (part) =>
+        `SELECT h::text AS bucket, hashtextextended(t, 1)::text AS hash, ${shortened('t', MAX_ROW)} AS row,
+           v AS values, hashes, count(*)::text AS count
+         FROM source WHERE ${part} AND ${isSelected(selection)} GROUP BY 1, 2, 3, 4, 5`,
     );
+    const found = new Map<string, FoundRow>();
+    for await (const row of parts) found.set(row.hash, { ...row, count: add(found.get(row.hash)?.count, row.count) });
+    return [...found.values()];
   }
 
   async #hash({ table, byKey }: Selection): Promise<string> {
@@ -163,14 +198,25 @@ export class TableReader {
     return `hashtextextended(${textOf(row)}, 0) AS h`;
   }
 
-  /** Runs a query on `source`, which has the text of each row in column `t`, and the columns `more`. */
-  async #query<Row extends pg.QueryResultRow>(name: string, more: readonly string[], query: string): Promise<Row[]> {
-    const table = this.#find(name);
-    const rows = await queryRows<Row>(this.#snapshot, table, [`${textOf(table.row)} AS t`, ...more].join(', '), query);
-    // A table that was truncated, rewritten or replaced after the snapshot appears empty in that snapshot.
-    const { rowCount } = await this.#snapshot.second.query(IS_UNCHANGED, [name, table.oid, table.filenode]);
-    if (rowCount === 0) throw new CommandError(INTERRUPTED, `table ${name} was rewritten while it was being compared`);
-    return rows;
+  /**
+   * Runs a query on `source`, which has the text of each row in column `t`, and the columns `more`. Under `maxRate`,
+   * the query runs once for each part of the table, and must apply the condition `part`.
+   */
+  async *#query<Row extends pg.QueryResultRow>(
+    name: string,
+    more: readonly string[],
+    query: (part: string) => string,
+  ): AsyncGenerator<Row> {
+    const [table, { second }] = [this.#find(name), this.#snapshot];
+    const columns = ['ctid AS tid', `${textOf(table.row)} AS t`, ...more].join(', ');
+    for await (const part of this.maxRate === undefined ? ['true'] : pacedParts(second, table.oid, this.maxRate)) {
+      const rows = await queryRows<Row>(this.#snapshot, table, columns, query(part));
+      // A table that was truncated, rewritten or replaced after the snapshot appears empty in that snapshot.
+      const { rowCount } = await second.query(IS_UNCHANGED, [name, table.oid, table.filenode]);
+      if (rowCount === 0)
+        throw new CommandError(INTERRUPTED, `table ${name} was rewritten while it was being compared`);
+      yield* rows;
+    }
   }
 
   #find(name: string): KnownTable {
