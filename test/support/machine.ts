@@ -1,6 +1,6 @@
 import { execFile, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { appendFileSync, chownSync, mkdirSync, writeFileSync } from 'node:fs';
+import { appendFileSync, chownSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Command } from 'commander';
@@ -104,6 +104,25 @@ export class Machine {
     for (const [name, value] of Object.entries({ ...nodeSettings(major), ...own, ...settings }))
       appendFileSync(join(this.postgresData, 'postgresql.conf'), `${name} = '${value}'\n`);
     await this.startPostgres();
+  }
+
+  /** Starts a streaming standby of `primary`, with a slot. */
+  async follow(primary: Machine, name: string): Promise<void> {
+    this.#bin = primary.#bin;
+    await shell(
+      this.#command('pg_basebackup', `-h ${HOST} -p ${primary.port + 3} -U postgres -RNC -c fast -S ${name}`),
+    );
+    appendFileSync(join(this.postgresData, 'postgresql.conf'), `port = ${this.port + 3}\ncluster_name = '${name}'\n`);
+    await this.startPostgres();
+  }
+
+  /** Ends the proxy and PostgreSQL at once. Neither flushes anything. */
+  async crash(): Promise<void> {
+    const file = join(this.postgresData, 'postmaster.pid');
+    const pid = Number.parseInt(readFileSync(file, 'utf8'), 10);
+    process.kill(pid, 'SIGQUIT');
+    await this.stopProxy('SIGKILL');
+    await waitFor('PostgreSQL has ended', () => !existsSync(`/proc/${pid}`));
   }
 
   async startPostgres(): Promise<void> {

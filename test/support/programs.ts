@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { RELEASES, type Release } from './releases.ts';
 
@@ -11,6 +11,13 @@ const onPath = (program: string) => (): boolean =>
 const inDebian = (library: string) => (): boolean => existsSync(join(DEBIAN_BIN, '..', 'lib', `${library}.so`));
 const succeeds = (program: string, words: string) => (): boolean => spawnSync(program, words.split(' ')).status === 0;
 const isInGit = ({ commit }: Release): boolean => succeeds('git', `cat-file -e ${commit}:package.json`)();
+
+/** Returns the directory of this process's control group of version 2. */
+export function ownCgroup(): string | undefined {
+  if (process.platform !== 'linux') return undefined;
+  const root = /^\S+ (\S+) cgroup2 rw/m.exec(readFileSync('/proc/mounts', 'utf8'))?.[1];
+  return root && join(root, /^0::(.*)/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1] ?? '');
+}
 
 /** The test requirements that npm does not install, each with a check for its presence. */
 const NEEDS = {
@@ -31,6 +38,8 @@ const NEEDS = {
   pgbouncer: () => existsSync('/usr/sbin/pgbouncer'),
   pgbackrest: onPath('pgbackrest'),
   openssl: () => /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)),
+  systemd: () => existsSync('/lib/systemd/systemd') && onPath('dbus-daemon')() && ownCgroup() !== undefined,
+  'loop devices (root)': () => process.getuid?.() === 0 && succeeds('losetup', '--find')() && onPath('mkfs.ext4')(),
   'the last release in git': () => RELEASES.slice(-1).every(isInGit),
   'all releases in git': () => RELEASES.every(isInGit),
   'network namespaces (root and ip)': succeeds('unshare', '--net --pid --fork ip link add type veth'),
