@@ -82,10 +82,21 @@ spec:
             - sh
             - -ec
             - |
-              echo "node: $(expr "${HOSTNAME##*-}" + 1)" | cat - /config/common.yaml >/tmp/pgmm.yaml
-              exec pgmm run --config /tmp/pgmm.yaml
+              cd /var/lib/pgmm
+              # Commands such as force-quorum edit pgmm.yaml, so only a changed ConfigMap replaces it.
+              if ! cmp -s /config/common.yaml applied.yaml; then
+                echo "node: $(expr "${HOSTNAME##*-}" + 1)" | cat - /config/common.yaml >pgmm.yaml
+                sync pgmm.yaml
+                cat /config/common.yaml >applied.yaml
+              fi
+              trap exit TERM
+              while [ -e hold ]; do sleep 1; done
+              exec pgmm run --config /var/lib/pgmm/pgmm.yaml
           readinessProbe: { httpGet: { path: /readyz, port: 6434 }, periodSeconds: 1, failureThreshold: 2 }
-          livenessProbe: { httpGet: { path: /healthz, port: 6434 }, periodSeconds: 10, failureThreshold: 30 }
+          livenessProbe:
+            exec: { command: [sh, -c, '[ -e /var/lib/pgmm/hold ] || curl -fs http://127.0.0.1:6434/healthz'] }
+            periodSeconds: 10
+            failureThreshold: 30
           volumeMounts:
             - { name: pgmm, mountPath: /var/lib/pgmm }
             - { name: config, mountPath: /config }

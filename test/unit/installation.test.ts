@@ -1,8 +1,10 @@
+import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
 import { Metrics } from '../../src/admin/metrics.ts';
 import { parseConfig } from '../../src/config/load.ts';
+import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 
 const path = (file: string): URL => new URL(`../../${file}`, import.meta.url);
 const read = (file: string): string => readFileSync(path(file), 'utf8');
@@ -66,6 +68,19 @@ it('has a Kubernetes manifest whose configuration names the pods', () => {
   const text = data['common.yaml'].replaceAll(/_file: \/secrets\/\w+/g, `: ${'s'.repeat(16)}`);
   const pods = Array.from({ length: spec.replicas }, (_, at) => `${metadata.name}-${at}.${spec.serviceName}`);
   expect(parseConfig(`node: 1\n${text}`, 'pgmm.yaml').nodes.map(({ peer }) => peer.host)).toEqual(pods);
+});
+
+it.runIf(process.platform === 'linux')("keeps a pod's edited configuration, and can hold its proxy back", () => {
+  const cwd = makeTempDir('pod');
+  onTestFinished(() => removeTempDir(cwd));
+  const script = /- \|\n(.*?)exec pgmm/s.exec(read('packaging/kubernetes/pgmm.yaml'))![1];
+  const start = (before: string): string => {
+    const lines = [before, 'sleep() { echo held; rm hold; }', script.replaceAll(/\/var\/lib\/pgmm|\/config/g, cwd)];
+    return execFileSync('sh', ['-ec', `HOSTNAME=pgmm-1; ${lines.join('\n')} cat pgmm.yaml`], { cwd, encoding: 'utf8' });
+  };
+  expect(start('echo first >common.yaml')).toBe('node: 2\nfirst\n');
+  expect(start('echo edited >pgmm.yaml; touch hold')).toBe('held\nedited\n');
+  expect(start('echo second >common.yaml')).toBe('node: 2\nsecond\n');
 });
 
 describe('docs', () => {
