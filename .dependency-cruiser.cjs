@@ -12,6 +12,7 @@ const LAYERS = [
     'backup/',
     'comparison/',
     'repair/',
+    'standby/',
   ],
   ['cluster/'],
   ['session/'],

@@ -10,6 +10,8 @@ export interface Handover {
   readonly hostLines: readonly string[];
   /** The member's pgmm settings. Witnesses and older proxies omit this field. */
   readonly proxySettings?: CopiedSettings;
+  /** What a standby of the member's server needs to know of it. Witnesses and older proxies omit this field. */
+  readonly server?: { readonly systemIdentifier: string; readonly limits: Readonly<Record<string, number>> };
 }
 
 export interface SealedHandover {

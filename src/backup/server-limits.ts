@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { readWalRecord } from '../replication/row-locks/wal-record.ts';
 import type { Lsn } from '../runtime/ids.ts';
@@ -24,6 +24,10 @@ const NAMES = [
  */
 const FLOAT_FORMAT = Buffer.from(Float64Array.of(1234567).buffer);
 const BYTES_BEFORE_FLOAT_FORMAT = 28;
+/** The setting that limits replication origins before PostgreSQL 18, and from then on. */
+export const ORIGIN_LIMITS: readonly string[] = ['max_replication_slots', 'max_active_replication_origins'];
+/** The size of ReplicationStateOnDisk. */
+const ORIGIN_BYTES = 16;
 /** The WAL record type XLOG_PARAMETER_CHANGE, of resource manager 0 (XLOG). */
 const PARAMETER_CHANGE = 0x60;
 
@@ -41,7 +45,11 @@ export function readLimits(backup: string, wal: ArchivedWal, target: Lsn): Serve
     if (record.readBigUInt64LE(8) >= target) break;
     if (record[17] === 0 && (record[16] & 0xf0) === PARAMETER_CHANGE) found.push(valuesOf(readWalRecord(record).data));
   }
-  return Object.fromEntries(NAMES.map((name, index) => [name, Math.max(...found.map((values) => values[index]))]));
+  const limits = Object.fromEntries(NAMES.map((name, at) => [name, Math.max(...found.map((values) => values[at]))]));
+  // Neither file records the limit of replication origins. The proxy needs fewer of them than connections.
+  const major = Number(readFileSync(join(dataOf(backup), 'PG_VERSION'), 'utf8'));
+  const present = Math.floor(statSync(join(dataOf(backup), 'pg_logical', 'replorigin_checkpoint')).size / ORIGIN_BYTES);
+  return { ...limits, [ORIGIN_LIMITS[Number(major >= 18)]]: present + limits['max_connections'] };
 }
 
 const valuesOf = (data: Buffer): number[] => NAMES.map((_, index) => data.readInt32LE(4 * index));

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { Command } from 'commander';
 import { isMap, type YAMLSeq } from 'yaml';
 import { adminToken } from '../admin/token.ts';
@@ -9,7 +8,7 @@ import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts'
 import { dropOwnSlots } from '../proxy/operations/leave.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { endPrepared, findPrepared } from '../proxy/operations/prepared.ts';
-import { FENCED } from '../runtime/command-text.ts';
+import { commandText, FENCED } from '../runtime/command-text.ts';
 import { lockDirectory, lockHolder } from '../runtime/directory-lock.ts';
 import { configOption } from './config-option.ts';
 import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/decision.ts';
@@ -19,9 +18,12 @@ import { startProxy } from './join/watch.ts';
 import { ask, type Print } from './progress.ts';
 import { majorityOf, runningOthers } from './quorum.ts';
 import { forgetLog } from './restore/new-cluster.ts';
-import { baseClusterName, putLogAside } from './restore/state.ts';
+import { putLogAside, successorName } from './restore/state.ts';
 import { controlService, requireRoot } from './service.ts';
 import { adminOf, askStatus, tryAskOwnStatus } from './status/ask.ts';
+import { stopWaitingForStandbys } from '../standby/senders.ts';
+import { awaitRecoveryEnd } from './copy/recovery-end.ts';
+import { findServerLog } from './force-quorum/server-log.ts';
 
 interface Options {
   readonly config: string;
@@ -56,11 +58,18 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   if (isWitness(config)) throw new Error(`node ${node} is a witness: run this command on a node with data`);
   if (start) requireRoot();
   const unfinished = readDecision(dataDir);
+  const reached = options.pointInTime && (await awaitRecoveryEnd(config, print));
   const decision = unfinished ?? (await decide(config, options));
   const { former, cluster, lines } = decision;
   const text = singleNodeConfig(file, config, decision);
+  if (reached !== undefined) print(reached);
   for (const line of dryRun ? lines : shortened(lines)) print(line);
   print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
+  if (dryRun && options.pointInTime)
+    print(
+      `check the data at port ${config.postgres.port}. If the target is wrong, restore again. Otherwise run:\n` +
+        `  sudo ${commandText(`force-quorum --point-in-time --start --confirm ${former}`)}`,
+    );
   if (dryRun) return;
   const isRunning = lockHolder(dataDir) !== undefined;
   if (isRunning && !start) throw new Error('the proxy is running: stop it first, or use sudo and --start');
@@ -72,7 +81,10 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
     if (!covers(lines, current.lines))
       throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
     await recordDecision(dataDir, decision);
-    await endPrepared(config, await findPrepared(config, former), decision.toCommit);
+    // The synchronous standbys of the time of the backup cannot follow the restored server.
+    if (options.pointInTime)
+      for (const line of await inDatabase(config, config.postgres.database, stopWaitingForStandbys)) print(line);
+    await endPrepared(config, await findPrepared(config), decision.toCommit);
     // Drop the proxy's replication slots. Otherwise the decoder would read the commits that `endPrepared` has just
     // made, and report them as writes that bypassed the proxy.
     await inDatabase(config, config.postgres.database, dropOwnSlots);
@@ -98,23 +110,28 @@ function shortened(lines: readonly string[]): readonly string[] {
 
 /** Plans the new cluster. Throws if the old cluster still has a quorum, or if another node may have newer data. */
 async function decide(config: Config, { commit = [], pointInTime, force }: Options): Promise<Decision> {
+  const serverLog = await findServerLog(config, pointInTime === true);
   const running = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
   const others = await runningOthers(config);
   const hasQuorum = (running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config);
-  if (hasQuorum && !(await hasLostOnlyLog(config))) {
+  if (hasQuorum && serverLog.isRestored && others.length > 0)
+    throw new Error(
+      `this server was restored, but node ${others.map(({ id }) => id).join(', ')} still runs: stop pgmm there`,
+    );
+  if (hasQuorum && !serverLog.isRestored && !(await hasLostOnlyLog(config))) {
     const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
     const cannotVote = running?.leader === null && running.voicelessPeers.length > 0;
     if (cannotVote) throw new Error(`nodes ${ids} are running, but not all can vote: see docs/how-to/lost-state.md`);
     throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
   }
-  const salvage = await examineSurvivor(config, commit, pointInTime === true);
+  const salvage = await examineSurvivor(config, serverLog, commit, pointInTime === true);
   const objection = salvage.isFenced ? FENCED : await checkOtherSurvivors(config, others, salvage);
   if (objection !== undefined && force !== true) throw new Error(`${objection} (--force overrides this)`);
   const { name } = config.cluster;
   const { toCommit, lines, outcomes } = salvage;
   return {
     former: name,
-    cluster: `${baseClusterName(name)}-r${randomBytes(4).toString('hex')}`,
+    cluster: successorName(name),
     toCommit,
     lines,
     outcomes,

@@ -2,14 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { Command } from 'commander';
 import { addressesOf, ownAddress } from './init/addresses.ts';
 import type { WrittenConfig } from './init/config-text.ts';
-import {
-  absolute,
-  addMachineOptions,
-  ownDatabases,
-  peerTlsOf,
-  postgresOf,
-  type MachineOptions,
-} from './init/options.ts';
+import { absolute, addMachineOptions, ownDatabases, peerTlsOf, postgresOf } from './init/options.ts';
 import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
@@ -20,11 +13,17 @@ import { joinLine } from './join/token.ts';
 import { startProxy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 import { requireRoot } from './service.ts';
+import { clusterOfServer, detachCopy, examineCopy, hasOwnSlots } from './copy/detach.ts';
+import { awaitRecoveryEnd } from './copy/recovery-end.ts';
+import { successorName } from './restore/state.ts';
+import { preparePrimary, type PrimaryOptions } from './standby/primary.ts';
+import { readReceiver } from './standby/receiver.ts';
+import { STANDBYS_PAGE } from './standby/settings.ts';
 
-interface Options extends MachineOptions {
+interface Options extends PrimaryOptions {
   readonly cluster: string;
   readonly database?: readonly string[];
-  readonly nodes: string;
+  readonly copy?: true;
 }
 
 /** `pgmm init` makes an existing PostgreSQL server, with its data, the first node of a cluster. */
@@ -33,7 +32,9 @@ export function initCommand(print: (line: string) => void = console.log): Comman
     .description('make an existing PostgreSQL server the first node of a new cluster')
     .option('--cluster <name>', 'name of the cluster', 'app')
     .option('--database <name...>', 'databases to replicate (default: all)')
-    .option('--nodes <number>', 'planned number of nodes, to size the limits of PostgreSQL', String(PLANNED_NODES));
+    .option('--nodes <number>', 'planned number of nodes, to size the limits of PostgreSQL', String(PLANNED_NODES))
+    .option('--standbys-prepared', 'the standbys of this server have the higher limits that this command has printed')
+    .option('--copy', "the server is a restored backup or a promoted standby of another cluster's node");
   return addMachineOptions(command).action((options: Options) => init(options, print));
 }
 
@@ -41,11 +42,22 @@ async function init(options: Options, print: Print): Promise<void> {
   const { config: file, nodes, dryRun = false, start = false } = options;
   const alter = start || options.alterSystem === true;
   if (start) requireRoot();
-  const config = await writeConfig({ file, dryRun, print }, () => firstConfig(options));
+  const config = await writeConfig({ file, dryRun, print }, async () =>
+    firstConfig(options, await formerCluster(options, print)),
+  );
   const omitted = (await ownDatabases(config.postgres)).filter((name) => !isListedDatabase(name, config.databases));
   const isNew = config.nodes.length === 1 && new IdentityFile(config.dataDir).current === undefined;
   if (isNew)
     print(`databases: ${config.databases.join(', ')}${omitted.length > 0 ? `; not ${omitted.join(', ')}` : ''}`);
+  if (options.copy && !isNew)
+    throw new Error(
+      `this machine is already a node: omit --copy or, after a restore, use "${commandText('force-quorum')}"`,
+    );
+  if (options.copy) {
+    await examineCopy(config, print);
+    await detachCopy(config, dryRun, print);
+  }
+  if (isNew && !(options.copy && dryRun)) await preparePrimary(config, options, print);
   if (isNew && start && !dryRun) await convertObjects(config, print);
   const needsRestart = await prepareServer(config, Number(nodes), { alter, start, dryRun, print });
   if (start && !dryRun) await startProxy(config, print);
@@ -64,14 +76,28 @@ async function init(options: Options, print: Print): Promise<void> {
   steps.forEach((step, index) => print(`${index + 1}. ${step}`));
 }
 
-async function firstConfig(options: Options): Promise<string> {
+/** Returns the cluster from which a copy comes. Throws if the server cannot become the first node. */
+async function formerCluster(options: Options, print: Print): Promise<string | undefined> {
+  const server = { postgres: postgresOf(options) };
+  if (options.copy) await awaitRecoveryEnd(server, print);
+  else if ((await readReceiver(server)).isStandby)
+    throw new Error(`this server is a standby: begin on its primary, as in ${STANDBYS_PAGE}`);
+  const cluster = await clusterOfServer(server);
+  if (cluster === undefined) return undefined;
+  if (await hasOwnSlots(server)) throw new Error(`this server is a node of cluster "${cluster}"`);
+  if (!options.copy) throw new Error(`this server is a copy from cluster "${cluster}": use --copy to start a new one`);
+  return cluster;
+}
+
+async function firstConfig(options: Options, former: string | undefined): Promise<string> {
   const host = options.address ?? ownAddress();
   const own = addressesOf(host, options.port);
   const postgres = postgresOf(options);
   const { user, port } = postgres;
   const written: WrittenConfig = {
     node: 1,
-    cluster: options.cluster,
+    cluster: former === undefined ? options.cluster : successorName(options.cluster),
+    supersedes: former === undefined ? undefined : [former],
     secret: randomBytes(32).toString('hex'),
     dataDir: options.dataDir,
     own,

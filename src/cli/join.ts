@@ -5,7 +5,7 @@ import { hasAdoptedData } from '../cluster/early-writes.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { LOGICAL_COPY_FILE } from '../reclone/logical-target.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
-import type { Config } from '../config/schema.ts';
+import { isWitness, type Config } from '../config/schema.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { isUntouched } from '../replication/postgres-identity.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
@@ -25,13 +25,31 @@ import { differingSettings, withCopiedSettings } from './join/settings.ts';
 import { retireNode } from './join/superseded.ts';
 import { forceOption, refuseToAbandonQuorum } from './quorum.ts';
 import { requireRoot } from './service.ts';
+import type { Limits } from '../standby/limits.ts';
+import { startWitness, witnessText } from './join/witness.ts';
+import { planPromotion, promote, refuseForeignStandby } from './standby/promotion.ts';
+import { isPromoting } from './standby/promotion-file.ts';
+import { readReceiver } from './standby/receiver.ts';
+import { parseLimit, prepareStandby } from './standby/settings.ts';
 
-/** `pgmm join` adds a machine with an empty PostgreSQL server as a new node. Running it again shows the progress. */
+/** `pgmm join` adds a machine with an empty server or a standby as a new node. Running it again shows the progress. */
 export function joinCommand(print: Print = console.log): Command {
   const command = new Command('join')
-    .description('add a machine with an empty PostgreSQL server to a running cluster')
-    .option('--node <number>', 'id of the new node (default: the highest id plus one)');
-  return withOptions(command).action((options: JoinOptions) => joinCluster(options, false, print));
+    .description('add a machine with an empty PostgreSQL server, or a standby of a node, to a running cluster')
+    .option('--node <number>', 'id of the new node (default: the highest id plus one)')
+    .option('--witness', 'add a witness, which votes but needs no PostgreSQL')
+    .option('--prepare <limit...>', 'only raise the limits of a standby, as "pgmm init" prints them', parseLimit);
+  return withOptions(command).action((options: JoinOptions) =>
+    options.prepare === undefined ? joinCluster(options, false, print) : onlyPrepare(options.prepare, options, print),
+  );
+}
+
+async function onlyPrepare(limits: Limits, options: JoinOptions, print: Print): Promise<void> {
+  if (options.start) requireRoot();
+  const server = { postgres: postgresOf(options) };
+  if (!(await readReceiver(server)).isStandby) throw new Error('--prepare: this server is not a standby');
+  const isReady = await prepareStandby(server, limits, {}, options, print);
+  print(isReady ? 'this standby is prepared' : 'restart PostgreSQL once these settings are applied');
 }
 
 /** `pgmm replace` works like `pgmm join`, but the machine takes the ID of an existing node. */
@@ -82,27 +100,46 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     await retireNode(former, options, print);
   }
   const isFirstCall = !existsSync(file);
+  const asWitness = options.witness ?? (former !== undefined && isWitness(former));
+  const server = isFirstCall ? { postgres: postgresOf(options) } : former!;
+  const receiver = asWitness || replaces ? undefined : await readReceiver(server);
+  const isStandby = receiver?.isStandby === true;
+  if (isStandby && welcome !== undefined) refuseForeignStandby(receiver, welcome);
   const config = await writeConfig({ file, dryRun, print }, async () => {
-    const written = joiningConfig(options, welcome!, replaces);
+    const written = joiningConfig({ ...options, ...(asWitness && { witness: true }) }, welcome!, replaces);
+    if (asWitness) return witnessText(written);
     const permission = { alters: alterSystem && !dryRun, editsRules: start && !dryRun, print };
     await alignServer(postgresOf(options), welcome!, permission);
     return withCopiedSettings(await fitToServer(written, postgresOf(options)), welcome!.proxySettings ?? {}, print);
   });
-  if (welcome !== undefined) warnOfDifferences(config, welcome, file, print);
+  if (asWitness !== isWitness(config)) throw new Error(`${file} belongs to a node with data, not to a witness`);
+  if (welcome !== undefined && !asWitness) warnOfDifferences(config, welcome, file, print);
   if (node !== undefined && Number(node) !== config.node)
     throw new Error(`${file} belongs to node ${config.node}, not to node ${node}`);
   if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);
+  const register = (): Promise<string[]> =>
+    registerWithOthers(config, file, replaces, print).catch((error: unknown) => {
+      throw error instanceof NodeListChanged ? abandonJoin(error, config, file, isFirstCall) : error;
+    });
+  if (asWitness) return dryRun ? undefined : startWitness(config, await register(), start, print);
+  if (isStandby && !(await planPromotion(config, welcome, options, print))) return;
   const planned = Math.max(config.nodes.length, PLANNED_NODES);
   const needsRestart = await prepareServer(config, planned, {
     alter: alterSystem,
     start,
     dryRun,
-    awaitsCopy: true,
+    awaitsCopy: !isStandby,
+    awaitsPromotion: isStandby,
     print,
   });
   const { dataDir, postgres } = config;
+  if (!dryRun && (isStandby || isPromoting(dataDir))) {
+    const step = (await register()).at(0);
+    if (step !== undefined) print(`unless it is already done, ${step}`);
+    await promote(config, print);
+  }
   // An adoption clears the server in identity.json until the proxy's next start, but leaves the node's addresses valid.
-  const isKnown = replaces && !isFirstCall && hasAdoptedData(dataDir);
+  const isKnown = (isStandby || !isFirstCall) && hasAdoptedData(dataDir);
   const isNewNode = !isKnown && (new IdentityFile(dataDir).current?.postgres ?? null) === null;
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
   if (replaces && !needsCopy)
@@ -118,12 +155,7 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     return;
   }
   if (needsCopy) requestCopy(config);
-  let manualSteps: string[] = [];
-  try {
-    if (isNewNode) manualSteps = await registerWithOthers(config, file, replaces, print);
-  } catch (error) {
-    throw error instanceof NodeListChanged ? abandonJoin(error, config, file, isFirstCall) : error;
-  }
+  const manualSteps = isNewNode ? await register() : [];
   const restart = alterSystem ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL';
   if (lockHolder(dataDir) !== undefined) {
     if (needsRestart) print(`still to be done: ${restart}`);
@@ -134,7 +166,7 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
   const steps = [
     ...(needsRestart ? [restart] : []),
     ...manualSteps,
-    `here: start the proxy (systemctl enable --now pgmm, or ${commandText('run', file)}), which copies the data`,
+    `here: start the proxy (systemctl enable --now pgmm, or ${commandText('run', file)})${needsCopy ? ', which copies the data' : ''}`,
     `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);

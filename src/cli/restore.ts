@@ -4,7 +4,7 @@ import { ArchivedWal } from '../backup/archived-wal.ts';
 import { readDescription } from '../backup/description.ts';
 import { indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
 import { readLimits } from '../backup/server-limits.ts';
-import { describeTime, indexAtTime } from '../backup/time-target.ts';
+import { indexAtTime } from '../backup/time-target.ts';
 import { walEvents, type WalEvent } from '../backup/wal-events.ts';
 import { knownSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
@@ -15,19 +15,29 @@ import type { Print } from './progress.ts';
 import { listEvents } from './restore/list.ts';
 import { prepareNewCluster } from './restore/new-cluster.ts';
 import { baseClusterName, putLogAside, RestoreState } from './restore/state.ts';
-import { examineServer, recover, stageBackup, type Restoration, type ServerControl } from './restore/recovery.ts';
+import {
+  describeTarget,
+  examineServer,
+  recover,
+  stageBackup,
+  underUnit,
+  type Restoration,
+  type ServerControl,
+} from './restore/recovery.ts';
 import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
 import { configOption } from './config-option.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { findDebianServer } from '../runtime/debian-server.ts';
-import { otherUnitOf, returnToUnit } from '../runtime/server-unit.ts';
-import { startPostgres } from './service.ts';
 import { refuseToLoseCommits } from './restore/newer-data.ts';
+import { configOfCopy } from './copy/detach.ts';
+import { addServerOptions, refuseServerOptions } from './init/options.ts';
+import { rehearse } from './restore/rehearsal.ts';
 
 interface Options extends Partial<ServerControl>, WitnessOptions {
   readonly from?: string;
   readonly wal?: string;
   readonly list?: true;
+  readonly rehearse?: true;
   readonly force?: true;
   readonly toIndex?: number;
   readonly toPoint?: string;
@@ -36,7 +46,7 @@ interface Options extends Partial<ServerControl>, WitnessOptions {
 
 /** `pgmm restore` restores one node. All nodes get the same data if they use the same backup and target. */
 export function restoreCommand(print: Print = console.log): Command {
-  return new Command('restore')
+  const command = new Command('restore')
     .description('restore the cluster to a log entry; stop all proxies, then run it on each node')
     .addOption(configOption('configuration file, which gets a new cluster.name'))
     .option('--from <directory>', 'base backup written by "pgmm backup --to"')
@@ -63,32 +73,37 @@ export function restoreCommand(print: Print = console.log): Command {
     )
     .option('--force', 'without a target, replace data that is newer than the end of the archive')
     .option('--dry-run', 'show what would be done, but change nothing')
-    .action(async (options: Options) => {
-      const config = loadConfig(options.config);
-      if (isWitness(config)) return restoreWitness(config, options, print);
-      if (options.from === undefined || options.witnessOf !== undefined)
-        throw new Error(`node ${config.node} has data: specify a backup with --from, and omit --witness-of`);
-      const directory = resolve(options.from);
-      const archive = options.wal === undefined ? undefined : resolve(options.wal);
-      const backup = readDescription(directory);
-      if (backup === undefined) throw new Error(`${directory} does not contain a complete backup of "pgmm backup"`);
-      if (baseClusterName(backup.cluster) !== baseClusterName(config.cluster.name))
-        throw new Error(`${directory} is a backup of cluster "${backup.cluster}", not of "${config.cluster.name}"`);
-      const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
-      // Only the list shows statements. The restore itself replays WAL, and needs no secret.
-      const secrets = options.list ? knownSecrets(config.dataDir, config.cluster.secret) : [];
-      const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, secrets);
-      if (options.list) return listEvents(backup, events(), print);
-      const server = await serverControl(config, options);
-      const plan = planRecovery(events(), backup.entries, wantedIndex(options, backup.takenAt, events()));
-      const limits = readLimits(directory, wal, plan.target);
-      await restore(config, { directory, archive, backup, server, plan, limits, start: wal.start }, options, print);
-    });
+    .option('--rehearse', 'restore to an ordinary server on a spare machine; needs no configuration file');
+  return addServerOptions(command).action(async (options: Options) => {
+    const isNode = options.rehearse !== true;
+    if (isNode) refuseServerOptions(command, '--rehearse');
+    const config = isNode ? loadConfig(options.config) : configOfCopy(command);
+    if (isNode && isWitness(config)) return restoreWitness(config, options, print);
+    if (options.from === undefined || options.witnessOf !== undefined)
+      throw new Error(`node ${config.node} has data: specify a backup with --from, and omit --witness-of`);
+    const directory = resolve(options.from);
+    const archive = options.wal === undefined ? undefined : resolve(options.wal);
+    const backup = readDescription(directory);
+    if (backup === undefined) throw new Error(`${directory} does not contain a complete backup of "pgmm backup"`);
+    if (isNode && baseClusterName(backup.cluster) !== baseClusterName(config.cluster.name))
+      throw new Error(`${directory} is a backup of cluster "${backup.cluster}", not of "${config.cluster.name}"`);
+    const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
+    // Only the list shows statements. The restore itself replays WAL, and needs no secret.
+    const secrets = options.list && isNode ? knownSecrets(config.dataDir, config.cluster.secret) : [];
+    const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, secrets);
+    if (options.list) return listEvents(backup, events(), print);
+    const server = await serverControl(config, options);
+    const plan = planRecovery(events(), backup.entries, wantedIndex(options, backup.takenAt, events()));
+    const limits = readLimits(directory, wal, plan.target);
+    const restoration = { directory, archive, backup, server, plan, limits, start: wal.start };
+    if (isNode) await restore(config, restoration, options, print);
+    else await rehearse(config, restoration, options.dryRun === true, print);
+  });
 }
 
 async function restore(config: Config, restoration: Restoration, options: Options, print: Print): Promise<void> {
   const { node, dataDir } = config;
-  const { backup, plan, server } = restoration;
+  const { plan, server } = restoration;
   const state = new RestoreState(config, restoration);
   const outcome = `to entry ${plan.index}, as cluster "${state.cluster}"`;
   if (state.isDone) {
@@ -99,31 +114,27 @@ async function restore(config: Config, restoration: Restoration, options: Option
   await examineServer(config, restoration);
   if (options.force !== true && (options.toIndex ?? options.toPoint ?? options.toTime) === undefined)
     await refuseToLoseCommits(config, restoration);
-  const reached =
-    plan.lastEntry === undefined ? `older than the backup of ${backup.takenAt}` : describeTime(plan.lastEntry);
-  print(`last commit to restore: ${reached}`);
+  print(describeTarget(restoration));
   if (options.dryRun) {
     print(`would move ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
     return;
   }
-  const otherUnit = otherUnitOf(server.dataDirectory);
   const release = lockDirectory(dataDir);
-  let isStaged = false;
   try {
     await stageBackup(config, restoration, () => state.begin(), print);
-    isStaged = true;
-    await recover(config, restoration, print);
-    await prepareNewCluster(config, restoration, print);
-    print(`the former decision log is in ${await putLogAside(dataDir)}`);
-    await rewriteConfig(options.config, renamed);
-    await state.finish();
+    await underUnit(server.dataDirectory, print, async () => {
+      await recover(config, restoration, print);
+      await prepareNewCluster(config, restoration, print);
+      print(`the former decision log is in ${await putLogAside(dataDir)}`);
+      await rewriteConfig(options.config, renamed);
+      await state.finish();
+    });
   } finally {
-    const problem = isStaged ? await returnToUnit(server.dataDirectory, otherUnit, startPostgres) : undefined;
-    if (problem !== undefined) print(`warning: ${problem}`);
     release();
   }
   print(`node ${node} is restored ${outcome}`);
   print('Next: restore each other node in the same way, start all proxies, and take a new backup with a new archive');
+  print('All nodes must print this cluster name. If the archive has grown meanwhile, restore the earlier ones again.');
   for (const { id } of config.nodes.filter(({ witness }) => witness))
     print(`on witness ${id}: ${commandText(`restore --witness-of ${state.cluster}`)}`);
 }

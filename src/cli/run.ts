@@ -24,6 +24,7 @@ import { VERSION } from '../runtime/version.ts';
 import { asFailure } from '../proxy/observer.ts';
 import { isBug } from '../runtime/errors.ts';
 import { readServerSetup } from '../proxy/operations/server-setup.ts';
+import { refuseUnfinishedPromotion } from './standby/promotion-file.ts';
 
 /**
  * The time limit for a shutdown after its drain, in milliseconds. It is just below the ten seconds after which
@@ -111,6 +112,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     process.on('SIGTERM', drainAndStop).on('SIGINT', stop);
     refuseUnfinishedRestore(config.dataDir);
     refuseUnfinishedDecision(config.dataDir);
+    refuseUnfinishedPromotion(config.dataDir);
     log.info(startLine(config));
     config.postgres[PASSWORDS]?.maintain(log);
     if (!isWitness(config)) await validateHbaRules(config, log);

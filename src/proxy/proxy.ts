@@ -67,7 +67,7 @@ import { MEASURE_EVERY } from './observer.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
 import { createNode, createObserver, createReporter } from './node-parts.ts';
-import { createCloneServer, createEarlyWrites, createRecloner } from './reclone-parts.ts';
+import { createCloneServer, createEarlyWrites, createRecloner, serveStandbys } from './reclone-parts.ts';
 import { serveRepairs } from './repair-parts.ts';
 import { ResourceChecks } from './resource-checks.ts';
 import { adminSettings } from './admin-settings.ts';
@@ -237,6 +237,7 @@ export class Proxy {
     const data = this.#createLocalData({ history, cloneClient, observer });
     this.#replica = this.#createReplica(spool, victims, data);
     this.#cloneServer = createCloneServer(config, this.#replica, this.#databases, this.#earlyWrites);
+    serveStandbys(config, this.#links.commands, this.#earlyWrites);
     const checks = new ResourceChecks({
       config,
       log,

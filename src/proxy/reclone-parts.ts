@@ -34,6 +34,10 @@ import type { Databases } from './databases.ts';
 import { localServer } from './job-parts.ts';
 import { otherNodes } from './parts.ts';
 import { commandText } from '../runtime/command-text.ts';
+import type { CommandLinks } from '../cluster/links/command-links.ts';
+import { STANDBY_SERVICE, StandbyService } from '../standby/service.ts';
+import { firstDatabase } from '../config/databases.ts';
+import { inDatabase } from './operations/own-connection.ts';
 
 export interface RecloneParts {
   readonly node: ClusterNode;
@@ -75,6 +79,14 @@ export function createEarlyWrites(
     report: ({ database, xid, tables }) => data().reportBypass(database, xid, tables),
     log,
   });
+}
+
+export function serveStandbys(config: Config, commands: CommandLinks, earlyWrites: EarlyWrites): void {
+  const service = new StandbyService({
+    withServer: (work) => inDatabase(config, firstDatabase(config), work),
+    beforeCopy: () => earlyWrites.beforeCopy(),
+  });
+  commands.register(STANDBY_SERVICE, () => service);
 }
 
 /** Creates the server that sends physical or logical copies of this node's data to other nodes. */

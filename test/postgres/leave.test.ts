@@ -7,6 +7,7 @@ import { parseConfig } from '../../src/config/load.ts';
 import { leave } from '../../src/proxy/operations/leave.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { findServerLog } from '../../src/cli/force-quorum/server-log.ts';
 
 const LEFT = `
   SELECT 'schema' AS what FROM pg_namespace WHERE nspname = 'multimaster'
@@ -88,7 +89,7 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
       const seal = await value(committer, `multimaster.lend_origin('${origin}', '${xid}', '${place}')`);
       await value(session, `multimaster.take_origin('${origin}', '${place}', 0, '${seal}')`);
       await session.query(`${end}; SELECT pg_replication_origin_session_reset()`);
-      expect((await examineSurvivor(config(), [], false)).committed, end).toBe(4);
+      expect((await examineSurvivor(config(), await findServerLog(config(), false), [], false)).committed, end).toBe(4);
     }
   });
 });

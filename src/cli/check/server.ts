@@ -35,7 +35,19 @@ export async function checkServer(client: pg.Client, config: Config, created: nu
   ];
   results.push(await checkRole(client, config), await checkRecovery(client), await checkClock(client));
   results.push(...(await checkPrepared(client, config)), ...(await checkDumpTools(client, config)));
-  return results;
+  return [...results, ...(await checkPhysicalSlots(client))];
+}
+
+/** Warns of the slots that former standbys may have left behind. */
+async function checkPhysicalSlots(client: pg.Client): Promise<CheckResult[]> {
+  const { rows } = await client.query<{ name: string }>(
+    `SELECT slot_name AS name FROM pg_catalog.pg_replication_slots
+     WHERE slot_type = 'physical' AND NOT active AND restart_lsn IS NOT NULL ORDER BY 1`,
+  );
+  return rows.map(({ name }) => {
+    const fix = `If its standby will not return: SELECT pg_drop_replication_slot('${name}');`;
+    return warning(`slot ${name}`, 'retains WAL, but no standby uses it', fix);
+  });
 }
 
 async function readSettings(client: pg.Client): Promise<Settings> {
@@ -152,7 +164,7 @@ function checkModes(settings: Settings): CheckResult[] {
   if (matchesOwnWalsenders(standbys))
     results.push(failed('synchronous_standby_names', waitsForItself(standbys), NAME_STANDBYS));
   else if (standbys !== '') {
-    const fix = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}`;
+    const fix = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}  unless the standbys are about to join.`;
     const found = `'${standbys}': every prepare and commit also waits for that standby`;
     results.push(warning('synchronous_standby_names', found, fix));
   }

@@ -1,19 +1,17 @@
 import type { FormerOutcomes } from '../../cluster/clients/former-outcomes.ts';
-import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
 import { gidsIn } from '../../commit/core/commit-queue.ts';
 import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
-import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared, type Prepared } from '../../proxy/operations/prepared.ts';
-import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
-import { readStoredLog } from '../stored-log.ts';
+import { readStoredLog, type StoredLog } from '../stored-log.ts';
 import { readStoredProgress } from '../stored-progress.ts';
 import { readPreparedRows, type PreparedRows } from './prepared-rows.ts';
+import type { ServerLog } from './server-log.ts';
 
 /** The number of commits whose gids are kept for `multimaster.outcome()`. */
 const KEPT_COMMITS = 20_000;
@@ -39,6 +37,7 @@ export interface Salvage {
   readonly outcomes: FormerOutcomes;
 }
 
+const NO_LOG: StoredLog = { snapshot: undefined, entries: [], lastIndex: logIndex(0), lastCommit: logIndex(0) };
 const NONE_IN_DOUBT = 'no transaction is in doubt';
 
 const WRITTEN_TABLES = `
@@ -57,27 +56,26 @@ FROM pg_catalog.pg_prepared_xacts p WHERE p.database = pg_catalog.current_databa
  */
 export async function examineSurvivor(
   config: Config,
+  { log, isRestored }: ServerLog,
   wanted: readonly string[],
   isAtTarget: boolean,
 ): Promise<Salvage> {
-  const identity = new IdentityFile(config.dataDir).current;
-  const { mark } = await inDatabase(config, firstDatabase(config), readPostgresIdentity);
-  if (identity === undefined || mark?.log !== identity.log)
-    throw new Error(`PostgreSQL does not belong to a decision log in ${config.dataDir}: this node has no usable data`);
-  const { snapshot: state, entries, lastIndex } = await readStoredLog(config.dataDir);
+  const identity = log?.identity;
+  const { snapshot: state, entries, lastIndex } = log === undefined ? NO_LOG : await readStoredLog(log.directory);
   const progress = await readStoredProgress(config);
-  const prepared = await findPrepared(config, config.cluster.name);
-  const isFenced = identity.decided === SUPERSEDED;
+  const prepared = await findPrepared(config);
+  const isFenced = identity?.decided === SUPERSEDED;
   const planned = planSalvage({
     entries,
     clientPrepared: state?.parked?.transactions ?? [],
-    decided: isFenced ? progress.highest : identity.decided,
+    decided: isFenced || identity === undefined ? progress.highest : identity.decided,
     hasCommitted: (index) => progress.has(index),
     prepared: prepared.map(({ gid }) => gid as Gid),
   });
   const plan = withChoices(isAtTarget ? planned.map(withoutCommit) : planned, wanted);
   const details = await describePrepared(config, new Set(prepared.map(({ database }) => database)));
-  const rows = await readRows(config, prepared);
+  // At a target, no transaction is in doubt, so its rows do not matter.
+  const rows = isAtTarget ? new Map<string, PreparedRows>() : await readRows(config, prepared, isRestored);
   const skipped = state !== undefined && state.lastCommit > progress.highest;
   const lacking = entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index));
   // If the log lacks entries that PostgreSQL has committed, a prepared replay may be a duplicate of one of them.
@@ -89,22 +87,27 @@ export async function examineSurvivor(
     committedThrough: skipped ? progress.highest : logIndex((lacking?.index ?? lastIndex + 1) - 1),
     lastIndex,
     isFenced,
-    isUnconfirmed: identity.data !== undefined,
+    isUnconfirmed: identity?.data !== undefined,
     toCommit: plan.filter(({ action }) => action === 'commit').map(({ gid }) => gid),
     outcomes: outcomesAfter(
       certain,
       entries.filter(({ index }) => progress.has(index)),
       rows,
     ),
-    lines: [
-      ...(skipped ? [`LOST       all commits from entry ${progress.highest + 1} to entry ${state.lastCommit}`] : []),
-      ...plan.flatMap((one) => [
-        describe(one, details.get(one.gid)),
-        ...(rows.get(one.gid)?.lines ?? []).map((line) => ROW_INDENT + line),
-      ]),
-      ...(plan.length === 0 && !skipped ? [NONE_IN_DOUBT] : []),
-      describeUnknownCommits(config, entries),
-    ],
+    lines: isAtTarget
+      ? describeTarget(plan, details, progress.highest)
+      : [
+          ...(skipped
+            ? [`LOST       all commits from entry ${progress.highest + 1} to entry ${state.lastCommit}`]
+            : []),
+          ...(log?.directory === config.dataDir ? [] : ['LOST       all commits after the end of this recovery']),
+          ...plan.flatMap((one) => [
+            describe(one, details.get(one.gid)),
+            ...(rows.get(one.gid)?.lines ?? []).map((line) => ROW_INDENT + line),
+          ]),
+          ...(plan.length === 0 && !skipped ? [NONE_IN_DOUBT] : []),
+          describeUnknownCommits(config, entries),
+        ],
   };
 }
 
@@ -128,7 +131,13 @@ export async function hasLostOnlyLog(config: Config): Promise<boolean> {
 }
 
 /** Decodes the prepared transactions, of every database that has any. */
-async function readRows(config: Config, prepared: readonly Prepared[]): Promise<Map<string, PreparedRows>> {
+async function readRows(
+  config: Config,
+  prepared: readonly Prepared[],
+  isRestored: boolean,
+): Promise<Map<string, PreparedRows>> {
+  const lines = ['a backup has no slot to decode its rows: to see them, commit it in a rehearsal of the restore'];
+  if (isRestored) return new Map(prepared.map(({ gid }) => [gid, { members: [], lines }]));
   const rows = new Map<string, PreparedRows>();
   for (const database of new Set(prepared.map((one) => one.database))) {
     const gids = prepared.filter((one) => one.database === database).map(({ gid }) => gid);
@@ -175,6 +184,16 @@ async function describePrepared(config: Config, databases: ReadonlySet<string>):
   }
   return details;
 }
+
+/** The operator has chosen to lose the commits after a recovery target, so they are not listed one by one. */
+const describeTarget = (plan: readonly Resolution[], details: Map<string, string>, highest: LogIndex): string[] => [
+  ...plan
+    .filter(({ action }) => action !== 'lost')
+    .map(
+      ({ gid, action }) => `${action.toUpperCase().padEnd(9)}  ${gid}: uncommitted at the target; ${details.get(gid)}`,
+    ),
+  `the data ends at log entry ${highest}, and all later commits are discarded`,
+];
 
 function describe({ gid, action, isInDoubt, index, name }: Resolution, details = 'its changes are not here'): string {
   const decision =

@@ -7,16 +7,20 @@ import { DEFAULTS } from '../../config/defaults.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 import { configOption } from '../config-option.ts';
 
-/** The options that `init` and `join` share, which describe the local machine. */
-export interface MachineOptions {
-  readonly config: string;
-  readonly address?: string;
-  readonly port: number;
-  readonly dataDir: string;
+/** The options that name the local PostgreSQL server. */
+export interface ServerOptions {
   readonly postgresHost: string;
   readonly postgresPort: number;
   readonly postgresUser: string;
   readonly postgresPasswordFile?: string;
+}
+
+/** The options that `init` and `join` share, which describe the local machine. */
+export interface MachineOptions extends ServerOptions {
+  readonly config: string;
+  readonly address?: string;
+  readonly port: number;
+  readonly dataDir: string;
   readonly peerCaFile?: string;
   readonly peerCertFile?: string;
   readonly peerKeyFile?: string;
@@ -26,17 +30,30 @@ export interface MachineOptions {
   readonly dryRun?: true;
 }
 
-export function addMachineOptions(command: Command): Command {
-  const { postgres, listen, data_dir: dataDir } = DEFAULTS;
+export function addServerOptions(command: Command): Command {
+  const { postgres } = DEFAULTS;
   return command
-    .addOption(configOption('configuration file to write, unless it exists'))
-    .option('--address <host>', 'address of this machine for other nodes and applications (default: its first)')
-    .option('--port <number>', 'client port; the peer port and the admin port follow it', port, listen.port)
-    .option('--data-dir <directory>', "directory for the proxy's own files", dataDir)
     .option('--postgres-host <host>', 'server host or socket directory', postgres.host)
     .option('--postgres-port <number>', 'server port', port, postgres.port)
     .option('--postgres-user <role>', "superuser for the proxy's connections", postgres.user)
-    .option('--postgres-password-file <file>', "file with the superuser's password")
+    .option('--postgres-password-file <file>', "file with the superuser's password");
+}
+
+/** Throws if an option of `addServerOptions` is given where the configuration file names the server. */
+export function refuseServerOptions(command: Command, required: string): void {
+  const isGiven = (name: string): boolean =>
+    name.startsWith('postgres') && command.getOptionValueSource(name) === 'cli';
+  if (Object.keys(command.opts()).some(isGiven)) throw new Error(`the options --postgres-… require ${required}`);
+}
+
+export function addMachineOptions(command: Command): Command {
+  const { listen, data_dir: dataDir } = DEFAULTS;
+  command
+    .addOption(configOption('configuration file to write, unless it exists'))
+    .option('--address <host>', 'address of this machine for other nodes and applications (default: its first)')
+    .option('--port <number>', 'client port; the peer port and the admin port follow it', port, listen.port)
+    .option('--data-dir <directory>', "directory for the proxy's own files", dataDir);
+  return addServerOptions(command)
     .option('--peer-ca-file <file>', 'certificate authority for TLS between the nodes')
     .option('--peer-cert-file <file>', "this node's certificate")
     .option('--peer-key-file <file>', "this node's private key")
@@ -53,7 +70,7 @@ function port(text: string): number {
 }
 
 /** Builds the `postgres` section of the configuration from the command-line options. */
-export function postgresOf(options: MachineOptions): PostgresConfig {
+export function postgresOf(options: ServerOptions): PostgresConfig {
   const { postgresHost: host, postgresPort, postgresUser: user, postgresPasswordFile: file } = options;
   return {
     host,

@@ -6,6 +6,7 @@ import { replaceDurably } from '../../runtime/durable-file.ts';
 import { alterSystem, examineServer } from './server-settings.ts';
 import { checkPorts } from '../check/machine.ts';
 import { controlService } from '../service.ts';
+import type { CheckResult } from '../check/result.ts';
 
 /**
  * PostgreSQL's limits are sized for this many nodes, so that adding a node needs no restart of the existing servers.
@@ -56,6 +57,7 @@ export async function prepareServer(
     start,
     dryRun,
     awaitsCopy = false,
+    awaitsPromotion = false,
     print,
   }: {
     readonly alter: boolean;
@@ -64,11 +66,16 @@ export async function prepareServer(
     readonly dryRun: boolean;
     /** Whether the databases will be copied from another node, and therefore need not exist yet. */
     readonly awaitsCopy?: boolean;
+    /** Whether the server is a standby that the command will promote. */
+    readonly awaitsPromotion?: boolean;
     readonly print: (line: string) => void;
   },
 ): Promise<boolean> {
   const { settings, others: all } = await examineServer(config, planned);
-  const others = all.filter(({ name }) => !awaitsCopy || !name.startsWith('database '));
+  const isExpected = ({ name }: CheckResult): boolean =>
+    (awaitsCopy && name.startsWith('database ')) ||
+    (awaitsPromotion && /^(recovery$|synchronous_standby_names$|replication from )/.test(name));
+  const others = all.filter((one) => !isExpected(one));
   const ports = start ? await checkPorts(config) : [];
   for (const { name, found, cure } of ports) print(`${name}: ${found}\n  ${cure ?? ''}`);
   for (const { name, found, cure } of others) print(`PostgreSQL: ${name}: ${found}\n  ${cure ?? ''}`);

@@ -8,6 +8,7 @@ import type { WrittenConfig } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
 import { fetchHandover, fetchInvitation } from './members.ts';
 import { joinToken, type Handover } from '../../admin/handover.ts';
+import type { Limits } from '../../standby/limits.ts';
 
 export interface JoinOptions extends MachineOptions {
   readonly member?: string;
@@ -16,6 +17,8 @@ export interface JoinOptions extends MachineOptions {
   readonly force?: true;
   readonly node?: string;
   readonly dropSlots?: true;
+  readonly witness?: true;
+  readonly prepare?: Limits;
 }
 
 /** All the information that a member sends to a joining node. */
@@ -56,7 +59,14 @@ export function joiningConfig(
   const host = options.address ?? ownAddress();
   const own = addressesOf(host, options.port);
   const { host: server, port, user } = postgresOf(options);
-  const self = { id, peer: own.peer, postgres: { host, port }, client: own.client, witness: false, certificateName };
+  const { witness = false } = options;
+  const self = {
+    id,
+    peer: own.peer,
+    ...(!witness && { postgres: { host, port }, client: own.client }),
+    witness,
+    certificateName,
+  };
   return {
     node: id,
     cluster,

@@ -1,6 +1,6 @@
 import { copyFileSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import type { Config } from '../../config/schema.ts';
+import { isWitness, type Config } from '../../config/schema.ts';
 import { leave } from '../../proxy/operations/leave.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import type { Print } from '../progress.ts';
@@ -14,10 +14,10 @@ export async function retireNode(config: Config, { config: file, start }: JoinOp
     if (start !== true) throw new Error('the proxy is running: stop it first, or use sudo and --start');
     await controlService({ action: 'stop' });
   }
-  await leave(config, { removed: true });
+  if (!isWitness(config)) await leave(config, { removed: true });
   const aside = await putLogAside(config.dataDir);
   copyFileSync(file, join(aside, basename(file)));
   rmSync(file);
   print(`this machine was node ${config.node} of "${config.cluster.name}": its log and configuration are in ${aside}`);
-  print('its databases will be kept as …_pgmm_old_…');
+  if (!isWitness(config)) print('its databases will be kept as …_pgmm_old_…');
 }

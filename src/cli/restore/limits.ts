@@ -1,6 +1,6 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { ServerLimits } from '../../backup/server-limits.ts';
+import { ORIGIN_LIMITS, type ServerLimits } from '../../backup/server-limits.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Print } from '../progress.ts';
 
@@ -34,10 +34,13 @@ export async function keepHigherLimits(
   const lines = (await readFile(file, 'utf8')).split('\n');
   await writeFile(file, lines.filter((line) => !line.endsWith(MARK)).join('\n'), { flush: true });
   const { rows } = await client.ask<{ name: string; own: string }>(CONFIGURED, [Object.keys(limits)]);
-  for (const { name, own } of rows) {
-    if (Number(own) >= limits[name]) continue;
+  const { rowCount: origins } = await client.ask('SELECT FROM pg_catalog.pg_replication_origin_status');
+  const low = rows.filter(({ name, own }) => Number(own) < limits[name]);
+  // The limit of origins is only an estimate, which a server that is already sized for its node does not need.
+  const isSized = low.every(({ name, own }) => ORIGIN_LIMITS.includes(name) && Number(own) >= origins!);
+  for (const { name, own } of isSized ? [] : low) {
     await client.ask(`ALTER SYSTEM SET ${name} = ${limits[name]}`);
-    print(`raised ${name} from ${own} to the backup's ${limits[name]}`);
+    print(`raised ${name} from ${own} to ${ORIGIN_LIMITS.includes(name) ? '' : "the backup's "}${limits[name]}`);
   }
   return rows.some(({ name, own }) => Number(own) > limits[name]);
 }

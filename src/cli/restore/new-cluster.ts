@@ -55,7 +55,14 @@ BEGIN
 END $do$`;
 
 /** Finishes a recovered server's prepared transactions, and detaches the server from the former decision log. */
-export async function prepareNewCluster(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
+export async function prepareNewCluster(config: Config, restoration: Restoration, print: Print): Promise<void> {
+  await finishPrepared(config, restoration, print);
+  const nodes = dataNodes(config).map(({ id }) => id);
+  await forgetLog(config, nodes);
+}
+
+/** Commits the prepared transactions up to the recovery target, and rolls back the others. */
+export async function finishPrepared(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
   const { toCommit, index } = plan;
   const prepared = await findPrepared(config, backup.cluster);
   const lacking = toCommit.find((gid) => !prepared.some((one) => one.gid === gid));
@@ -63,8 +70,6 @@ export async function prepareNewCluster(config: Config, { backup, plan }: Restor
     throw new Error(`node ${backup.node} had passed entry ${index} before it had ${lacking}: choose an earlier entry`);
   await endPrepared(config, prepared, toCommit);
   print(`prepared transactions: ${toCommit.length} committed, ${prepared.length - toCommit.length} rolled back`);
-  const nodes = dataNodes(config).map(({ id }) => id);
-  await forgetLog(config, nodes);
 }
 
 /** Removes the server's references to the former decision log, and allocates new sequence blocks to the nodes `ids`. */

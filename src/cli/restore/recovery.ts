@@ -16,6 +16,9 @@ import { formatLsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import { ByteProgress, type Print } from '../progress.ts';
 import { keepHigherLimits, limitLines } from './limits.ts';
+import { describeTime } from '../../backup/time-target.ts';
+import { otherUnitOf, returnToUnit } from '../../runtime/server-unit.ts';
+import { startPostgres } from '../service.ts';
 
 export interface ServerControl extends Commands {
   readonly dataDirectory: string;
@@ -31,6 +34,8 @@ export interface Restoration {
   readonly plan: RecoveryPlan;
   readonly limits: ServerLimits;
   readonly server: ServerControl;
+  /** Settings that the restored server has from its first start on. */
+  readonly settings?: Readonly<Record<string, string>>;
 }
 
 interface ServerState {
@@ -62,6 +67,20 @@ export async function examineServer(config: Config, { directory, server }: Resto
   await stateOf(config, dataDirectory);
 }
 
+export const describeTarget = ({ plan: { lastEntry }, backup }: Restoration): string =>
+  `last commit to restore: ${lastEntry ? describeTime(lastEntry) : `older than the backup of ${backup.takenAt}`}`;
+
+/** Runs work that restarts the server, and afterwards returns the server to its systemd unit. */
+export async function underUnit(dataDirectory: string, print: Print, work: () => Promise<void>): Promise<void> {
+  const otherUnit = otherUnitOf(dataDirectory);
+  try {
+    await work();
+  } finally {
+    const problem = await returnToUnit(dataDirectory, otherUnit, startPostgres);
+    if (problem !== undefined) print(`warning: ${problem}`);
+  }
+}
+
 /** Copies the backup next to the data directory. Calls `onVerified` once the checksums of all files have matched. */
 export async function stageBackup(
   config: Config,
@@ -87,7 +106,7 @@ export async function stageBackup(
     for (const [oid, to] of places) await cp(tablespaceOf(directory, oid), to, { recursive: true, filter });
     print('verifying the checksums of the files');
     await data.completeCopy(backup.files, async () => {
-      const lines = Object.entries(recoverySettings(restoration)).map(
+      const lines = Object.entries({ ...recoverySettings(restoration), ...restoration.settings }).map(
         ([name, value]) => `${name} = '${value.replaceAll(/['\\]/g, '$&$&')}'\n`,
       );
       lines.push(...limitLines(restoration.limits));

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -25,6 +25,7 @@ const LOG_FILES = new RegExp(
     String.raw`(identity|history-\d+|bypasses|early-writes|sequences|logical-copy|referee|former-outcomes)\.json)$`,
 );
 
+const ASIDE = 'before-restore-';
 const SUFFIX = /-r[0-9a-f]{8}$/;
 
 /**
@@ -33,19 +34,29 @@ const SUFFIX = /-r[0-9a-f]{8}$/;
  */
 export const baseClusterName = (cluster: string): string => cluster.replace(SUFFIX, '').slice(0, 22);
 
+/** Returns a new name for a cluster that continues with the data of `cluster`. */
+export const successorName = (cluster: string): string =>
+  `${baseClusterName(cluster)}-r${randomBytes(4).toString('hex')}`;
+
 /** Whether a restore of `cluster` could have produced the cluster name `name`. */
 export const isRestoredFrom = (name: string, cluster: string): boolean =>
   SUFFIX.test(name) && baseClusterName(name) === baseClusterName(cluster);
 
 /** Moves the decision log and its related files into a new subdirectory of `dataDir`, and returns that directory. */
 export async function putLogAside(dataDir: string): Promise<string> {
-  const aside = await mkdtemp(join(dataDir, 'before-restore-'));
+  const aside = await mkdtemp(join(dataDir, ASIDE));
   const names = (await readdir(dataDir)).filter((name) => LOG_FILES.test(name));
   // Move identity.json last, so that after an interruption it still identifies the cluster of the remaining files.
   names.sort((a, b) => Number(a === 'identity.json') - Number(b === 'identity.json'));
   for (const name of names) await rename(join(dataDir, name), join(aside, name));
   for (const directory of [aside, dataDir]) await sync(directory);
   return aside;
+}
+
+/** Returns `dataDir`, followed by the directories into which `putLogAside` has moved former logs. */
+export async function logDirectories(dataDir: string): Promise<string[]> {
+  const names = existsSync(dataDir) ? await readdir(dataDir) : [];
+  return [dataDir, ...names.filter((name) => name.startsWith(ASIDE)).map((name) => join(dataDir, name))];
 }
 
 /** Throws if a restore is unfinished, because the decision log and the data do not match until it finishes. */

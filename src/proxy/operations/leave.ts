@@ -59,19 +59,9 @@ export async function leave(
         `would remove the slots, triggers and schema of pgmm from ${config.postgres.host}:${config.postgres.port}`,
       ];
     await endPrepared(config, prepared);
-    const names = await withClient(config, config.postgres.database, async (client) => {
-      await dropOwnSlots(client);
-      const { rows } = await client.query<{ datname: string }>(
-        'SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY datname',
-      );
-      return rows.map(({ datname }) => datname);
-    });
-    const left: string[] = [];
-    for (const name of names) if (await withClient(config, name, uninstall)) left.push(name);
-    await withClient(config, config.postgres.database, dropOrigins);
     return [
       ...(prepared.length === 0 ? [] : [`rolled back ${prepared.length} prepared transactions`]),
-      left.length === 0 ? 'no database contains objects of pgmm' : `removed from ${left.join(', ')}`,
+      await removeOwnObjects(config),
       `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ` +
         `${config.dataDir} can be deleted`,
       'server settings such as wal_level and max_prepared_transactions remain, as do databases named …_pgmm_old_…',
@@ -81,7 +71,26 @@ export async function leave(
   }
 }
 
-async function withClient<Result>(config: Config, database: string, act: (client: pg.Client) => Promise<Result>) {
+/** Removes the proxy's slots, origins, triggers and schemas. Returns a line that names the databases. */
+export async function removeOwnObjects(config: Pick<Config, 'postgres'>): Promise<string> {
+  const names = await withClient(config, config.postgres.database, async (client) => {
+    await dropOwnSlots(client);
+    const { rows } = await client.query<{ datname: string }>(
+      'SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY datname',
+    );
+    return rows.map(({ datname }) => datname);
+  });
+  const left: string[] = [];
+  for (const name of names) if (await withClient(config, name, uninstall)) left.push(name);
+  await withClient(config, config.postgres.database, dropOrigins);
+  return left.length === 0 ? 'no database contains objects of pgmm' : `removed from ${left.join(', ')}`;
+}
+
+async function withClient<Result>(
+  config: Pick<Config, 'postgres'>,
+  database: string,
+  act: (client: pg.Client) => Promise<Result>,
+) {
   const client = new LosslessClient({ ...clientConfig(config.postgres), database, application_name: 'pgmm leave' });
   client.on('error', () => undefined);
   await client.connect();

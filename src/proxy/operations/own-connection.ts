@@ -6,7 +6,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
  * Runs `work` for an operator's command on a new connection to this node's PostgreSQL, and then closes the connection.
  */
 export async function inDatabase<Result>(
-  config: Config,
+  config: Pick<Config, 'postgres'>,
   database: string,
   work: (client: ControlClient) => Promise<Result>,
 ): Promise<Result> {

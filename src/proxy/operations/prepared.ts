@@ -7,12 +7,12 @@ export interface Prepared {
   readonly database: string;
 }
 
-/** The transactions of a cluster that are prepared in this node's PostgreSQL. */
-export async function findPrepared(config: Config, cluster: string): Promise<readonly Prepared[]> {
+/** The transactions of a cluster, or of any, that are prepared in this node's PostgreSQL. */
+export async function findPrepared(config: Pick<Config, 'postgres'>, cluster?: string): Promise<readonly Prepared[]> {
   const { rows } = await inDatabase(config, config.postgres.database, (client) =>
     client.ask<Prepared>(
       'SELECT gid, database FROM pg_catalog.pg_prepared_xacts WHERE pg_catalog.starts_with(gid, $1)',
-      [`pgmm:${cluster}:`],
+      [cluster === undefined ? 'pgmm:' : `pgmm:${cluster}:`],
     ),
   );
   return rows;
@@ -23,7 +23,7 @@ export async function findPrepared(config: Config, cluster: string): Promise<rea
  * transactions are no longer governed by a decision log.
  */
 export async function endPrepared(
-  config: Config,
+  config: Pick<Config, 'postgres'>,
   prepared: readonly Prepared[],
   toCommit: readonly string[] = [],
 ): Promise<void> {

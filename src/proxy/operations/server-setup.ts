@@ -2,6 +2,7 @@ import type { Handover } from '../../admin/handover.ts';
 import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import { readPortableSettings } from '../../postgres/server-profile.ts';
+import { readNodeLimits } from '../../standby/limits.ts';
 
 interface HostRule {
   readonly type: string;
@@ -38,7 +39,9 @@ export async function readServerSetup(config: Pick<Config, 'postgres'>): Promise
   const client = await connect(config, config.postgres.database, 'pgmm command');
   try {
     const { rows } = await client.ask<HostRule>(HOST_RULES);
-    return { settings: await readPortableSettings(client), hostLines: rows.map(lineOf) };
+    const control = await client.ask<{ id: string }>('SELECT system_identifier::text AS id FROM pg_control_system()');
+    const server = { systemIdentifier: control.rows[0].id, limits: await readNodeLimits(client) };
+    return { settings: await readPortableSettings(client), hostLines: rows.map(lineOf), server };
   } finally {
     await client.end();
   }

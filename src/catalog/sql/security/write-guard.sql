@@ -39,7 +39,9 @@ BEGIN
     DETAIL = format(
       'Database "%s" belongs to a cluster, and a direct write to this server would be missing on the other nodes.',
       current_database()),
-    HINT = format('Connect to the proxy: %s.', proxy);
+    HINT = format('Connect to the proxy: %s.%s', proxy, (
+      SELECT ' If this is a restored backup or a promoted standby, "pgmm leave --copy" makes it an ordinary server.'
+      WHERE NOT EXISTS (SELECT FROM pg_replication_slots s WHERE starts_with(s.slot_name, 'pgmm_'))));
 END
 $function$;
 
