@@ -210,13 +210,12 @@ describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 30
     await ask(appUri([three]), 'DELETE FROM cache');
     await one.run('pgbackrest --stanza=node check', 'postgres');
     for (const host of nodes) await host.run('sudo systemctl stop pgmm');
-    const cluster = (await one.run(`sed -n 's/^  name: //p' /etc/pgmm/pgmm.yaml`)).trim();
-    const restore = block(BACKREST, '--delta').replace('TIME', time).replace('confirm app', `confirm ${cluster}`);
-    await three.run(joinLineIn(await one.run(restore)));
+    const plan = await one.run(block(BACKREST, 'TIME').replace('TIME', time));
+    await three.run(joinLineIn(await one.run(/sudo pgmm force-quorum .*/.exec(plan)![0])));
     nodes = [one, three];
     await expectOnAll('SELECT count(*) FROM cache', '4');
 
-    await one.run(`sudo systemctl stop pgmm\n${block(BACKREST, 'pgmm leave')}`);
+    await one.run('sudo systemctl stop pgmm; sudo pgmm leave --removed --force');
     expect(await ask(appUri([one], 5432), 'INSERT INTO cache VALUES (5); SELECT count(*) FROM cache')).toBe('5');
   });
 });

@@ -17,7 +17,6 @@ const CONFIG = '/etc/pgmm/pgmm.yaml';
 const HBA = '/etc/postgresql/15/main/pg_hba.conf';
 
 const INSTALL = 'how-to/install-from-npm';
-const MOVE = 'how-to/move-a-database';
 const TWO_NODES = 'how-to/two-nodes';
 const NODES = 'how-to/nodes';
 const BACKUP = 'how-to/backup';
@@ -225,19 +224,33 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   beforeAll(newSite);
   afterAll(() => site.remove());
 
-  it('make two nodes of a server and its standby, with a witness', async () => {
+  it('make two nodes and a witness from files that the operator has written', async () => {
     const [one, two, witness] = [await newMachine(), await newMachine(), await newMachine()];
     await createDatabase(one, 1);
-    await one.run(`${block(MOVE, 'wal_level')}sudo systemctl restart postgresql`);
-    await two.run(block(MOVE, 'pg_basebackup'));
-    const config = block(MOVE, 'node: 1', 'yaml').replace(/- \{ id: 3.*/, block(TWO_NODES, 'witness', 'yaml'));
+    await one.run(
+      `psql -c 'ALTER SYSTEM SET wal_level = logical' -c 'ALTER SYSTEM SET max_prepared_transactions = 240'`,
+      'postgres',
+    );
+    await one.run('sudo systemctl restart postgresql');
+    await two.run(block('tools/standby', 'pg_basebackup'));
+    const entry = (n: number): string =>
+      `- { id: ${n}, peer: { host: 10.0.0.${n}, port: 6433 }, postgres: { host: 10.0.0.${n}, port: 5432 } }`;
+    const cluster = `cluster: { name: app, secret: ${'a1'.repeat(16)} }`;
+    const config = [
+      cluster,
+      'databases: [app]',
+      'admin: { host: 0.0.0.0, access: token }',
+      'nodes:',
+      entry(1),
+      entry(2),
+      block(TWO_NODES, 'witness', 'yaml'),
+    ];
     for (const [n, host] of [one, two, witness].entries())
-      await host.run(fed(`mkdir /etc/pgmm; cat >${CONFIG}`, config.replace('node: 1', `node: ${n + 1}`)));
-    await one.run(block(MOVE, 'root:postgres'));
-    await expect(two.run(block(MOVE, 'root:postgres'))).rejects.toThrow('a standby is read-only');
-    await expect.poll(() => one.run(block(MOVE, 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
-    await two.run(block(MOVE, 'pg_promote'));
-    await onEach([one, two], block(MOVE, /^sudo systemctl enable/));
+      await host.run(fed(`mkdir /etc/pgmm; cat >${CONFIG}`, [`node: ${n + 1}`, ...config].join('\n')));
+    await onEach([one, two], block(INSTALL, 'daemon-reload'));
+    await expect(two.run('pgmm check', 'postgres')).rejects.toThrow('a standby is read-only');
+    await two.run(block('tools/standby', 'pg_promote'));
+    await onEach([one, two], 'sudo systemctl enable --now pgmm');
     await witness.run(block(TWO_NODES, 'useradd'));
     await ready([one, two]);
     await expectEqual(one, 'node 1, node 2');
@@ -258,12 +271,15 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   });
 
   it('leave out only what needs a clone, or has a test of its own', () => {
-    // adoption.test.ts runs the commands of the excluded pages.
-    const pages = PAGES.filter((page) => !/three-servers|lost-majority|^docs\/tools/.test(page));
+    // adoption.test.ts and recovery.test.ts run the commands of the excluded pages.
+    const pages = PAGES.filter((page) => !/three-servers|lost-majority|convert-standbys|^docs\/tools/.test(page));
     const left = pages.flatMap((page) => blocksOf(page, 'sh')).filter((text) => !followed.has(text));
     expect(
       left.filter(
-        (text) => !/npm run|npm test|npx |npm pack|^openssl|^pgmm adopt|^pg_recvlogical|pgmm import/.test(text),
+        (text) =>
+          !/npm run|npm test|npx |npm pack|^openssl|^pgmm adopt|^pg_recvlogical|pgmm import|--rehearse|--witness/.test(
+            text,
+          ),
       ),
     ).toEqual([]);
   });

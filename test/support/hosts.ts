@@ -1,10 +1,11 @@
 import { execFile, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { has } from './programs.ts';
+import { has, ownCgroup } from './programs.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
+import { waitFor } from './wait-for.ts';
 
 const run = promisify(execFile);
 const NAMESPACES = ['--net', '--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
@@ -21,8 +22,9 @@ export class Host {
   readonly #dir: string;
   readonly #env: NodeJS.ProcessEnv;
   readonly #process: ChildProcess;
+  readonly #cgroup: string | undefined;
 
-  constructor(site: string, address: string) {
+  constructor(site: string, address: string, hasSystemd = false) {
     this.address = address;
     this.#dir = join(site, address);
     mkdirSync(this.#dir);
@@ -31,7 +33,15 @@ export class Host {
     );
     const path = [`${site}/bin`, `${this.#dir}/bin`, dirname(process.execPath), '/usr/sbin', '/usr/bin'].join(':');
     const npm = { npm_config_prefix: this.#dir, npm_config_offline: 'true', npm_config_audit: 'false' };
-    this.#env = { ...Object.fromEntries(outer), ...npm, HOST: this.#dir, PATH: path, TMPDIR: '/dev/shm' };
+    if (hasSystemd) this.#cgroup = join(ownCgroup()!, `${basename(site)}-${address}`);
+    this.#env = {
+      ...Object.fromEntries(outer),
+      ...npm,
+      HOST_CGROUP: this.#cgroup,
+      HOST: this.#dir,
+      PATH: path,
+      TMPDIR: '/dev/shm',
+    };
     this.#process = spawn('unshare', [...NAMESPACES, 'boot'], { env: this.#env, stdio: ['pipe', 'pipe', 'inherit'] });
   }
 
@@ -67,8 +77,13 @@ export class Host {
 
   async switchOff(): Promise<void> {
     if (!this.#isUp) return;
-    this.#process.stdin?.end();
+    // systemd does not read its input. It is killed with its parent, and so runs no shutdown.
+    if (this.#cgroup === undefined) this.#process.stdin?.end();
+    else this.#process.kill('SIGKILL');
     await once(this.#process, 'exit');
+    const cgroup = this.#cgroup;
+    if (cgroup !== undefined)
+      await waitFor('the host has no process', () => run('find', [cgroup, '-type', 'd', '-delete']));
   }
 }
 
@@ -95,14 +110,15 @@ export class Site {
   }
 
   /** Adds a host with the next address, starting at 10.0.0.1. */
-  async add(): Promise<Host> {
+  async add({ hasSystemd = false } = {}): Promise<Host> {
     const number = this.#hosts.length + 1;
-    const host = new Host(this.dir, `10.0.0.${number}`);
+    const host = new Host(this.dir, `10.0.0.${number}`, hasSystemd);
     this.#hosts.push(host);
     await host.booted();
     const cable = `ip link add to${number} master eth0 up type veth peer name eth0 netns ${host.pid}`;
     await run('nsenter', ['--target', this.client.pid, '--net', ...cable.split(' ')]);
     await host.run(online(host));
+    if (hasSystemd) await waitFor('systemd runs', () => host.run('systemctl start dbus; systemctl is-active dbus'));
     return host;
   }
 

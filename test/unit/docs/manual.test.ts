@@ -87,6 +87,15 @@ describe('the manual', () => {
     expect(mentions.filter(({ page }) => !PAGES.includes(page))).toEqual([]);
   });
 
+  it('has shell blocks that stop at their first failing line', () => {
+    // The blocks for the playground are lists of examples.
+    const blocks = PAGES.filter((page) => !/README|playground/.test(page)).flatMap((page) => blocksOf(page, 'sh'));
+    const joined = (text: string) => text.replaceAll(/<<'(\w+)'.*?\n\1|"[^"]*"|(?:&&|\\)\n/gs, '').trim();
+    expect(blocks.filter((text) => joined(text).includes('\n'))).toEqual([]);
+    // That unit stops at once, and its servers only afterwards.
+    expect(blocks.filter((text) => /systemctl stop .*postgresql\s/.test(text))).toEqual([]);
+  });
+
   it.runIf(has('openssl'))('makes a certificate for a node that "pgmm check" accepts', async () => {
     const cwd = makeTempDir('manual');
     onTestFinished(() => removeTempDir(cwd));
