@@ -21,8 +21,7 @@ import { forgetLog } from './restore/new-cluster.ts';
 import { putLogAside, successorName } from './restore/state.ts';
 import { controlService, requireRoot } from './service.ts';
 import { adminOf, askStatus, tryAskOwnStatus } from './status/ask.ts';
-import { stopWaitingForStandbys } from '../standby/senders.ts';
-import { awaitRecoveryEnd } from './copy/recovery-end.ts';
+import { awaitRecoveryEnd, resetRecoverySettings } from './copy/recovery-end.ts';
 import { findServerLog } from './force-quorum/server-log.ts';
 
 interface Options {
@@ -81,9 +80,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
     if (!covers(lines, current.lines))
       throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
     await recordDecision(dataDir, decision);
-    // The synchronous standbys of the time of the backup cannot follow the restored server.
-    if (options.pointInTime)
-      for (const line of await inDatabase(config, config.postgres.database, stopWaitingForStandbys)) print(line);
+    await resetRecoverySettings(config, print);
     await endPrepared(config, await findPrepared(config), decision.toCommit);
     // Drop the proxy's replication slots. Otherwise the decoder would read the commits that `endPrepared` has just
     // made, and report them as writes that bypassed the proxy.

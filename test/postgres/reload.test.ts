@@ -19,8 +19,10 @@ describe('a reloaded configuration', () => {
   });
   afterAll(() => cluster.stop());
 
-  const change = (settings: object): void =>
-    writeFileSync(file, stringify({ ...(parse(written) as object), ...settings }));
+  function change(settings: { [section: string]: unknown; session?: object }): void {
+    const before = parse(written) as { session: object };
+    writeFileSync(file, stringify({ ...before, ...settings, session: { ...before.session, ...settings.session } }));
+  }
 
   async function reload(...options: string[]): Promise<string[]> {
     const lines: string[] = [];

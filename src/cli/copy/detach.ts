@@ -6,10 +6,9 @@ import { removeOwnObjects } from '../../proxy/operations/leave.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { endPrepared, findPrepared } from '../../proxy/operations/prepared.ts';
 import { isUntouched, readPostgresIdentity } from '../../replication/postgres-identity.ts';
-import { stopWaitingForStandbys } from '../../standby/senders.ts';
 import { ownDatabases, postgresOf, refuseServerOptions, type ServerOptions } from '../init/options.ts';
 import type { Print } from '../progress.ts';
-import { awaitRecoveryEnd } from './recovery-end.ts';
+import { awaitRecoveryEnd, resetRecoverySettings } from './recovery-end.ts';
 
 type Server = Pick<Config, 'postgres'>;
 
@@ -66,7 +65,7 @@ export async function detachCopy(server: Server, dryRun: boolean, print: Print):
     print('would remove the triggers and schema of pgmm, and advance the sequences past the values of all nodes');
     return;
   }
-  for (const line of await inDatabase(server, server.postgres.database, stopWaitingForStandbys)) print(line);
+  await resetRecoverySettings(server, print);
   await endPrepared(server, prepared);
   print(await removeOwnObjects(server));
   print(`PostgreSQL at ${server.postgres.host}:${server.postgres.port} is an ordinary server now`);

@@ -4,6 +4,7 @@ import { errorCode } from '../../postgres/errors.ts';
 import { NOT_READY } from '../../proxy/operations/install-copy.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { PRINT_INTERVAL_MS, type Print } from '../progress.ts';
+import { stopWaitingForStandbys } from '../../standby/senders.ts';
 
 interface Recovery {
   readonly recovers: boolean;
@@ -34,6 +35,19 @@ export async function awaitRecoveryEnd(config: Pick<Config, 'postgres'>, print: 
     if (state?.recovers === false) return `end of recovery: ${reason}${reached}`;
     print(`waiting for the end of recovery${reached}`);
   }
+}
+
+/**
+ * Removes the settings that a restore or a promotion has left behind. A later standby would inherit the recovery
+ * target, and promote itself. Commits would wait for the synchronous standbys of the former server.
+ */
+export function resetRecoverySettings(config: Pick<Config, 'postgres'>, print: Print): Promise<void> {
+  return inDatabase(config, config.postgres.database, async (client) => {
+    const targets = `SELECT name FROM pg_settings WHERE starts_with(name, 'recovery_target') AND source <> 'default'`;
+    for (const { name } of (await client.ask<{ name: string }>(targets)).rows)
+      await client.ask(`ALTER SYSTEM RESET ${name}`);
+    for (const line of await stopWaitingForStandbys(client)) print(line);
+  });
 }
 
 /** Returns undefined while the server does not accept connections yet. */
