@@ -166,7 +166,8 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
   const steps = [
     ...(needsRestart ? [restart] : []),
     ...manualSteps,
-    `here: start the proxy (systemctl enable --now pgmm, or ${commandText('run', file)})${needsCopy ? ', which copies the data' : ''}`,
+    `here: start the proxy (systemctl enable --now pgmm, or ${commandText('run', file)})` +
+      (needsCopy ? ', which copies the data' : ''),
     `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);

@@ -36,7 +36,8 @@ describe.runIf(canHaveHosts && has('systemd', 'pgbackrest'))('a primary with sta
   async function newMachine(): Promise<Host> {
     const host = await site.add({ hasSystemd: true });
     await host.run(`pg_createcluster 15 main -o listen_addresses='*' -o fsync=on -- --no-sync
-      printf 'host %s 10.0.0.0/24 scram-sha-256\\n' 'all all' 'replication postgres' >>/etc/postgresql/15/main/pg_hba.conf
+      printf 'host %s 10.0.0.0/24 scram-sha-256\\n' 'all all' 'replication postgres' \
+        >>/etc/postgresql/15/main/pg_hba.conf
       systemctl start postgresql@15-main
       dpkg -i pgmm_*.deb
       install -d -o postgres backup /var/log/pgbackrest
@@ -48,7 +49,8 @@ describe.runIf(canHaveHosts && has('systemd', 'pgbackrest'))('a primary with sta
     site = await Site.create();
     execFileSync(resolve('packaging/debian/build'), [site.dir], { stdio: ['ignore', 'ignore', 'pipe'] });
     [one, two, three, spare] = await Promise.all([1, 2, 3, 4].map(newMachine));
-    const roles = `ALTER ROLE postgres PASSWORD 'PASSWORD'; CREATE USER app PASSWORD 'app'; CREATE DATABASE app OWNER app`;
+    const roles = `ALTER ROLE postgres PASSWORD 'PASSWORD'; CREATE USER app PASSWORD 'app';
+      CREATE DATABASE app OWNER app`;
     await one.run(psql('postgres', roles), 'postgres');
     await direct(one, 'SET ROLE app; CREATE TABLE orders (id bigserial PRIMARY KEY, at timestamptz DEFAULT now())');
     await paste(one, block(BACKREST, 'stanza-create'));
@@ -135,7 +137,8 @@ describe.runIf(canHaveHosts && has('systemd', 'pgbackrest'))('a primary with sta
     const line = printed('join', await paste(spare, block(STANDBY, 'init --copy')));
     expect(await paste(two, line)).toContain(MEMBER);
     const witness = await newMachine();
-    const next = `psql -qAt -v ON_ERROR_STOP=1 -c 'CREATE USER app' -f app.sql -c "SELECT nextval('public.orders_id_seq')"`;
+    const next = `psql -qAt -v ON_ERROR_STOP=1 -c 'CREATE USER app' -f app.sql \
+      -c "SELECT nextval('public.orders_id_seq')"`;
     expect(Number((await witness.run(next, 'postgres')).trim().split('\n').at(-1))).toBeGreaterThan(highest);
     const asWitness = block('how-to/two-nodes', '--witness').replace(/.*--start/, line);
     expect(await paste(witness, asWitness)).toContain('is a witness, and votes');

@@ -26,7 +26,7 @@ FROM pg_is_in_recovery() recovers`;
 
 /** Waits for the end of a recovery that another program has begun, and returns a line that says how far it got. */
 export async function awaitRecoveryEnd(config: Pick<Config, 'postgres'>, print: Print): Promise<string> {
-  for (; ; await sleep(PRINT_INTERVAL_MS)) {
+  for (;;) {
     const state = await readRecovery(config);
     const reached = state?.lastCommit ? `; last replayed commit: ${state.lastCommit.toISOString()}` : '';
     if (state?.awaitsPromotion === true)
@@ -34,6 +34,7 @@ export async function awaitRecoveryEnd(config: Pick<Config, 'postgres'>, print: 
     const reason = state?.history?.trim().split('\t').at(-1) ?? 'not recorded';
     if (state?.recovers === false) return `end of recovery: ${reason}${reached}`;
     print(`waiting for the end of recovery${reached}`);
+    await sleep(PRINT_INTERVAL_MS);
   }
 }
 

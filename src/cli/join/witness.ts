@@ -18,8 +18,10 @@ export function witnessText(written: WrittenConfig): string {
     peer_tls: peerTls,
     admin: { host: '0.0.0.0', port: own.admin.port, ...admin },
     log: { format: 'text' },
-    // A node that joins through the witness gets these from it.
-    ...{ databases, guard, ...shared },
+    // A node that joins through the witness gets the following from it.
+    databases,
+    guard,
+    ...shared,
     nodes,
   });
   return `# pgmm as witness ${node} of cluster "${cluster}".\n${settings}`;

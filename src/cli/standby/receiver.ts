@@ -36,7 +36,7 @@ export async function awaitReplay(
   isReached: (receiver: Receiver) => boolean | Promise<boolean>,
   print: Print,
 ): Promise<Receiver> {
-  for (let last = '', movedAt = performance.now(), printedAt = movedAt; ; await sleep(100)) {
+  for (let last = '', movedAt = performance.now(), printedAt = movedAt; ;) {
     const receiver = await readReceiver(config);
     const { replayed, isPaused, timeline } = receiver;
     if (!isPaused && timeline !== null && (await isReached(receiver))) return receiver;
@@ -53,6 +53,7 @@ export async function awaitReplay(
           `${cause}; correct that, and run this command again`,
       );
     }
+    await sleep(100);
     if (now - printedAt < PRINT_INTERVAL_MS) continue;
     print(`the standby is at ${replayed}, and must replay ${goal}`);
     printedAt = now;
