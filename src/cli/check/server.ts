@@ -164,8 +164,8 @@ function checkModes(settings: Settings): CheckResult[] {
   if (matchesOwnWalsenders(standbys))
     results.push(failed('synchronous_standby_names', waitsForItself(standbys), NAME_STANDBYS));
   else if (standbys !== '') {
-    const fix = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}  unless the standbys are about to join.`;
-    const found = `'${standbys}': every prepare and commit also waits for that standby`;
+    const fix = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}`;
+    const found = `'${standbys}': every prepare and commit also waits for that standby; keep this if it is to join`;
     results.push(warning('synchronous_standby_names', found, fix));
   }
   return results;
