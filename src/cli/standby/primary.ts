@@ -22,11 +22,14 @@ export async function preparePrimary(config: Config, options: PrimaryOptions, pr
     await refusePatroni(client);
     return await readSenders(client);
   });
-  if (senders.spare < 0)
-    throw new Error(
+  if (senders.spare < 0) {
+    const problem =
       `too few standbys are connected for synchronous_standby_names = ${literal(senders.names)}, so commits would ` +
-        'wait: start them, or change that setting',
-    );
+      'wait: start them, or change that setting';
+    // Otherwise this command neither commits nor plans for the standbys.
+    if (start === true || senders.standbys.length > 0) throw new Error(problem);
+    print(`warning: ${problem}`);
+  }
   if (senders.standbys.length === 0) return;
   for (const { name, address, isCandidate } of senders.standbys)
     print(
