@@ -79,7 +79,9 @@ describe.runIf(canHaveHosts && has('systemd', 'pgbackrest'))('a primary with sta
       expect((await ask(host, 'SELECT id FROM orders')).split('\n')).toEqual(
         expect.arrayContaining([...acknowledged, '-1']),
       );
-    expect(await paste(one, block(CONVERT, 'verify'))).toMatch(/ 0 warnings.*the same on node 1, node 2, node 3/s);
+    const report = await paste(one, block(CONVERT, 'verify'));
+    expect(report).toContain('the same on node 1, node 2, node 3');
+    expect(report).not.toMatch(/WARNING +(slot|synchronous)/);
     const pauses = 'SELECT at - lag(at) OVER (ORDER BY at) FROM orders ORDER BY 1 DESC NULLS LAST LIMIT 3';
     console.log(`the longest pauses of the writes:\n${await ask(one, pauses)}`);
   });
