@@ -2,7 +2,7 @@
 import type { ControlClient } from '../postgres/control-client.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 
-export interface Standby {
+interface Standby {
   /** The application name, to which synchronous_standby_names refers. */
   readonly name: string;
   readonly address: string;
