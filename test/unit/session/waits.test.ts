@@ -132,7 +132,8 @@ const CASES: Record<WaitReason, Case> = {
     endsBy: ['cancel', 'timeout'],
     queries: ['BEGIN', INSERT],
     arrange: ({ options }) => {
-      const analyzer = { privileges: { limit: () => [] }, scopesOf: () => [], sequencesOf: () => [{ oid: 1 }] };
+      const privileges = { limit: () => [], mayUseSequence: () => true };
+      const analyzer = { privileges, scopesOf: () => [], sequencesOf: () => [{ oid: 1 }] };
       vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(true);
       vi.spyOn(Analysis.prototype, 'analyzer', 'get').mockReturnValue(analyzer as never);
       Object.assign(options.commits.lease, { claims: { schema: never } });
