@@ -63,6 +63,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   const text = singleNodeConfig(file, config, decision);
   if (reached !== undefined) print(reached);
   for (const line of dryRun ? lines : shortened(lines)) print(line);
+  print('recovery targets would be reset, and synchronous_standby_names emptied if too few standbys are connected');
   print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
   if (dryRun && options.pointInTime)
     print(

@@ -202,12 +202,13 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
   });
 
   describe('in pgmm verify', () => {
-    async function compared(between = 'SELECT'): Promise<TableReport> {
+    async function compared(between = 'SELECT', rate?: number): Promise<TableReport> {
       const targets = targetsOfUris([server.uri(), server.uri()]).targets.map((one, i) => ({ ...one, name: `n${i}` }));
       const [first] = await openSnapshots(targets.slice(0, 1), 'postgres', 0);
       await app.query(`INSERT INTO t VALUES (2, 'two')`);
       const snapshots = [first, ...(await openSnapshots(targets.slice(1), 'postgres', 0))];
       await proxy.query(between);
+      if (rate !== undefined) for (const { ask } of snapshots) await ask('throttle', rate);
       return await compareTables(snapshots, 10).finally(() => closeSnapshots(snapshots));
     }
     const DIFFERENCE = [{ object: 'table public.t', rows: [{ row: '(2,two)', counts: { n0: 0, n1: 1 } }] }];
@@ -220,6 +221,11 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
     ])('after %s', async (statements) => {
       await ddl(statements);
       expect(await compared()).toMatchObject({ differences: DIFFERENCE, notes: [] });
+    });
+
+    it('with --max-rate', async () => {
+      await ddl(INDEX);
+      expect(await compared('SELECT', 1e6)).toMatchObject({ differences: DIFFERENCE, notes: [] });
     });
 
     it('whose snapshot is older than the index', async () => {

@@ -80,6 +80,18 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
     expect(differences.filter(real), what).toHaveLength(1);
   });
 
+  it("does not mistake another role's session for a job", async () => {
+    await c.run('CREATE ROLE impostor LOGIN', 'CREATE SCHEMA m');
+    await direct.query(`COMMENT ON SCHEMA m IS 'only here'`);
+    const { host, port, database } = direct;
+    const impostor = new pg.Client({ host, port, database, user: 'impostor', application_name: 'pgmm job' });
+    await impostor.connect();
+    await impostor.query('BEGIN');
+    const { differences } = await verify(links, { waitMs: 0 }).finally(() => impostor.end());
+    await c.run('DROP SCHEMA m', 'DROP ROLE impostor');
+    expect(differences).toMatchObject([{ kind: 'schema', object: 'comment on schema m' }]);
+  });
+
   it('finds the same rows when it reads a table in parts', async () => {
     await c.run('CREATE TABLE wide AS SELECT g % 1500 AS n FROM generate_series(1, 3000) g');
     await direct.query('UPDATE wide SET n = -1 WHERE n = 700');

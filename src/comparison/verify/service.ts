@@ -42,7 +42,8 @@ const SCHEMA_CHANGED = /^(42P01|4270[34]|42809|42883|3F000|40001|40P01|55000|XX0
 const SESSION = `SET default_transaction_isolation = 'read committed'; SET client_connection_check_interval = '1s'`;
 
 const JOBS = `SELECT FROM pg_stat_activity
-WHERE application_name = '${APPLICATION_NAME} job' AND datname = current_database() AND state <> 'idle'`;
+WHERE application_name = '${APPLICATION_NAME} job' AND usename = session_user
+  AND datname = current_database() AND state <> 'idle'`;
 
 const nothing = z.null();
 const text = z.string().refine((value) => !value.includes('\0'));
