@@ -13,6 +13,7 @@ import { isUnsafeBuiltin } from './unsafe-functions.ts';
 import type { SequenceNames } from '../sql/last-value.ts';
 import type { StoredXids } from '../sql/stored-xids.ts';
 import { findStoredXids, storesXids, XID_RELATIONS } from './model/stored-xids.ts';
+import type { SchemaEffects } from '../sql/session-effects.ts';
 
 /**
  * The names in one database that are unsafe: a statement that uses such a name may have side effects, and so is not
@@ -39,6 +40,7 @@ export interface FunctionSafety {
   readonly defersTriggers: DefersTriggers;
   readonly sequenceNames?: SequenceNames | undefined;
   readonly storedXids?: StoredXids;
+  readonly sessionEffects?: SchemaEffects;
 }
 
 const hasDeferrableTrigger = ({ triggers }: RelationDefinition): boolean =>

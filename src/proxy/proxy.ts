@@ -548,6 +548,7 @@ export class Proxy {
       databases: this.#databases,
       accessCheck: this.#accessCheck,
       closed: () => this.#maintenance.refusal ?? this.#admission.refusal,
+      routingStatus: () => this.#status.routing(),
       commits: this.#commits,
       ddl: {
         jobs: this.#subscriptions,

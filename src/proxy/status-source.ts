@@ -41,6 +41,7 @@ import type { Refusal } from '../cluster/identity/identity.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
 import { describeStoredXids, NO_STORED_XIDS } from '../sql/stored-xids.ts';
+import type { RoutingStatus } from '../wire/router-messages.ts';
 
 interface Parts {
   readonly config: Config;
@@ -158,6 +159,19 @@ export class NodeStatusSource implements StatusSource {
       reasons,
       holdsLease: commits.lease.isHeld,
       sessionsCanWrite: commits.isWritable,
+    };
+  }
+
+  routing(): RoutingStatus {
+    const { config, commits, node } = this.#parts;
+    const isSlow = node.core.health.impairments.some((one) => one.node === config.node && one.slowness !== undefined);
+    return {
+      cluster: config.cluster.name,
+      node: config.node,
+      isReady: this.readiness().writable && !isSlow,
+      isWritable: commits.isWritable,
+      holdsLease: commits.lease.isHeld,
+      nodes: dataNodes(config).map(({ id, client }) => ({ id, client, isMember: node.core.logState.members.has(id) })),
     };
   }
 

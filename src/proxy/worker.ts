@@ -76,6 +76,7 @@ class Worker {
       databases: { find: (name) => core.request('findDatabase', name) },
       accessCheck: { check: (caller) => core.request('checkAccess', caller) },
       closed: () => core.callSync('closed'),
+      routingStatus: () => core.callSync('routingStatus'),
       places: {
         isFull: (name, limit) => core.callSync('isFull', name, limit),
         take: (name, limit) => core.callSync('takePlace', name, limit),

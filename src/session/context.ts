@@ -28,6 +28,7 @@ import type { HeaderRefusal } from '../wire/proxy-header.ts';
 import { Activity } from './activity.ts';
 import { TransactionPhase } from './phase.ts';
 import type { XidPolicy } from '../sql/stored-xids.ts';
+import type { RouterHooks } from './features/router/hooks.ts';
 
 /**
  * The session events that metrics count. The less obvious names are:
@@ -127,6 +128,8 @@ export class Context implements ContextParts {
   hasWritten = false;
   /** The session's last warning about state of which each server has its own. */
   lastWarning: { readonly notice: PgError; isSent: boolean } | undefined;
+  /** Set if the client is a router. */
+  router: RouterHooks | undefined;
   #transaction = new Transaction();
   #advisory: SessionLocks | undefined;
 
@@ -367,7 +370,7 @@ export class Context implements ContextParts {
 
   sendReady(): void {
     this.link.takeOwnFailure();
-    this.client.push(readyForQuery(this.link.status));
+    if (this.router?.defersReady() !== true) this.client.push(readyForQuery(this.link.status));
   }
 
   /**

@@ -35,6 +35,7 @@ import type { Segment } from './backend/segments.ts';
 import { ServerLink } from './backend/server-link.ts';
 import { handleCancel, refusesAbort, waitFor } from './wait.ts';
 import type { XidPolicy } from '../sql/stored-xids.ts';
+import { RoutedSession } from './features/router/routed-session.ts';
 
 /** The bytes of input that may be buffered while the session is busy. Beyond that, the client's socket is paused. */
 const HIGH_WATER = 64 * 1024;
@@ -43,6 +44,8 @@ const HIGH_WATER = 64 * 1024;
  * authentication messages of up to 64 kB.
  */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
+/** The bytes of pipelined input that may be buffered in order to reach a router's acknowledgment behind them. */
+const ACKNOWLEDGMENT_DISTANCE = 64 * 1024 * 1024;
 /**
  * A transaction that locks whole tables is protected from being aborted by younger transactions. After this many
  * milliseconds of idleness, it loses the protection until its next statement.
@@ -60,6 +63,8 @@ export interface EngineOptions {
   readonly readOnly: boolean;
   /** True if the session's default isolation level is known to be SERIALIZABLE. */
   readonly serializable?: boolean | undefined;
+  /** True if the client is a router. */
+  readonly isRouted?: boolean;
   /** Checks the authentication exchange between the client and PostgreSQL. */
   readonly authentication: Authentication;
   readonly commits: Commits;
@@ -100,6 +105,7 @@ export class Engine implements ConflictVictim {
   readonly #link: ServerLink;
   readonly #stream = new ClientStream();
   readonly #dispatcher: Dispatcher;
+  readonly #routed: RoutedSession | undefined;
   #retry: PassSegment | undefined;
   /**
    * True if the session's wait in the retry queue is over, but its next statement has not been dispatched yet. A
@@ -127,6 +133,7 @@ export class Engine implements ConflictVictim {
         options.onKey(backend.key);
       },
       segmentDone: (segment) => this.#onSegmentDone(segment),
+      defersReady: () => this.#routed?.defersReady(!this.#isBusy) === true,
       changedNoRow: () => this.#context.transaction.mark('changed no row'),
       activityRequest: (notice) => options.onActivityRequest?.(notice),
       temporaryMayLock: () => {
@@ -142,6 +149,7 @@ export class Engine implements ConflictVictim {
       fail: (error) => this.#abort(error),
     });
     if (options.serializable === true) this.#context.modes.serializableRequested();
+    if (options.isRouted === true) this.#context.router = this.#routed = new RoutedSession(this.#context);
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
     const startup = new PassSegment(false);
     startup.closed = true;
@@ -154,7 +162,12 @@ export class Engine implements ConflictVictim {
 
   /** True if so much input is buffered that the client's socket should be paused. */
   get congested(): boolean {
-    if (this.#context.activity.state === 'authenticating') return this.#stream.buffered > AUTHENTICATION_BYTES;
+    const channel = this.#routed?.channel;
+    const backlog = channel?.backlog ?? 0;
+    const buffered = this.#stream.buffered + backlog;
+    if (this.#context.activity.state === 'authenticating') return buffered > AUTHENTICATION_BYTES;
+    if (channel?.awaitsAcknowledgment === true) return buffered > ACKNOWLEDGMENT_DISTANCE;
+    if (backlog > HIGH_WATER) return true;
     return this.#stream.buffered > HIGH_WATER && (this.#exceedsMaxInput || this.#stream.peek() !== undefined);
   }
 
@@ -202,13 +215,15 @@ export class Engine implements ConflictVictim {
     const advisory = this.#context.advisoryIfUsed;
     if (advisory?.areLocksValid === false) return this.#options.onLost(LOCKS_LOST);
     advisory?.resume();
-    this.#stream.push(chunk);
+    if (this.#routed === undefined) this.#stream.push(chunk);
+    else this.#routed.channel.receive(chunk);
     if (this.#exceedsMaxInput) return this.#options.onLost(INPUT_TOO_LARGE);
     this.#pump();
   }
 
   fromServer(chunk: Buffer): void {
     this.#link.push(chunk);
+    this.#routed?.received(chunk.length);
     this.#pump();
   }
 
@@ -221,6 +236,7 @@ export class Engine implements ConflictVictim {
 
   clientClosed(): void {
     this.#context.activity.clientLeft();
+    if (this.committing && this.#routed !== undefined) this.#wake();
   }
 
   /**
@@ -343,7 +359,7 @@ export class Engine implements ConflictVictim {
     const context = this.#context;
     // A cancel request from the proxy is in flight, and could cancel any statement that is sent now.
     if (context.backend.ownCancel?.done === false) return 'wait';
-    const own = this.#link.queue.length === 0 ? this.#housekeeping() : undefined;
+    const own = (this.#link.queue.length === 0 ? this.#housekeeping() : undefined) ?? this.#routed?.next();
     if (own !== undefined) return own;
     const slot = !this.#hasRetrySlot && this.#beginsTransaction ? context.joinRetryQueue() : undefined;
     if (slot !== undefined) return this.#waitInRetryQueue(slot);

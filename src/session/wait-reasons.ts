@@ -94,6 +94,8 @@ export const WAIT_REASONS = {
   'sequence allocation': UNINTERRUPTED,
   /** The decoder has yet to catch up with this large transaction, and small transactions are passing it. */
   'decoder backlog': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
+  /** The client's router has yet to acknowledge the announcement of the commit. */
+  'router acknowledgment': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
   /** The members replay the transaction and vote, the log decides, and the nodes commit. */
   'commit protocol': { cancel: 'coordinator', timeout: 'ignored', conflict: 'refused' },
   /** The transaction's replay waits for a table lock on another node. */

@@ -22,6 +22,7 @@ import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
 import { hashName } from './hash-name.ts';
 import type { SequenceNames } from './last-value.ts';
 import { NO_STORED_XIDS, tokensOf, type StoredXids } from './stored-xids.ts';
+import type { SchemaEffects } from './session-effects.ts';
 
 /** The longest text to cache, in bytes. Longer texts seldom repeat, and would push useful entries out of the cache. */
 const MAX_CACHED_LENGTH = 8192;
@@ -109,7 +110,11 @@ export class Classifier {
     return this.#safety().storedXids ?? NO_STORED_XIDS;
   }
 
-  /** Whether `sequenceNames` and `storedXids` may lack an object that exists. */
+  get sessionEffects(): SchemaEffects | undefined {
+    return this.#safety().sessionEffects;
+  }
+
+  /** Whether `sequenceNames`, `storedXids` and `sessionEffects` may lack an object that exists. */
   get isIncomplete(): boolean {
     return isIncomplete(this.#safety());
   }

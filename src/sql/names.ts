@@ -7,6 +7,7 @@ import type { SideEffects } from './side-effects.ts';
 import { CLUSTER_FUNCTIONS } from './cluster-functions.ts';
 import type { SequenceNames } from './last-value.ts';
 import { NO_STORED_XIDS, SNAPSHOT_FUNCTIONS, type StoredXids } from './stored-xids.ts';
+import type { SchemaEffects } from './session-effects.ts';
 
 /** The session state that constraints, generated columns, indexes and domains read when a row is written. */
 export interface SessionDependence {
@@ -39,6 +40,7 @@ export interface SafetyNames {
   /** Undefined until all relations have been read. */
   readonly sequenceNames?: SequenceNames | undefined;
   readonly storedXids?: StoredXids;
+  readonly sessionEffects?: SchemaEffects;
   /** The side-effect analysis. Undefined just after a schema change, or if the schema rules out the fast path. */
   readonly sideEffects?: SideEffects | undefined;
   /**

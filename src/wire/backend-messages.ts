@@ -206,7 +206,7 @@ function dataRow<Value>(message: Buffer, read: (start: number, end: number) => V
   return values;
 }
 
-function message(type: number, body: Buffer): Buffer {
+export function message(type: number, body: Buffer): Buffer {
   const bytes = Buffer.allocUnsafe(5 + body.length);
   bytes[0] = type;
   bytes.writeUInt32BE(4 + body.length, 1);

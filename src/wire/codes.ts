@@ -38,7 +38,10 @@ export const Backend = {
   functionCallResponse: 0x56, // V
   ready: 0x5a, // Z
   copyData: 0x64, // d
+  noData: 0x6e, // n
   portalSuspended: 0x73, // s
+  parameterDescription: 0x74, // t
+  negotiateProtocolVersion: 0x76, // v
 } as const;
 
 /** The transaction status in ReadyForQuery: idle (I), in a transaction block (T), or in a failed block (E). */

@@ -20,6 +20,7 @@ import type { WideScope } from '../sql/scopes/wide.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
+import type { RoutingStatus } from '../wire/router-messages.ts';
 
 /**
  * The calls between a worker and the core. They mirror the interfaces in ports/, but refer to objects by numbers, which
@@ -125,6 +126,7 @@ export interface ClientCalls {
   findDatabase(name: string): Promise<string | undefined>;
   checkAccess: AccessCheck['check'];
   closed(): PgError | undefined;
+  routingStatus(): RoutingStatus;
   isFull: ConnectionCounters['isFull'];
   takePlace: ConnectionCounters['take'];
   leavePlace: ConnectionCounters['leave'];

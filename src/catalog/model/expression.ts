@@ -15,9 +15,12 @@ export interface Expression {
   readonly isConditional: boolean;
   /** If nextval() is called: the constants that may name its sequence. */
   readonly sequences?: readonly (number | string)[];
+  /** The settings that are read or assigned, if any. Null is an assigned setting whose name is computed. */
+  readonly settings?: readonly (string | null)[];
 }
 
 export const NEXTVAL = 1574;
+export const SET_CONFIG = 2078;
 
 /** Matches a call of nextval() with a regclass constant (OID 2205). pg_depend has the sequence of such a call. */
 const KNOWN_NEXTVAL = new RegExp(String.raw`:funcid ${NEXTVAL} [^{]*\{CONST :consttype 2205 `, 'g');
@@ -39,9 +42,20 @@ const sequencesIn = (tree: string): (number | string)[] =>
     return bytes.readUInt32LE() || bytes.readUInt32BE(bytes.length - 4);
   });
 
+/** Matches a call of current_setting() or set_config(), and its first argument if that is a constant. */
+const SETTING_CALL = /:funcid (2077|3294|2078) [^{]*(?:\{CONST :consttype 25 [^{}]*:constvalue \d+ \[ ([-\d ]+) \])?/g;
+
+const settingsIn = (tree: string): (string | null)[] =>
+  [...tree.matchAll(SETTING_CALL)].flatMap((match) => {
+    const bytes = match.at(2)?.split(' ').map(Number);
+    if (bytes !== undefined) return Buffer.from(bytes).toString('utf8', 4);
+    return Number(match[1]) === SET_CONFIG ? null : [];
+  });
+
 /** Searches the text of stored trees. Deparsing them instead would lock their tables. */
 export function readExpression(tree: string | null): Expression | undefined {
   if (tree === null || tree === '') return undefined;
+  const settings = settingsIn(tree);
   return {
     functions: numbersIn(tree, /:(?:funcid|opfuncid|aggfnoid|winfnoid) ([1-9]\d*)/g),
     calls: numbersIn(tree.replace(KNOWN_NEXTVAL, ''), /:funcid ([1-9]\d*)/g),
@@ -52,6 +66,7 @@ export function readExpression(tree: string | null): Expression | undefined {
     writes: /:resultRelation [1-9]/.test(tree),
     isConditional: /\{(?:CASE|COALESCE|MINMAX)/.test(tree),
     ...(tree.includes(`:funcid ${NEXTVAL} `) && { sequences: sequencesIn(tree) }),
+    ...(settings.length > 0 && { settings }),
   };
 }
 

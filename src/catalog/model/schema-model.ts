@@ -13,6 +13,7 @@ import { FIRST_USER_OID, OidQuery } from './query.ts';
 import { RELATIONS, type RelationDefinition } from './relations.ts';
 import { SessionDependenceCache } from './session-dependence.ts';
 import { SequenceNameList } from './sequence-names.ts';
+import { SchemaEffectsCache } from './session-effects.ts';
 
 const CONSTRAINED_DOMAINS = `ARRAY(
   SELECT contypid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contypid >= ${FIRST_USER_OID})`;
@@ -41,6 +42,7 @@ export class SchemaModel {
   readonly #log = new ChangeLog();
   readonly #dependence = new SessionDependenceCache();
   readonly #sequenceNames = new SequenceNameList();
+  readonly #effects = new SchemaEffectsCache();
   readonly #relations: ObjectCache<RelationDefinition>;
   readonly #functions: ObjectCache<FunctionDefinition>;
   readonly #types: ObjectCache<TypeDefinition>;
@@ -63,12 +65,14 @@ export class SchemaModel {
     const log = this.#log;
     const invalidateSafety = (): void => {
       this.#safety = this.#analyzed = undefined;
+      this.#effects.invalidate();
     };
     this.#relations = new ObjectCache(client, RELATIONS, (oid, before, now) => {
       for (const key of before?.keys ?? []) this.#tablesOfKeys.delete(key.oid);
       for (const key of now?.keys ?? []) this.#tablesOfKeys.set(key.oid, oid);
       for (const { type } of now?.columns ?? []) this.#requireType(type);
       log.relationChanged(oid, before, now);
+      this.#effects.relationChanged(oid);
       this.#sequenceNames.relationChanged(oid, before, now);
       this.#dependence.relationChanged(oid, before?.rowExpressions, now?.rowExpressions);
       this.#safety = undefined;
@@ -152,6 +156,7 @@ export class SchemaModel {
       this.#safety = {
         ...this.#analyzed,
         dependsOnSession: await this.#dependence.read(client),
+        sessionEffects: await this.#effects.read(this.#definitions),
         sequenceNames: this.#sequenceNames.read(this.#definitions),
       };
     return this.#safety;

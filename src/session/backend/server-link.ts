@@ -45,6 +45,8 @@ export interface LinkEvents {
   /** Called during startup with the backend's process ID and cancel key. */
   key(pid: number, key: Buffer): void;
   segmentDone(segment: Segment): void;
+  /** Called before a ReadyForQuery is forwarded. Returns true if the session sends it later instead. */
+  defersReady?(): boolean;
   /** Called when the server reports that the use of a temporary object may lock permanent rows. */
   temporaryMayLock(): void;
   /** Called when the backend asks about the sessions of other nodes. */
@@ -269,7 +271,8 @@ export class ServerLink implements ServerSink {
     if (segment.isFromClient || this.status !== 'E') this.#ownFailure = undefined;
     else this.#ownFailure ??= segment.failed;
     this.#events.segmentDone(segment);
-    return segment instanceof PassSegment && segment.forwardsReady && !segment.retry;
+    const isForClient = segment instanceof PassSegment && segment.forwardsReady && !segment.retry;
+    return isForClient && this.#events.defersReady?.() !== true;
   }
 
   /**

@@ -16,21 +16,11 @@ export interface ServerTls {
 const HANDSHAKE_TIMEOUT = 10_000;
 
 /** Upgrades a new connection to PostgreSQL to TLS. On failure it closes the connection, and never uses clear text. */
-export async function secureServer(socket: Socket, host: string, { verifies, context }: ServerTls): Promise<TLSSocket> {
+export async function secureServer(socket: Socket, host: string, tls: ServerTls): Promise<TLSSocket> {
   const timer = setTimeout(() => socket.destroy(new Error('the handshake timed out')), HANDSHAKE_TIMEOUT);
   try {
-    socket.write(serialize.requestSsl());
-    const answer = await nextEvent<Buffer>(socket, 'data');
-    // The reply must be exactly "S". Further bytes are unencrypted, and may come from an attacker (CVE-2021-23222).
-    if (answer.toString('latin1') !== 'S') throw new Error('the server does not offer TLS: it needs ssl = on');
-    const secured = connect({
-      socket,
-      host,
-      secureContext: context(),
-      rejectUnauthorized: verifies,
-      ...(isIP(host) === 0 && { servername: host }),
-    });
-    await nextEvent(secured, 'secureConnect');
+    const secured = await requestTls(socket, host, tls);
+    if (secured === undefined) throw new Error('the server does not offer TLS: it needs ssl = on');
     return secured;
   } catch (error) {
     socket.destroy();
@@ -38,6 +28,23 @@ export async function secureServer(socket: Socket, host: string, { verifies, con
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** Sends an SSLRequest on a new connection, and completes the handshake. Returns undefined if the server declines. */
+export async function requestTls(socket: Socket, host: string, tls: ServerTls): Promise<TLSSocket | undefined> {
+  socket.write(serialize.requestSsl());
+  const answer = await nextEvent<Buffer>(socket, 'data');
+  // The reply must be exactly "S". Further bytes are unencrypted, and may come from an attacker (CVE-2021-23222).
+  if (answer.toString('latin1') !== 'S') return undefined;
+  const secured = connect({
+    socket,
+    host,
+    secureContext: tls.context(),
+    rejectUnauthorized: tls.verifies,
+    ...(isIP(host) === 0 && { servername: host }),
+  });
+  await nextEvent(secured, 'secureConnect');
+  return secured;
 }
 
 /** Unlike `events.once`, this also rejects when the socket closes without an error. */

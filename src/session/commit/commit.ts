@@ -77,6 +77,8 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   const features = usesFeatures(context, written) ? yield* setUpFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
   const timeout = readsTimeoutEarly(context) ? yield* readTimeout(context, style) : undefined;
+  if (context.router !== undefined)
+    yield* context.router.beforeCommit(context.ensureGid(), features.unprepared !== undefined);
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const { unprepared, listening } = features;
   const { commits, database, possibleLocks } = context;
@@ -111,13 +113,15 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   if (pending.known !== undefined) yield* waitForResult(context, 'commit protocol', pending.known);
 
   const prepare = context.inject(style, sql);
+  const unconfirmed = context.router && (yield* context.router.confirmCommit(gid));
   yield* answeredOrLost(context, prepare);
   const error = prepareError(context, prepare);
-  pending.prepared(error);
+  pending.prepared(error ?? unconfirmed);
   if (error !== undefined) {
     abandonFeatures(context, gid, features);
     if (!context.backend.isLost) return yield* endAfterFailedPrepare(context, style, prepare, error);
-  } else if (unprepared !== undefined) yield* unprepared.serve(pending);
+  } else if (unconfirmed !== undefined) abandonFeatures(context, gid, features);
+  else if (unprepared !== undefined) yield* unprepared.serve(pending);
 
   yield* waitFor(context, 'commit protocol', { isOver: () => decision.isOver() || replay.isBlocked });
   if (!decision.isOver()) {
@@ -149,6 +153,7 @@ function* commitRead(context: Context, style: Style): Coroutine<CommitError> {
   const due = context.transaction.isMarked('listens') ? yield* dueListening(context, style) : NO_FEATURES.listening;
   if (Buffer.isBuffer(due)) return yield* abortWith(context, style, failureOf(context, due));
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
+  context.router?.willCommitRead();
   const listening = due.map((sql) => context.inject(style, sql));
   const commit = context.injectFixed(style, 'COMMIT');
   yield* answered(...listening, commit);

@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { errorResponse } from '../../wire/backend-messages.ts';
+import { commandComplete, errorResponse } from '../../wire/backend-messages.ts';
 import type { TransactionStatus } from '../../wire/codes.ts';
 import { answered, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -90,6 +90,7 @@ export function* commitQuery(context: Context, sql: Buffer): Coroutine {
     return;
   }
   context.hooks.count('explicit');
+  context.router?.willReply([commandComplete('COMMIT')]);
   const { error } = yield* commitExplicit(context, 'simple', false);
   if (context.hasLocksToReconcile) yield* reconcileLocks(context, 'simple');
   if (error === undefined) context.sendComplete('COMMIT');

@@ -116,6 +116,7 @@ function* runAsWrite(
 }
 
 function* commit(context: Context, segment: ClientSegment): Coroutine<Attempt> {
+  context.router?.willReply(segment.buffered);
   const error = yield* commitTransaction(context, 'simple', sendProbe(context, 'simple'));
   if (error !== undefined && readSqlState(error) === '40001') return { done: false, lost: error };
   if (error === undefined) segment.release();

@@ -62,6 +62,16 @@ export class ClientOutbox extends Outbox {
     if (this.#available < 0) this.release();
   }
 
+  /** The buffered part of the reply. */
+  get withheld(): readonly Buffer[] {
+    return this.#buffered ?? [];
+  }
+
+  /** Sends a message ahead of the buffered reply. */
+  sendNow(message: Buffer): void {
+    if (this.#finalError === undefined) super.range(message, 0, message.length);
+  }
+
   /** Sends the buffered reply, and stops buffering. */
   release(): void {
     const buffered = this.#buffered;

@@ -38,6 +38,8 @@ import { databaseOf, fatal, planStartup } from './startup.ts';
 import type { StartupPlan, Login } from './startup.ts';
 import { refuseClient } from './refuse-client.ts';
 import type { XidPolicy } from '../../sql/stored-xids.ts';
+import { ROUTED_SESSION, ROUTER_PARAMETER, STATUS_STREAM, type RoutingStatus } from '../../wire/router-messages.ts';
+import { StatusStreams } from './status-streams.ts';
 
 interface ListenerLimits {
   readonly maxConnections: number;
@@ -75,6 +77,7 @@ export interface ReceptionOptions {
   readonly accessCheck: Pick<AccessCheck, 'check'>;
   /** Returns the error with which all new clients are currently refused, if any. */
   readonly closed?: () => PgError | undefined;
+  readonly routingStatus?: () => RoutingStatus;
   readonly tls?: ListenerTls | undefined;
   /** Returns the setting `listen.proxy_protocol_from`, which a reload may change. */
   readonly balancers?: () => Balancers;
@@ -121,11 +124,13 @@ export class Reception {
   /** All open client sockets. `#connecting` has those without a session. */
   readonly #sockets = new Set<Socket>();
   readonly #connecting = new Set<Socket>();
+  readonly #statusStreams: StatusStreams | undefined;
   #shutdown: PgError | undefined;
 
   constructor(options: ReceptionOptions) {
     this.#options = options;
     this.#secure = secureContext(options.tls);
+    this.#statusStreams = options.routingStatus && new StatusStreams(options.routingStatus);
   }
 
   /** The current limits. They are not cached, because a reload may change them. */
@@ -140,6 +145,7 @@ export class Reception {
   /** Refuses all clients that have no session yet with 57P03, so that they try another host. */
   refuseNew(): void {
     this.#shutdown = fatal('57P03', 'the database system is shutting down');
+    this.#statusStreams?.close();
   }
 
   /** Drains the sessions, and closes the connections that remain after `drain` milliseconds; see `Listener.stop`. */
@@ -218,6 +224,9 @@ export class Reception {
       return;
     }
     const { places } = this.#options;
+    const routing = packet.parameters.get(ROUTER_PARAMETER);
+    if (routing === STATUS_STREAM && this.#statusStreams !== undefined && this.#shutdown === undefined)
+      return this.#statusStreams.add(socket);
     if (this.#refuse(socket)) return;
     const plan = await this.#plan(socket, packet.parameters);
     if (plan === undefined) return;
@@ -246,6 +255,7 @@ export class Reception {
     const session = this.#createSession(socket, address, server, {
       authentication,
       database: plan.database,
+      isRouted: routing === ROUTED_SESSION,
       readOnly: plan.readOnly ?? readOnly,
       serializable: plan.serializable ?? serializable,
     });
@@ -332,7 +342,7 @@ export class Reception {
     socket: Socket,
     address: string | undefined,
     server: Socket,
-    client: Defaults & Pick<EngineOptions, 'database' | 'authentication'>,
+    client: Defaults & Pick<EngineOptions, 'database' | 'authentication' | 'isRouted'>,
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
     const { database } = client;

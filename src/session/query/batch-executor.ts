@@ -42,7 +42,7 @@ import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '.
 import { checkOptimistic } from '../features/removed-keys.ts';
 import { isContended, runContended } from '../features/step-back.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
-import { continuesPipeline, executesOnce } from './look-ahead.ts';
+import { continuesPipeline, executesOnce, repliesBeforeSync } from './look-ahead.ts';
 import { refuseWrite } from '../features/readmission.ts';
 
 /**
@@ -98,7 +98,7 @@ export class BatchExecutor {
     const forward = (): void => this.#sender.forward(bytes, start, end, rewriteOf(kind));
     switch (kind.type) {
       case 'commit':
-        return yield* this.#block.commit(kind.chain, forward);
+        return yield* this.#block.commit(kind.chain, forward, () => repliesBeforeSync(this.#context));
       case 'rollback':
         return yield* this.#block.rollback(kind.chain, forward);
       case 'begin':

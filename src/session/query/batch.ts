@@ -108,7 +108,7 @@ export class Batch {
         // In PostgreSQL, a Query or FunctionCall before the Sync ends the batch, or is skipped after an error.
         if (this.#sender.failed) return;
         this.#context.stream.unshift(Buffer.from(bytes.subarray(start, end)));
-        yield* this.#conclude();
+        yield* this.#conclude(false);
         this.#over = true;
         return;
       default:
@@ -187,14 +187,14 @@ export class Batch {
   }
 
   *#sync(): Coroutine {
-    yield* this.#conclude();
+    yield* this.#conclude(true);
     if (this.#context.hasLocksToReconcile) yield* reconcileLocks(this.#context, 'extended');
     this.#context.sendReady();
     this.#over = true;
   }
 
   /** Ends the batch, and commits or rolls back its implicit transaction. Does not send ReadyForQuery. */
-  *#conclude(): Coroutine {
+  *#conclude(endsRequest: boolean): Coroutine {
     const context = this.#context;
     const segment = this.#sender.close();
     // The probe is sent together with the client's Sync. If the batch turns out to have failed, the probe fails too.
@@ -210,6 +210,7 @@ export class Batch {
       return;
     }
     if (commits) {
+      if (endsRequest) context.router?.willReply(this.#sender.buffered);
       const error = yield* commitImplicit(context, 'extended', probe);
       // When a deferred constraint fails at Sync, PostgreSQL sends CommandComplete before the error. Do the same.
       if (error !== undefined && isViolation(error)) this.#sender.sendBuffered();

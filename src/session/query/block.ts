@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
 import type { FinishPrepared, LockStatement } from '../../sql/kinds.ts';
-import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
+import { commandComplete, errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen, confirmUnforeseen, recordDefinition } from '../features/advisory-locks/unforeseen.ts';
 import { answered } from '../context.ts';
@@ -84,8 +84,14 @@ export class Block {
     this.state = this.#context.link.status === 'I' ? 'none' : 'explicit';
   }
 
-  commit(chain: boolean, forward: Forward): Coroutine {
-    return this.#end(forward, () => this.#commit(chain, 'COMMIT'));
+  /** `laterReplies` returns the replies to the rest of the request, or undefined if they are not known. */
+  commit(chain: boolean, forward: Forward, laterReplies: () => readonly Buffer[] | undefined): Coroutine {
+    return this.#end(forward, () => {
+      const { router } = this.#context;
+      const later = router === undefined || chain ? undefined : laterReplies();
+      if (later !== undefined) router?.willReply([commandComplete('COMMIT'), ...later]);
+      return this.#commit(chain, 'COMMIT');
+    });
   }
 
   /** Runs the client's PREPARE TRANSACTION. */
@@ -152,6 +158,7 @@ export class Block {
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
+    if (this.#context.router !== undefined) yield* this.#context.router.announceEffect();
     const error = yield* finishPrepared(this.#context, protocol.style, statement);
     if (error === undefined) this.#context.sendComplete(statement.tag);
     else protocol.fail(error);
@@ -235,6 +242,7 @@ export class Block {
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
+    if (this.#context.router !== undefined) yield* this.#context.router.announceEffect();
     const error = yield* runJob(this.#context, protocol.style, { job, text, offset });
     if (error === undefined) this.#context.sendComplete(job.tag);
     else protocol.fail(error);

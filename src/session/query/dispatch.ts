@@ -41,6 +41,7 @@ import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '.
 import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { awaitReadmission, awaitsReadmission, countsAsWrite, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
+import { SET_CONFIG } from '../../catalog/model/expression.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
@@ -48,9 +49,6 @@ type Wait = Coroutine<PgError | undefined>;
 const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
 
 const ANY_CALL: Demand = { kind: POSSIBLE_WRITE, locks: false };
-
-/** A function OID from pg_proc.dat; the OIDs of built-in functions never change. */
-const SET_CONFIG = 2078;
 
 /**
  * The result of dispatching the client's next message: 'passed' if it was forwarded, 'wait' if no message can be

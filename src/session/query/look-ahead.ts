@@ -1,9 +1,10 @@
 import { POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
-import { Frontend } from '../../wire/codes.ts';
+import { Backend, Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { asParsed, classify, readsData, type Classified } from './classify.ts';
+import { message } from '../../wire/backend-messages.ts';
 
 export interface NextRequest {
   /** Whether all of the request has arrived: a Query, or the messages up to a Sync or Flush. */
@@ -124,4 +125,12 @@ export function isExtended(type: number): boolean {
     default:
       return false;
   }
+}
+
+/** Returns the replies to the rest of a batch, if that has arrived and has only Close and Flush before its Sync. */
+export function repliesBeforeSync({ stream }: Context): Buffer[] | undefined {
+  const types: number[] = [];
+  stream.lookAhead((type) => types.push(type) > 0 && type !== Frontend.close && type !== Frontend.flush);
+  if (types.at(-1) !== Frontend.sync) return undefined;
+  return types.filter((type) => type === Frontend.close).map(() => message(Backend.closeComplete, Buffer.alloc(0)));
 }

@@ -171,6 +171,7 @@ export class Script {
       yield* reconcileLocks(context, 'simple');
       return;
     }
+    context.router?.willReply(this.#last?.buffered ?? []);
     const error = yield* commitImplicit(context, 'simple');
     yield* reconcileLocks(context, 'simple');
     if (error === undefined) this.#last?.release();
@@ -206,7 +207,11 @@ export class Script {
         recordAccessMode(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
-        return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
+        return yield* this.#block.commit(
+          kind.chain,
+          () => this.#forwardControl(part),
+          () => (part === this.#parts.at(-1) ? [] : undefined),
+        );
       case 'rollback':
         return yield* this.#block.rollback(kind.chain, () => this.#forwardControl(part));
       case 'prepare-transaction':

@@ -131,6 +131,7 @@ function* concludeImplicit(
     // This should be impossible, because statements that can end a transaction never reach `runWrapped`.
     context.hooks.log.error({ database: context.database }, 'a statement ended the transaction it was wrapped in');
   }
+  context.router?.willReply(statement?.buffered ?? []);
   const error = yield* commitImplicit(context, style, probe);
   if (error === undefined) statement?.release();
   else context.client.push(error);

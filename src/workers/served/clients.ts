@@ -28,6 +28,7 @@ export class ServedClients {
       findDatabase: (name) => ports.databases.find(name),
       checkAccess: (caller) => ports.accessCheck.check(caller),
       closed: () => ports.closed?.(),
+      routingStatus: () => ports.routingStatus!(),
       isFull: (name, limit) => places.isFull(name, limit),
       takePlace: (name, limit) => {
         const isTaken = places.take(name, limit);

@@ -10,7 +10,7 @@ import type { Epoch } from '../../runtime/ids.ts';
  */
 export interface CorePorts extends Pick<
   ListenerOptions,
-  'databases' | 'accessCheck' | 'closed' | 'locks' | 'registry' | 'otherSessions'
+  'databases' | 'accessCheck' | 'closed' | 'routingStatus' | 'locks' | 'registry' | 'otherSessions'
 > {
   readonly commits: Commits &
     Required<

@@ -37,6 +37,7 @@ interface BenchOptions {
   readonly readmissionTimeout?: number;
   /** Whether the fake server completes the client's startup. */
   readonly greets?: boolean;
+  readonly isRouted?: boolean;
 }
 
 /**
@@ -82,6 +83,7 @@ export class Bench {
     statementRetries = 0,
     readmissionTimeout,
     greets = true,
+    isRouted = false,
     hasLease = false,
     followsLocks = false,
   }: BenchOptions = {}) {
@@ -90,6 +92,7 @@ export class Bench {
     this.options = {
       database: 'app',
       readOnly: false,
+      isRouted,
       authentication: new Authentication('nothing'),
       commits: {
         reads: {

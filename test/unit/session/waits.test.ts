@@ -215,6 +215,14 @@ const CASES: Record<WaitReason, Case> = {
       options.commits.beforePrepare = never;
     },
   },
+  'router acknowledgment': {
+    endsBy: [],
+    queries: [`${INSERT} RETURNING wide`],
+    arrange: ({ server }) =>
+      server.rows
+        .set('RETURNING wide', Array<string>(255).fill('x'.repeat(255)))
+        .set('multimaster.probe(', ['on', '1']),
+  },
   'commit protocol': { endsBy: [], queries: [INSERT], arrange: (bench) => (bench.later = never()) },
   'blocked replay': {
     endsBy: ['cancel', 'timeout'],
@@ -244,7 +252,12 @@ const beginBlocked: Commits['begin'] = ({ onBlocked }) => {
 /** Returns a session that waits for this reason. */
 async function waiting(reason: WaitReason, timeouts: Timeouts = ['0', '0'], idleTimeout = '0'): Promise<Bench> {
   const beginWait = vi.spyOn(Activity.prototype, 'beginWait');
-  const bench = new Bench({ readmissionTimeout: 600_000, hasLease: true, followsLocks: true });
+  const bench = new Bench({
+    readmissionTimeout: 600_000,
+    hasLease: true,
+    followsLocks: true,
+    isRouted: reason === 'router acknowledgment',
+  });
   bench.server.rows
     .set('SHOW lock_timeout', [timeouts[0]])
     .set('SHOW statement_timeout', [timeouts[1]])

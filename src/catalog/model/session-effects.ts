@@ -1,0 +1,161 @@
+import { closure, Multimap } from '../../runtime/multimap.ts';
+import { forEachPaced } from '../../runtime/pace.ts';
+import { addSetting, builtInEffects, Effect, findEffects, HIDDEN_STATE } from '../../sql/session-effects.ts';
+import { nameKey, UNKNOWN_CODE, withEffects, writeKey } from '../../sql/session-effects.ts';
+import type { SchemaEffects, TextEffects } from '../../sql/session-effects.ts';
+import { SET_CONFIG, type Expression } from './expression.ts';
+import type { Definitions, FunctionDefinition } from './objects.ts';
+import type { RelationDefinition } from './relations.ts';
+
+/** The commands that fire event triggers. */
+const SCHEMA_COMMANDS = ['create', 'alter', 'drop', 'grant', 'revoke', 'comment'];
+
+const bodies = new WeakMap<FunctionDefinition, TextEffects>();
+
+function effectsOfBody(routine: FunctionDefinition): TextEffects {
+  const { language, isCompiled, isVolatile, isInHarmlessLibrary, returnsTrigger, source } = routine;
+  if (isCompiled) return withEffects(isVolatile && !isInHarmlessLibrary && !returnsTrigger ? UNKNOWN_CODE : 0);
+  if (language !== 'sql' && language !== 'plpgsql') return withEffects(UNKNOWN_CODE);
+  if (!bodies.has(routine)) {
+    const found = findEffects(Buffer.from(source), true);
+    bodies.set(routine, { ...found, words: [...new Set(found.words)] });
+  }
+  return bodies.get(routine)!;
+}
+
+const isUsers = ({ isInSystemSchema, language }: FunctionDefinition): boolean => !isInSystemSchema || language === 'c';
+
+/** Returns the expressions that a change of a relation's rows evaluates. */
+const onWriteOf = (relation: RelationDefinition): (Expression | undefined)[] => [
+  ...[relation.onWrite, relation.rules, relation.partitionKey],
+  ...[...relation.columns, ...relation.triggers].map(({ expression }) => expression),
+];
+
+/** Finds the names whose use can affect a session (sql/session-effects.ts), and the custom settings in the schema. */
+export class SchemaEffectsCache {
+  /** The relations that run code. Most tables do not, and their changes need no analysis. */
+  readonly #withCode = new Set<number>();
+  readonly #changed = new Set<number>();
+  #found: SchemaEffects | undefined;
+  /** Whether writing to some table has effects, which inheritance and foreign keys pass on to other tables. */
+  #dependsOnAllTables = false;
+
+  relationChanged(oid: number): void {
+    this.#changed.add(oid);
+  }
+
+  invalidate(): void {
+    this.#found = undefined;
+  }
+
+  async read(definitions: Definitions): Promise<SchemaEffects> {
+    await forEachPaced(this.#changed, (oid) => {
+      const relation = definitions.relations.get(oid);
+      const hadCode = this.#withCode.delete(oid);
+      if (relation !== undefined && runsCode(definitions, relation)) this.#withCode.add(oid);
+      if (hadCode || this.#withCode.has(oid) || this.#dependsOnAllTables) this.invalidate();
+    });
+    this.#changed.clear();
+    if (this.#found !== undefined) return this.#found;
+    const graph = new UseGraph(definitions);
+    await graph.addCode(this.#withCode);
+    this.#found = await graph.resolve();
+    this.#dependsOnAllTables = [...this.#found.byName.keys()].some((key) => key.endsWith(writeKey('')));
+    if (!this.#dependsOnAllTables) return this.#found;
+    await graph.addCascades();
+    return (this.#found = await graph.resolve());
+  }
+}
+
+function runsCode({ functions, builtIns }: Definitions, relation: RelationDefinition): boolean {
+  const matters = (oid: number): boolean => {
+    const own = functions.get(oid);
+    return own === undefined ? builtInEffects(builtIns.functions.get(oid)?.name ?? '') !== 0 : isUsers(own);
+  };
+  return (
+    (relation.onRead ?? relation.rules) !== undefined ||
+    relation.triggers.some((trigger) => matters(trigger.function)) ||
+    onWriteOf(relation).some((one) => one !== undefined && (one.settings !== undefined || one.functions.some(matters)))
+  );
+}
+
+/** A graph of names. A name has its own effects, and those of the names that it uses. */
+class UseGraph {
+  readonly #definitions: Definitions;
+  readonly #users = new Multimap<string, string>();
+  readonly #own = new Map<string, number>();
+  readonly #settings = new Set<string>();
+  readonly #texts: (readonly [user: string, text: TextEffects])[] = [];
+
+  constructor(definitions: Definitions) {
+    this.#definitions = definitions;
+  }
+
+  async addCode(relations: Iterable<number>): Promise<void> {
+    const { functions, types, implicitCalls } = this.#definitions;
+    await forEachPaced([...functions.values()].filter(isUsers), (routine) => {
+      const key = nameKey(routine.name);
+      this.#addText(key, effectsOfBody(routine));
+      for (const uses of [routine.body, routine.defaults, { functions: routine.support }]) this.#add(key, uses);
+    });
+    await forEachPaced(relations, (oid) => {
+      const relation = this.#definitions.relations.get(oid)!;
+      const key = nameKey(relation.name);
+      this.#add(key, relation.onRead);
+      const triggers = { functions: relation.triggers.map((trigger) => trigger.function) };
+      const underlying = { relations: relation.onRead?.relations ?? [], writes: true };
+      for (const uses of [...onWriteOf(relation), triggers, underlying]) this.#add(writeKey(key), uses);
+    });
+    const { operators, casts, support, eventTriggers } = implicitCalls;
+    this.#add('', { functions: [...[...operators, ...casts].map((one) => one.function), ...support] });
+    for (const type of types.values()) for (const uses of [type.default, type.checks]) this.#add('', uses);
+    for (const command of SCHEMA_COMMANDS) this.#add(command, { functions: eventTriggers });
+  }
+
+  async addCascades(): Promise<void> {
+    await forEachPaced(this.#definitions.relations.values(), ({ name, parents, foreignKeys }) => {
+      const cascading = foreignKeys.filter(({ onUpdate, onDelete }) => /[cnd]/.test(onUpdate + onDelete));
+      for (const parent of [...parents, ...cascading.map((key) => key.parent)])
+        this.#users.add(writeKey(nameKey(name)), writeKey(this.#relationKey(parent)));
+    });
+  }
+
+  async resolve(): Promise<SchemaEffects> {
+    if (this.#own.size > 0)
+      await forEachPaced(this.#texts.splice(0), ([user, { words, writes }]) => {
+        for (const word of writes ? [...words, ...words.map(writeKey)] : words) this.#users.add(word, user);
+      });
+    const byName = new Map<string, number>();
+    for (const effect of Object.values(Effect)) {
+      const start = [...this.#own].flatMap(([key, effects]) => ((effects & effect) === 0 ? [] : key));
+      for (const key of await closure(start, this.#users)) byName.set(key, (byName.get(key) ?? 0) | effect);
+    }
+    return { byName, settings: [...this.#settings].sort() };
+  }
+
+  #relationKey(oid: number): string {
+    return nameKey(this.#definitions.relations.get(oid)?.name ?? 'pg_catalog');
+  }
+
+  #add(user: string, uses: Partial<Expression> | undefined): void {
+    if (uses === undefined) return;
+    const { functions, builtIns } = this.#definitions;
+    const found = { ...withEffects(0), writes: uses.writes === true };
+    for (const oid of uses.functions ?? []) {
+      const name = (functions.get(oid) ?? builtIns.functions.get(oid))?.name ?? 'pg_temp';
+      found.words.push(nameKey(name));
+      found.effects |= oid === SET_CONFIG ? Effect.state : builtInEffects(name);
+    }
+    for (const oid of uses.relations ?? []) found.words.push(this.#relationKey(oid));
+    for (const name of uses.settings ?? [])
+      if (name === null) found.effects |= HIDDEN_STATE;
+      else addSetting(found, name);
+    this.#addText(user, found);
+  }
+
+  #addText(user: string, text: TextEffects): void {
+    if (text.effects !== 0) this.#own.set(user, (this.#own.get(user) ?? 0) | text.effects);
+    for (const name of text.settings) this.#settings.add(name);
+    this.#texts.push([user, text]);
+  }
+}
