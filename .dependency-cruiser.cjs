@@ -13,6 +13,7 @@ const LAYERS = [
     'comparison/',
     'repair/',
     'standby/',
+    'router/',
   ],
   ['cluster/'],
   ['session/'],
@@ -40,11 +41,16 @@ module.exports = {
     },
     {
       name: 'core-is-pure',
-      comment: 'A core does no I/O. It imports only types, other cores, and the pure helpers in runtime and gid.ts.',
+      comment: 'A core does no I/O. It imports only types, other cores, and pure helpers in runtime, wire and gid.ts.',
       severity: 'error',
       from: { path: '^src/[^/]+/core/' },
       to: {
-        pathNot: ['^src/[^/]+/core/', '^src/runtime/(ids|assert|errors|hybrid-clock)\\.ts$', '^src/commit/gid\\.ts$'],
+        pathNot: [
+          '^src/[^/]+/core/',
+          '^src/runtime/(ids|assert|errors|hybrid-clock)\\.ts$',
+          '^src/commit/gid\\.ts$',
+          '^src/wire/(codes|backend-messages|frontend-fields|message-splitter|server-stream|router-messages)\\.ts$',
+        ],
         dependencyTypesNot: ['type-only'],
       },
     },

@@ -28,6 +28,8 @@ export interface PoolerOptions extends IdleOptions {
   readonly pgbouncer: string;
 }
 
+export type PairOptions = Pick<PoolerOptions, 'clients' | 'seconds' | 'repeats' | 'scale' | 'warmUp'>;
+
 /** A port that clients connect to, and the process that relays their traffic, if any. */
 interface Side {
   readonly port: number;
@@ -114,13 +116,13 @@ async function withBareRelay(
 }
 
 /** Runs the same work alternately through the proxy and through its alternatives. */
-class Pairs {
-  readonly #options: PoolerOptions;
+export class Pairs {
+  readonly #options: PairOptions;
   readonly #pgbench: Pgbench;
   readonly #proxy: Side;
   readonly #interrupts: Interrupts;
 
-  constructor(options: PoolerOptions, pgbench: Pgbench, proxy: Side, interrupts: Interrupts) {
+  constructor(options: PairOptions, pgbench: Pgbench, proxy: Side, interrupts: Interrupts) {
     this.#options = options;
     this.#pgbench = pgbench;
     this.#proxy = proxy;
@@ -142,6 +144,20 @@ class Pairs {
       }
     }
     console.log(`${aligned(rows).join('\n')}\n`);
+  }
+
+  /** Compares a router, in the proxy's place, with HAProxy. */
+  async routed(haproxy: Side): Promise<void> {
+    const rows = [['workload', 'clients', 'HAProxy tps', 'CPU µs', 'router tps', 'CPU µs', 'ratio']];
+    for (const name of ['select', 'select-prepared', 'update', 'simple-update'] as const) {
+      for (const { port } of [haproxy, this.#proxy]) await this.#work(workload(name), 8, this.#options.warmUp)(port);
+      for (const count of this.#options.clients) {
+        const sides = await this.#compare([haproxy, this.#proxy], this.#work(workload(name), count));
+        const cells = sides.flatMap(({ rate, cost }) => [rate.toFixed(0), cost.toFixed(0)]);
+        rows.push([name, String(count), ...cells, sides[1].ratio.toFixed(2)]);
+      }
+    }
+    console.log(aligned(rows).join('\n'));
   }
 
   async results(direct: Side): Promise<void> {

@@ -18,7 +18,8 @@ import { migrate } from './migrate.ts';
 import type { MigrateOptions } from './migrate.ts';
 import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
-import type { PoolerOptions } from './pooler.ts';
+import type { PairOptions, PoolerOptions } from './pooler.ts';
+import { router } from './router.ts';
 import { profile } from './profile.ts';
 import { BATCH_NAMES } from './sizes/batch.ts';
 import { SIZE_NAMES, sizes } from './sizes/sizes.ts';
@@ -142,6 +143,20 @@ function profileCommand(): Command {
     .action(async (name: WorkloadName, flags: ProfileFlags & CommonFlags) => {
       if (flags.build) build();
       await profile({ ...flags, workload: name });
+    });
+}
+
+function routerCommand(): Command {
+  return common(new Command('router'))
+    .description('reads and writes through a router and through HAProxy in turn')
+    .option('--clients <list>', 'numbers of clients', integerList, [1, 16])
+    .option('--seconds <n>', 'length of one run', integer, 2)
+    .option('--repeats <n>', 'runs of each kind; the median counts', integer, 5)
+    .option('--scale <n>', "pgbench's scale", integer, 2)
+    .option('--warm-up <n>', 'seconds of each workload before it is measured', integer, 5)
+    .action(async (flags: PairOptions & CommonFlags) => {
+      if (flags.build) build();
+      await router(flags);
     });
 }
 
@@ -365,6 +380,7 @@ const program = new Command('bench')
   .addCommand(locksCommand())
   .addCommand(migrateCommand())
   .addCommand(poolerCommand())
+  .addCommand(routerCommand())
   .addCommand(profileCommand())
   .addCommand(sizesCommand())
   .addCommand(sysbenchCommand())

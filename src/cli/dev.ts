@@ -37,6 +37,7 @@ interface UpOptions extends DirOption {
   postgresBin?: string;
   relays: boolean;
   localTemplate?: true;
+  router?: true;
 }
 
 /** `pgmm dev` runs a playground: a cluster on this machine for experiments and fault injection. */
@@ -57,6 +58,7 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
       '--postgres-bin <dir>',
       'programs of PostgreSQL 15 or newer, or "npm" (default: an installed one, else npm\'s)',
     )
+    .option('--router', 'also start a router, whose sessions outlive their node')
     .option('--no-relays', 'connect the nodes directly, which is faster but allows no partitions or delays')
     .option('--local-template', 'keep template1 outside the cluster; pg_dumpall then fails')
     .action(reportingErrors(io, (options: UpOptions) => up(io, options)));
@@ -170,6 +172,7 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
     postgresBin: options.postgresBin,
     relays: options.relays,
     localTemplate: options.localTemplate,
+    router: options.router,
     program: program(),
     proxyCommand: proxyCommand(),
     user,
@@ -223,7 +226,7 @@ async function down(io: DevIo, options: DirOption): Promise<void> {
   io.print(`stopped the processes of a killed playground: ${leftovers.map(({ name }) => name).join(', ')}`);
 }
 
-function welcome({ nodes }: PlaygroundStatus, dir: string | undefined): string {
+function welcome({ nodes, router }: PlaygroundStatus, dir: string | undefined): string {
   const where = dir === undefined ? '' : ` --dir ${dir}`;
   const count = nodes.filter(({ uri }) => uri !== null).length;
   return [
@@ -234,12 +237,13 @@ function welcome({ nodes }: PlaygroundStatus, dir: string | undefined): string {
         ? `  node ${id}   a witness   metrics ${metrics}`
         : `  node ${id}   psql ${uri}   metrics ${metrics}`,
     ),
+    ...(router === undefined ? [] : [`  router   psql ${router.uri}   metrics ${router.metrics}`]),
     '',
     `Stop with Ctrl-C here, or \`pgmm dev down${where}\` elsewhere. Try: pgmm dev kill 2${where}`,
   ].join('\n');
 }
 
-function describe({ phase, dir, partition, nodes }: PlaygroundStatus): string {
+function describe({ phase, dir, partition, nodes, router }: PlaygroundStatus): string {
   const cut =
     partition === null
       ? 'none'
@@ -252,6 +256,7 @@ function describe({ phase, dir, partition, nodes }: PlaygroundStatus): string {
         ? `  node ${id}   witness ${proxy.padEnd(8)} ${metrics}`
         : `  node ${id}   proxy ${proxy.padEnd(8)} PostgreSQL ${postgres.padEnd(8)} ${uri ?? ''}   ${metrics}`,
     ),
+    ...(router === undefined ? [] : [`  router   ${router.pid === null ? 'stopped' : 'running'}   ${router.uri}`]),
   ].join('\n');
 }
 

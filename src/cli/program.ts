@@ -16,6 +16,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
   },
   'Operating:': {
     run: async () => (await import('./run.ts')).runCommand(),
+    router: async () => (await import('./router.ts')).routerCommand(),
     status: async () => (await import('./status.ts')).statusCommand(),
     reload: async () => (await import('./reload.ts')).reloadCommand(),
     secret: async () => (await import('./secret.ts')).secretCommand(),

@@ -26,6 +26,7 @@ export interface ClusterOptions {
   readonly withoutLease?: boolean;
   /** Whether to add a witness. */
   readonly witness?: boolean;
+  readonly router?: boolean;
   /** The URL of the Redis server that acts as referee. */
   readonly referee?: string;
   /** Replaces the proxies with stubs that only forward clients to PostgreSQL. */
@@ -111,6 +112,7 @@ export class TestCluster extends RunningCluster {
         appendFileSync(join(postgresData, 'postgresql.conf'), `${line}\n`);
     }
     if (options.witness === true) args.push('--witness');
+    if (options.router === true) args.push('--router');
     if (options.referee !== undefined) args.push('--referee', options.referee);
     if (options.relays === false) args.push('--no-relays');
     // Tests count the slots of one database, and create databases directly. Other builds may lack the option.

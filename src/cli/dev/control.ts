@@ -52,6 +52,7 @@ export interface PlaygroundStatus {
   readonly dir: string;
   readonly partition: Partition | null;
   readonly nodes: readonly NodeStatus[];
+  readonly router?: { readonly uri: string; readonly metrics: string; readonly pid: number | null };
 }
 
 export type Reply =

@@ -49,6 +49,9 @@ export class PlaygroundDirectory {
   get clusterFile(): string {
     return join(this.path, 'cluster.json');
   }
+  get routerLog(): string {
+    return join(this.path, 'router.log');
+  }
   /** The file that contains the path of the running playground's control socket. */
   get controlPathFile(): string {
     return join(this.path, 'control.path');

@@ -17,15 +17,22 @@ export interface Leftover {
 }
 
 const nodeSchema = z.object({ id: z.number(), pids: z.object({ proxy: z.number().nullable() }) });
-const clusterSchema = z.object({ nodes: z.array(nodeSchema), witnesses: z.array(nodeSchema).default([]) });
+const clusterSchema = z.object({
+  nodes: z.array(nodeSchema),
+  witnesses: z.array(nodeSchema).default([]),
+  router: z.object({ uri: z.string(), pid: z.number().nullable() }).optional(),
+});
 
 /**
  * Finds the processes that a killed playground left running. A saved process ID may since have been reused by another
- * program, so the process must also have a path from `directory` on its command line.
+ * program, so the process must also have a path from `directory`, or the router's port, on its command line.
  */
 export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly number[]): Leftover[] {
-  const proxies = proxyPids(directory);
+  const { router, ...cluster } = readClusterFile(directory);
+  const proxies = new Map([...cluster.nodes, ...cluster.witnesses].map(({ id, pids }) => [id, pids.proxy]));
   const found: Leftover[] = [];
+  const routing = router && processUsing(router.pid, 'router') && processUsing(router.pid, new URL(router.uri).port);
+  if (routing !== undefined) found.push({ name: 'the router', kind: 'proxy', process: routing });
   for (const id of nodes) {
     const { config, postgresData } = directory.node(id);
     const proxy = processUsing(proxies.get(id), config);
@@ -77,10 +84,8 @@ function processUsing(pid: number | null | undefined, path: string): ProcessRef 
   return info === undefined ? undefined : { pid, started: info.started };
 }
 
-function proxyPids(directory: PlaygroundDirectory): Map<number, number | null> {
-  if (!existsSync(directory.clusterFile)) return new Map();
-  const { nodes, witnesses } = clusterSchema.parse(JSON.parse(readFileSync(directory.clusterFile, 'utf8')));
-  return new Map([...nodes, ...witnesses].map(({ id, pids }) => [id, pids.proxy]));
+function readClusterFile({ clusterFile }: PlaygroundDirectory): z.output<typeof clusterSchema> {
+  return clusterSchema.parse(existsSync(clusterFile) ? JSON.parse(readFileSync(clusterFile, 'utf8')) : { nodes: [] });
 }
 
 /** Reads postmaster.pid, which has the process ID on line 1 and the socket directory on line 5. */

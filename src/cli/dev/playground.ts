@@ -31,6 +31,7 @@ export interface PlaygroundOptions {
   readonly relays: boolean;
   /** Whether template1 stays outside the cluster. */
   readonly localTemplate: boolean | undefined;
+  readonly router?: boolean | undefined;
   readonly proxyCommand: readonly string[];
   /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
   readonly program: readonly string[];
@@ -57,6 +58,7 @@ export class Playground {
   #resolveEnded: () => void = () => undefined;
   #phase: PlaygroundStatus['phase'] = 'starting';
   #nodes: readonly DevNode[] = [];
+  #router: ProxyProcess | undefined;
   #socketDir: string | undefined;
   #starting: Promise<void> = Promise.resolve();
   #goingDown: Promise<void> | undefined;
@@ -108,6 +110,7 @@ export class Playground {
       dir: this.#options.directory.path,
       partition: this.#mesh.partition ?? null,
       nodes: this.#nodes.map((node) => node.status()),
+      ...(this.#router && { router: this.#describeRouter(this.#router) }),
     };
   }
 
@@ -153,8 +156,38 @@ export class Playground {
       await proxy.writable(JOIN_TIMEOUT_MS, signal);
       print(`node ${id}: accepts writes`);
     });
+    if (this.#options.router === true) await this.#startRouter(signal);
     signal.throwIfAborted();
     this.#phase = 'up';
+  }
+
+  async #startRouter(signal: AbortSignal): Promise<void> {
+    const { program, directory } = this.#options;
+    const { client, admin } = this.#ports.router;
+    const hosts = this.#ports.ids.filter((id) => id !== this.#witness).map((id) => `${HOST}:${this.#ports.client(id)}`);
+    const command = [...program, 'router', '--listen', String(client), '--metrics', String(admin), ...hosts];
+    this.#router = new ProxyProcess({ name: 'the router', command, logFile: directory.routerLog, adminPort: admin });
+    this.#reportExit(this.#router);
+    await this.#router.start(PROXY_START_TIMEOUT_MS, signal);
+    this.#writeClusterFile();
+    await this.#router.writable(JOIN_TIMEOUT_MS, signal);
+  }
+
+  #describeRouter({ pid }: ProxyProcess): NonNullable<PlaygroundStatus['router']> {
+    const { client, admin } = this.#ports.router;
+    return { uri: `postgresql://postgres@${HOST}:${client}/postgres`, metrics: `http://${HOST}:${admin}/metrics`, pid };
+  }
+
+  #reportExit(service: ProxyProcess | PostgresServer): void {
+    const { print } = this.#options;
+    service.onUnexpectedEnd = (how, logTail) => {
+      print(
+        `${service.name} exited unexpectedly (${how}); the other processes keep running. Its log ` +
+          `${service.logFile} ends:`,
+      );
+      for (const line of logTail.split('\n')) print(`    ${line}`);
+      this.#writeClusterFile();
+    };
   }
 
   /** The node ID of the witness, if there is one. */
@@ -163,26 +196,16 @@ export class Playground {
   }
 
   #node(id: number, binaries: PostgresBinaries): DevNode {
-    const { proxyCommand, print, directory } = this.#options;
+    const { proxyCommand, directory } = this.#options;
     const files = directory.node(id);
     const postgres = id === this.#witness ? undefined : this.#server(id, binaries);
     const proxy = new ProxyProcess({
       name: postgres === undefined ? `node ${id}, the witness,` : `node ${id}'s proxy`,
-      command: proxyCommand,
-      configFile: files.config,
+      command: [...proxyCommand, '--config', files.config],
       logFile: files.proxyLog,
       adminPort: this.#ports.admin(id),
     });
-    for (const service of postgres === undefined ? [proxy] : [postgres, proxy]) {
-      service.onUnexpectedEnd = (how, logTail) => {
-        print(
-          `${service.name} exited unexpectedly (${how}); the other processes keep running. Its log ` +
-            `${service.logFile} ends:`,
-        );
-        for (const line of logTail.split('\n')) print(`    ${line}`);
-        this.#writeClusterFile();
-      };
-    }
+    for (const service of postgres === undefined ? [proxy] : [postgres, proxy]) this.#reportExit(service);
     return new DevNode(id, postgres, proxy, {
       uri: postgres === undefined ? null : `postgresql://postgres@${HOST}:${this.#ports.client(id)}/postgres`,
       metrics: `http://${HOST}:${this.#ports.admin(id)}/metrics`,
@@ -237,7 +260,8 @@ export class Playground {
     const witnesses = this.#nodes
       .filter(({ postgres }) => postgres === undefined)
       .map(({ id, addresses, proxy }) => ({ id, metrics: addresses.metrics, pids: { proxy: proxy.pid } }));
-    replaceFile(this.#options.directory.clusterFile, `${JSON.stringify({ nodes, witnesses }, null, 2)}\n`);
+    const router = this.#router && this.#describeRouter(this.#router);
+    replaceFile(this.#options.directory.clusterFile, `${JSON.stringify({ nodes, witnesses, router }, null, 2)}\n`);
   }
 
   async #handle(request: Request): Promise<Reply> {
@@ -316,6 +340,7 @@ export class Playground {
       const results = await Promise.allSettled(this.#nodes.map(action));
       failures.push(...results.filter((result) => result.status === 'rejected').map(({ reason }) => reason as unknown));
     };
+    await this.#router?.stop(this.#hurry.signal).catch((error: unknown) => failures.push(error));
     await each(({ proxy }) => proxy.stop(this.#hurry.signal));
     await this.#mesh.close();
     await each(async ({ postgres }) => await postgres?.stop(this.#hurry.signal));

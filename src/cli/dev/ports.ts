@@ -55,6 +55,11 @@ export class PortPlan {
     return this.first + 300 + node - 1;
   }
 
+  /** The router has the ports of the node after the highest possible one. */
+  get router(): { readonly client: number; readonly admin: number } {
+    return { client: this.client(MAX_DEV_NODES + 1), admin: this.admin(MAX_DEV_NODES + 1) };
+  }
+
   of(service: Service, node: number): number {
     return this[service](node);
   }

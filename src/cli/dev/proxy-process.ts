@@ -9,14 +9,13 @@ export const STOP_GRACE_MS = 10_000;
 
 export interface ProxyProcessOptions {
   readonly name: string;
-  /** The program and its first arguments; `--config FILE` is added. */
+  /** The program and its arguments. */
   readonly command: readonly string[];
-  readonly configFile: string;
   readonly logFile: string;
   readonly adminPort: number;
 }
 
-/** One proxy of the playground. It runs as a separate process, so that it can be killed and suspended. */
+/** One proxy or the router of the playground. It runs as a separate process, so that it can be killed and suspended. */
 export class ProxyProcess extends Service {
   readonly #options: ProxyProcessOptions;
 
@@ -29,8 +28,8 @@ export class ProxyProcess extends Service {
   }
 
   protected async launch(): Promise<Child> {
-    const { command, configFile, logFile } = this.#options;
-    const [program, ...args] = [...command, '--config', configFile];
+    const { command, logFile } = this.#options;
+    const [program, ...args] = command;
     // Start no workers by default, because all nodes share the CPUs of this machine.
     const env = { PGMM_AUTO_WORKERS: '0', ...process.env };
     return await Child.spawn({ command: program, args, env, logFile, cwd: process.cwd() });

@@ -9,6 +9,6 @@ it('a timeout names the health check that does not answer', async () => {
   const silent = createServer().listen(0, HOST);
   await once(silent, 'listening');
   const adminPort = (silent.address() as AddressInfo).port;
-  const proxy = new ProxyProcess({ name: 'proxy', command: [], configFile: '', logFile: '', adminPort });
+  const proxy = new ProxyProcess({ name: 'proxy', command: [], logFile: '', adminPort });
   await expect(proxy.writable(0).finally(() => silent.close())).rejects.toThrow('/readyz does not answer');
 });

@@ -1,0 +1,20 @@
+# An application with a router as its sidecar, for the cluster of pgmm.yaml. Not tried on a real cluster.
+apiVersion: apps/v1
+kind: Deployment
+metadata: { name: app }
+spec:
+  selector: { matchLabels: { app: app } }
+  template:
+    metadata: { labels: { app: app } }
+    spec:
+      # A sidecar starts before the application, and stops after it.
+      initContainers:
+        - name: router
+          restartPolicy: Always
+          image: pg-multimaster
+          args: [router, --metrics, '0.0.0.0:6435', pgmm-0.pgmm-peers, pgmm-1.pgmm-peers, pgmm-2.pgmm-peers]
+          startupProbe: { httpGet: { path: /healthz, port: 6435 }, periodSeconds: 1, failureThreshold: 60 }
+      containers:
+        - name: app
+          image: your-application
+          env: [{ name: PGHOST, value: 127.0.0.1 }, { name: PGPORT, value: '5432' }]

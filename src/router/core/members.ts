@@ -1,0 +1,136 @@
+import { STATUS_INTERVAL, type RoutingStatus } from '../../wire/router-messages.ts';
+
+export const POLICIES = ['one', 'spread', 'writer'] as const;
+export type Policy = (typeof POLICIES)[number];
+
+export interface Address {
+  readonly host: string;
+  readonly port: number;
+}
+
+export const formatAddress = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`;
+
+/** The milliseconds for which a node must hold the lease before the sessions follow it. */
+const WRITER_DELAY = 2000;
+
+/** An address of a node, and what the router knows about it. */
+export class Endpoint {
+  readonly address: Address;
+  readonly name: string;
+  /** A random number that orders the nodes, so that different routers prefer different ones. */
+  readonly rank: number;
+  /** The last status, which an older proxy never sends. */
+  status: RoutingStatus | undefined;
+  /** Why the node cannot be reached, or undefined if it answers. */
+  problem: string | undefined = 'no answer yet';
+  /** The milliseconds since the node's machine last answered. Ticks are counted, so a stall of the router is not. */
+  silence = 0;
+  sessions = 0;
+
+  constructor(address: Address, rank: number) {
+    this.address = address;
+    this.name = formatAddress(address);
+    this.rank = rank;
+  }
+
+  get isReady(): boolean {
+    return this.problem === undefined && this.status?.isReady !== false;
+  }
+
+  /** Whether this is the address that the node itself gives, and not an alias that may lead to any node. */
+  get isOwnAddress(): boolean {
+    const own = this.status?.nodes.find(({ id }) => id === this.status?.node)?.client;
+    return own !== undefined && formatAddress(own) === this.name;
+  }
+}
+
+export interface MembersOptions {
+  readonly seeds: readonly Address[];
+  readonly policy: Policy;
+  /** The milliseconds of silence after which a node counts as lost. */
+  readonly nodeTimeout: number;
+  readonly random: () => number;
+}
+
+/** Follows the nodes of the cluster, and decides where sessions belong. */
+export class Members {
+  readonly endpoints = new Map<string, Endpoint>();
+  readonly #options: MembersOptions;
+  /** The node of all sessions, unless they are spread. */
+  #current: Endpoint | undefined;
+  #writer: { readonly endpoint: Endpoint | undefined; held: number } | undefined;
+
+  constructor(options: MembersOptions) {
+    this.#options = options;
+    this.#discover();
+  }
+
+  /** Must be called every STATUS_INTERVAL. May change `endpoints`. */
+  tick(): void {
+    for (const endpoint of this.endpoints.values()) {
+      endpoint.silence += STATUS_INTERVAL;
+      if (this.isSilent(endpoint)) endpoint.problem ??= 'no answer';
+    }
+    this.#discover();
+    const writer = this.ready.find(({ status }) => status?.holdsLease === true);
+    if (this.#writer === undefined || this.#writer.endpoint !== writer) this.#writer = { endpoint: writer, held: 0 };
+    this.#writer.held += STATUS_INTERVAL;
+    if (this.#options.policy === 'writer' && this.#writer.held > WRITER_DELAY) this.#current = writer ?? this.#current;
+  }
+
+  /** One endpoint for each node that should get sessions. */
+  get ready(): Endpoint[] {
+    const ready = [...this.endpoints.values()].filter(({ isReady }) => isReady);
+    const isAlias = (one: Endpoint): boolean =>
+      !one.isOwnAddress && ready.some((other) => other.isOwnAddress && other.status?.node === one.status?.node);
+    return ready.filter((one) => !isAlias(one));
+  }
+
+  /** Returns the ready nodes in the order in which a session should try them. */
+  choose(): Endpoint[] {
+    const { policy } = this.#options;
+    const ready = this.ready.sort((a, b) => a.rank - b.rank);
+    if (policy === 'spread') return ready.sort((a, b) => a.sessions - b.sessions);
+    const preference = (one: Endpoint): number => {
+      if (one.status === undefined) return Number(one === this.#current);
+      return one === this.#current ? 4 : 2 + Number(policy === 'writer' && one.status.holdsLease);
+    };
+    this.#current = ready.sort((a, b) => preference(b) - preference(a)).at(0);
+    return ready;
+  }
+
+  /** Returns the number of sessions that should leave a node between their transactions. */
+  surplusOf(endpoint: Endpoint): number {
+    const best = this.choose().find(({ status }) => status !== undefined);
+    if (best === undefined || best === endpoint) return 0;
+    if (this.#options.policy !== 'spread' || !this.ready.includes(endpoint)) return Infinity;
+    return endpoint.sessions > best.sessions + 1 ? 1 : 0;
+  }
+
+  isSilent(endpoint: Endpoint): boolean {
+    return endpoint.silence > this.#options.nodeTimeout;
+  }
+
+  /** Whether the cluster continues without a node. */
+  isExcluded(endpoint: Endpoint): boolean {
+    const { status } = endpoint;
+    if (status === undefined || (status.isWritable && endpoint.problem === undefined)) return false;
+    return this.ready.some((other) => other.status?.nodes.every(({ id, isMember }) => id !== status.node || !isMember));
+  }
+
+  #discover(): void {
+    const known = [...this.endpoints.values()];
+    const statuses = known.flatMap(({ status, problem }) => (problem === undefined ? (status ?? []) : []));
+    const listed = statuses.flatMap(({ node, nodes }) =>
+      nodes.flatMap(({ id, client }) =>
+        id === node || !statuses.some((one) => one.node === id) ? (client ?? []) : [],
+      ),
+    );
+    const wanted = new Map([...this.#options.seeds, ...listed].map((address) => [formatAddress(address), address]));
+    for (const [name, address] of wanted)
+      if (!this.endpoints.has(name)) this.endpoints.set(name, new Endpoint(address, this.#options.random()));
+    if (!statuses.some(({ isWritable }) => isWritable)) return;
+    for (const { name, sessions, problem } of known)
+      if (!wanted.has(name) && sessions === 0 && problem !== undefined) this.endpoints.delete(name);
+  }
+}

@@ -1,0 +1,71 @@
+import { createServer, type Server } from 'node:http';
+import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import type { Members } from './core/members.ts';
+
+const MOVES = ['planned', 'idle', 'repeated', 'failed', 'ended'] as const;
+const OUTCOMES = ['committed', 'aborted', 'unknown'] as const;
+export type MoveResult = (typeof MOVES)[number];
+
+/** The metrics of a router; docs/reference/router.md explains them. */
+export class RouterMetrics {
+  readonly registry = new Registry();
+  readonly #members: Members;
+  readonly #moves = new Counter(this.#define('moves_total', 'Sessions that left their node, by result', 'result'));
+  readonly #outcomes = new Counter(this.#define('outcomes_total', 'Commits in flight at a loss', 'outcome'));
+  readonly #duration = new Histogram(this.#define('move_duration_seconds', 'Time that a session took to move'));
+  readonly #sessions = new Gauge(this.#define('sessions', 'Sessions on each node', 'address'));
+  readonly #ready = new Gauge(this.#define('node_ready', 'Whether a node can get sessions', 'address'));
+  readonly #immovable = new Gauge(this.#define('immovable_sessions', 'Sessions that would end with their node'));
+
+  constructor(members: Members) {
+    this.#members = members;
+    for (const result of MOVES) this.#moves.inc({ result }, 0);
+    for (const outcome of OUTCOMES) this.#outcomes.inc({ outcome }, 0);
+  }
+
+  moved(result: MoveResult, milliseconds: number): void {
+    this.#moves.inc({ result });
+    if (result !== 'ended') this.#duration.observe(milliseconds / 1000);
+  }
+
+  resolved(outcome: (typeof OUTCOMES)[number]): void {
+    this.#outcomes.inc({ outcome });
+  }
+
+  /** Returns a server for /metrics, /healthz and /readyz. */
+  createServer(countImmovable: () => number): Server {
+    const server = createServer({ requestTimeout: 10_000 }, ({ url = '' }, response) => {
+      const send = (status: number, body: string): void =>
+        void response.writeHead(status, { 'content-type': this.registry.contentType }).end(body);
+      const [path] = url.split('?');
+      if (path === '/metrics') void this.#render(countImmovable()).then((text) => send(200, text));
+      else if (path === '/readyz' && this.#members.ready.length === 0) send(503, 'no node is ready\n');
+      else if (path === '/readyz' || path === '/healthz') send(200, 'ok\n');
+      else send(404, 'not found: the paths are /metrics, /healthz and /readyz\n');
+    });
+    server.maxConnections = 100;
+    return server;
+  }
+
+  #render(immovable: number): Promise<string> {
+    this.#sessions.reset();
+    this.#ready.reset();
+    this.#immovable.set(immovable);
+    for (const { name: address, sessions, isReady } of this.#members.endpoints.values()) {
+      this.#sessions.set({ address }, sessions);
+      this.#ready.set({ address }, Number(isReady));
+    }
+    return this.registry.metrics();
+  }
+
+  #define(name: string, help: string, ...labelNames: string[]): Definition {
+    return { name: `pgmm_router_${name}`, help, labelNames, registers: [this.registry] };
+  }
+}
+
+interface Definition {
+  readonly name: string;
+  readonly help: string;
+  readonly labelNames: string[];
+  readonly registers: Registry[];
+}

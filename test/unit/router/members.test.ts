@@ -1,0 +1,68 @@
+import { expect, it } from 'vitest';
+import { Members, type Policy } from '../../../src/router/core/members.ts';
+import type { RoutingStatus } from '../../../src/wire/router-messages.ts';
+
+/** A router whose only seed is an alias of node 1. */
+function start(policy: Policy) {
+  let rank = 0;
+  const members = new Members({ seeds: [{ host: 'alias', port: 1 }], policy, nodeTimeout: 1000, random: () => rank++ });
+  const nodes = new Map<number, Partial<RoutingStatus> | 'silent'>([1, 2, 3].map((id) => [id, {}]));
+  const run = (ticks: number) => {
+    const listed = [...nodes].map(([id, one]) => ({ id, isMember: one !== 'silent', client: { host: 'n', port: id } }));
+    for (; ticks > 0; ticks--) {
+      for (const endpoint of members.endpoints.values()) {
+        const node = endpoint.address.port;
+        const own = nodes.get(node);
+        if (typeof own !== 'object') continue;
+        const status = {
+          cluster: 'c',
+          node,
+          isReady: true,
+          isWritable: true,
+          holdsLease: false,
+          nodes: listed,
+          ...own,
+        };
+        Object.assign(endpoint, { status, problem: undefined, silence: 0 });
+      }
+      members.tick();
+    }
+    return members.choose().map(({ name }) => name);
+  };
+  run(2);
+  return { members, nodes, run, node: (id: number) => members.endpoints.get(`n:${id}`)! };
+}
+
+it('finds added nodes and forgets removed ones', () => {
+  const { members, nodes, run } = start('one');
+  nodes.set(4, {}).delete(2);
+  expect(run(6)).toEqual(['n:1', 'n:3', 'n:4']);
+  expect(members.endpoints.has('n:2')).toBe(false);
+});
+
+it('leaves a node that is not ready, and does not return to it', () => {
+  const { members, nodes, run, node } = start('one');
+  nodes.set(1, { isReady: false });
+  expect([run(1)[0], members.surplusOf(node(1)), members.surplusOf(node(2))]).toEqual(['n:2', Infinity, 0]);
+  nodes.set(1, {});
+  expect(run(1)[0]).toBe('n:2');
+});
+
+it('gives a silent node up only after the timeout', () => {
+  const { members, nodes, run, node } = start('one');
+  nodes.set(1, 'silent');
+  expect([run(2)[0], members.isExcluded(node(1))]).toEqual(['n:1', false]);
+  expect([run(2)[0], members.isExcluded(node(1))]).toEqual(['n:2', true]);
+});
+
+it('follows a writer only after it has kept the lease for a while', () => {
+  const { nodes, run } = start('writer');
+  nodes.set(3, { holdsLease: true });
+  expect([run(4)[0], run(6)[0]]).toEqual(['n:1', 'n:3']);
+});
+
+it('spreads sessions until the nodes differ by at most one', () => {
+  const { members, run, node } = start('spread');
+  [node(1).sessions, node(2).sessions, node(3).sessions] = [5, 4, 3];
+  expect([run(1)[0], ...[1, 2, 3].map((id) => members.surplusOf(node(id)))]).toEqual(['n:3', 1, 0, 0]);
+});
