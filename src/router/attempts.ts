@@ -34,7 +34,7 @@ export async function findNode<Result>(
   const isOver = (): boolean => search.signal.aborted || performance.now() >= search.deadline;
   const mayTry = (endpoint: Endpoint): boolean => isTransient(failures.get(endpoint));
   let cause: unknown;
-  for (; ; await sleep(STATUS_INTERVAL / 2)) {
+  for (;;) {
     const candidates = search.candidates();
     for (const endpoint of candidates.filter(mayTry)) {
       if (isOver() || search.isFinal?.(cause) === true) break;
@@ -53,6 +53,7 @@ export async function findNode<Result>(
       }
     }
     if (isOver() || !search.persists(cause) || (candidates.length > 0 && !candidates.some(mayTry))) break;
+    await sleep(STATUS_INTERVAL / 2);
   }
   const reasons = [...members.endpoints.values()].map(
     (one) => `Node at ${one.name}: ${failures.has(one) ? reasonOf(failures.get(one)) : conditionOf(one)}.`,

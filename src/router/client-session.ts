@@ -164,7 +164,8 @@ export class ClientSession {
     const next = await this.#mover.recover(this.endpoint);
     if (!Buffer.isBuffer(next)) {
       this.#move.result = next.plan.type === 'fail' ? 'failed' : this.#conversation.isIdle ? 'idle' : 'repeated';
-      return this.#continueOn(next);
+      this.#continueOn(next);
+      return;
     }
     if (this.#socket.destroyed) return;
     const { message, detail } = readError(next);
@@ -185,7 +186,8 @@ export class ClientSession {
         // If the node has terminated the session meanwhile, `#recover` must decide whether it may continue.
         if ((conversation.interruption?.type ?? 'lost') === 'lost' && this.isMovable) {
           this.#move = { began, result: 'planned' };
-          return this.#continueOn(next);
+          this.#continueOn(next);
+          return;
         }
         next.upstream.connection.close();
       }

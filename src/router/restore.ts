@@ -24,10 +24,11 @@ const unsuitable = (reason: string): PgError => new PgError('55000', reason);
 
 /** Waits for the outcome of a transaction, and returns whether it has committed. */
 export async function hasCommitted(connection: NodeConnection, gid: string): Promise<boolean> {
-  for (; ; await sleep(OUTCOME_POLL)) {
+  for (;;) {
     const outcome = await connection.query(`SELECT multimaster.outcome(${literal(gid)})`);
     if (outcome === 'committed' || outcome === 'aborted') return outcome === 'committed';
     if (outcome !== 'in progress') throw unsuitable('the decision log no longer has the outcome');
+    await sleep(OUTCOME_POLL);
   }
 }
 

@@ -114,12 +114,16 @@ export class Router {
   async #begin({ socket, address, packet, rest }: Startup, signal: AbortSignal): Promise<void> {
     if (packet.type === 'cancel') {
       await this.#sessions.get(Buffer.concat([int32(packet.pid), packet.key]).toString('hex'))?.cancel();
-      return socket.destroySoon();
+      socket.destroySoon();
+      return;
     }
     if (rest.length > 0) socket.unshift(rest);
     const admitted = await admit(this.#shared, { socket, address, signal }, packet);
     const { connection, greeting, key } = admitted.upstream;
-    if (socket.destroyed) return connection.close();
+    if (socket.destroyed) {
+      connection.close();
+      return;
+    }
     tolerateSlowReader(socket, KEEPALIVE);
     const ownKey = Buffer.concat([int32(key.pid), randomBytes(4)]);
     const accepted = message(Backend.authentication, int32(Authentication.ok));

@@ -67,10 +67,14 @@ const ANY_BUILT_IN = new RegExp(BUILT_INS.map(([pattern]) => pattern.source).joi
 export const builtInEffects = (name: string): number =>
   ANY_BUILT_IN.test(name) ? BUILT_INS.find(([pattern]) => pattern.test(name))![1] : 0;
 
+/** The built-in settings that a session can assign, but that pg_settings omits for some or all roles. */
+const UNLISTED = ['seed', 'dynamic_library_path', 'extension_control_path', 'session_preload_libraries'];
+
 /** Records that a setting is assigned. Built-in settings need no record, because pg_settings lists them. */
 export function addSetting(found: TextEffects, name: string): void {
-  if (/^[\w$]+(?:\.[\w$]+)+$/.test(name) && name.length < 256) found.settings.push(name.toLowerCase());
-  else if (!/^\w*$/.test(name) || name.toLowerCase() === 'seed') found.effects |= HIDDEN_STATE;
+  const key = name.toLowerCase();
+  if (key.length < 256 && /^[\w$]+(?:\.[\w$]+)+$/.test(key)) found.settings.push(key);
+  else if (!/^\w*$/.test(key) || UNLISTED.includes(key)) found.effects |= HIDDEN_STATE;
 }
 
 /** The commands that change a session only through the functions that they call. SET has a rule of its own. */
@@ -95,7 +99,13 @@ const MAX_DEPTH = 4;
 export function findEffects(sql: Uint8Array, isBody = false): TextEffects {
   const found = withEffects(0);
   new Scan(found, sql, isBody ? 1 : 0).run();
+  for (const list of [found.words, found.settings, found.parameters, found.executes]) removeDuplicates(list);
   return found;
+}
+
+/** Leaves a short list alone, because that is faster. */
+function removeDuplicates(list: unknown[]): void {
+  if (list.length > 32) for (const item of new Set(list.splice(0))) list.push(item);
 }
 
 const isString = (token: string): boolean => token.startsWith("'");
@@ -114,7 +124,8 @@ class Scan {
   constructor(found: TextEffects, sql: Uint8Array, depth: number) {
     this.#found = found;
     this.#depth = depth;
-    const text = Buffer.from(sql.buffer, sql.byteOffset, sql.length).toString('latin1').toLowerCase();
+    const original = Buffer.from(sql.buffer, sql.byteOffset, sql.length).toString('latin1');
+    const text = original.toLowerCase();
     for (const words = new Words(sql, 0, sql.length); words.next();) {
       const { kind } = words;
       let token = text.slice(words.start, words.end);
@@ -126,6 +137,8 @@ class Scan {
         if (kind === 'escaped') token = token.replace(/\\[nrt]/g, '\n').replaceAll("\\'", "'");
       }
       if (kind === 'word' || kind === 'name') found.words.push(nameKey(token));
+      if (depth === 0 && this.#tokens.at(-1) === 'execute')
+        found.executes.push(kind === 'name' ? original.slice(words.start + 1, words.end - 1) : token);
       this.#tokens.push(token);
     }
   }
@@ -174,8 +187,7 @@ class Scan {
         if (/^'\w+(?:\.\w+)+$/.test(this.#at(at + 2))) addSetting(found, this.#at(at + 2).slice(1));
         return;
       case 'execute':
-        if (this.#depth === 0) found.executes.push(next);
-        else if (!['function', 'procedure', 'on'].includes(next)) this.#dynamicSql(at + 1);
+        if (this.#depth > 0 && !['function', 'procedure', 'on'].includes(next)) this.#dynamicSql(at + 1);
         return;
       case 'language':
         if (this.#command === 'do' && !next.endsWith('plpgsql')) found.effects |= UNKNOWN_CODE;

@@ -16,6 +16,9 @@ export const asPiece = (bytes: Buffer): Piece => ({ type: bytes[0], bytes, isFir
 
 export const isWhole = ({ isFirst, isLast }: Piece): boolean => isFirst && isLast;
 
+/** Copies a message that is kept for long, and would otherwise retain its whole chunk or Node.js's buffer pool. */
+export const detached = (bytes: Buffer): Buffer => Buffer.from(new Uint8Array(bytes).buffer);
+
 /** Splits a byte stream in either direction into pieces that the caller may keep. */
 export class MessageSplitter {
   readonly #limit: number;

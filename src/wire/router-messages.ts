@@ -1,7 +1,8 @@
 // The messages that a router and a proxy add to PostgreSQL's protocol; see docs/internals/router.md.
 import { PgError } from '../runtime/errors.ts';
 import { message } from './backend-messages.ts';
-import { ProtocolViolation } from './codes.ts';
+import { Frontend, ProtocolViolation } from './codes.ts';
+import { MessageSplitter, type Piece } from './message-splitter.ts';
 
 /** The startup parameter by which a router identifies itself. An older proxy treats it as a custom setting. */
 export const ROUTER_PARAMETER = 'multimaster.router';
@@ -78,6 +79,10 @@ export const routerMessage = (body: ToRouter | FromRouter): Buffer =>
   message(ROUTER_MESSAGE, Buffer.from(JSON.stringify(body)));
 
 export const ACKNOWLEDGMENT = routerMessage({ t: 'acknowledge' });
+export const FLUSH = message(Frontend.flush, Buffer.alloc(0));
+
+/** Returns the messages in the `reply` of a CommitIntent. */
+export const splitReply = (reply: string): Piece[] => new MessageSplitter(Infinity).push(Buffer.from(reply, 'base64'));
 
 export function readRouterMessage(bytes: Buffer): ToRouter | FromRouter {
   try {

@@ -98,7 +98,8 @@ describe('a router', { timeout: 600_000 }, () => {
     ];
     const state = { isOver: false };
     const write = async (client: (typeof clients)[0], me: number) => {
-      for (; !state.isOver; await sleep(10)) {
+      while (!state.isOver) {
+        await sleep(10);
         const n = ++serial;
         const insert = `INSERT INTO ledger VALUES (${n})`;
         for (const sql of me % 2 === 0 ? [insert] : ['BEGIN', insert, 'COMMIT']) await client.query(sql);

@@ -106,6 +106,14 @@ async function raw(port = router.port) {
   return Object.assign(client, { replies, ask, query: (sql: string) => ask(send.query(sql)) });
 }
 
+/** Runs a long statement, and cancels it. */
+async function cancel(client: Awaited<ReturnType<typeof raw>>) {
+  client.send(send.query(`DO $$ BEGIN RAISE NOTICE 'begun'; PERFORM pg_sleep(1000); END $$`));
+  await waitFor('the statement runs', () => client.received.length > 0);
+  await cancelOnServer({ host: '127.0.0.1', port: router.port }, client.backendPid, client.backendKey);
+  return await client.replies();
+}
+
 describe('a session between transactions', () => {
   it('keeps its role, its settings and its prepared statements, also over two moves', async () => {
     const client = await router.connect();
@@ -191,6 +199,13 @@ describe('a session between transactions', () => {
     expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toEqual(['E ERROR 26000', 'Z I']);
   });
 
+  it('moves after a failed Query that followed a Parse without Sync', async () => {
+    const client = await raw();
+    await client.ask(send.parse('SELECT 7', 's'), send.describe('s', 'S'), send.flush(), send.query('SELECT 1/0'));
+    await move();
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toContain('D |7');
+  });
+
   it('ends if a type has another OID on the other nodes', async () => {
     const everywhere = (sql: (node: number) => string) =>
       Promise.all(
@@ -202,7 +217,9 @@ describe('a session between transactions', () => {
         ),
       );
     await everywhere((node) => `${'CREATE DOMAIN d int; DROP DOMAIN d;'.repeat(50 * node)} CREATE DOMAIN d int`);
-    onTestFinished(async () => void (await everywhere(() => 'DROP DOMAIN d')));
+    onTestFinished(async () => {
+      await everywhere(() => 'DROP DOMAIN d');
+    });
     const client = await router.connect();
     await move();
     expect(await client.ended).toMatchObject({ detail: expect.stringContaining('other OIDs') as string });
@@ -438,6 +455,49 @@ describe('an open transaction', () => {
     expect(await client.value('SELECT 1')).toBe(1);
   });
 
+  it.each<[string, (client: Awaited<ReturnType<typeof raw>>) => Promise<unknown>]>([
+    ['a cancelled statement', (client) => cancel(client)],
+    ['a failed COPY', (client) => client.ask(send.query('COPY t (n) FROM STDIN'), send.copyData('x\n'))],
+    ['an external effect of a statement with a quoted name', (client) => client.query('EXECUTE "Reload"')],
+  ])('does not run again after %s', async (_, act) => {
+    const client = await raw();
+    await client.query('PREPARE "Reload" AS SELECT pg_reload_conf()');
+    await client.query('BEGIN; SAVEPOINT s');
+    await act(client);
+    const failed = async () => (await router.metrics('moves_total{result="failed"}'))[0];
+    const before = await failed();
+    await move();
+    await waitFor('the session has moved', async () => (await failed()) > before);
+    expect(await client.query('ROLLBACK TO s')).toEqual(['E ERROR 40001', 'Z E']);
+  });
+
+  it('does not report a rollback of a write to a foreign table', async () => {
+    await direct(`CREATE EXTENSION postgres_fdw; CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw
+      OPTIONS (host '127.0.0.1', port '${cluster.node(1).postgresPort}', dbname 'template1');
+      CREATE USER MAPPING FOR postgres SERVER other; CREATE FOREIGN TABLE remote (n int) SERVER other`);
+    await queryOnce(cluster.node(1).postgresUri.replace(/postgres$/, 'template1'), 'CREATE TABLE remote (n int)');
+    const client = await router.connect();
+    for (const [before, sql, tag] of [
+      ['SELECT', 'INSERT INTO remote VALUES (1)', 'INSERT 0'],
+      ['BEGIN; INSERT INTO remote VALUES (2)', 'COMMIT', 'COMMIT'],
+    ]) {
+      await client.query(before);
+      await router.allCanMove();
+      await restore();
+      cutReply(tag);
+      await expect(client.query(sql)).rejects.toMatchObject({ code: '08007' });
+    }
+    expect(await direct('TABLE remote')).toEqual([{ n: 1 }, { n: 2 }]);
+  });
+
+  it('is rolled back if its client leaves during COPY', async () => {
+    const client = await raw();
+    client.send(send.query('COPY t (n) FROM STDIN'), send.copyData('1\n'), send.terminate());
+    expect(await waitFor('the session ends', () => client.closed && taps.every((tap) => tap.sessions === 0))).toBe(
+      true,
+    );
+  });
+
   it('gets 40001 with --no-repeat', async () => {
     const strict = await startRouter(cluster, { seeds, repeats: false });
     onTestFinished(() => strict.stop());
@@ -455,10 +515,7 @@ it('forwards a cancel request to the current node', async () => {
   const client = await raw();
   await move();
   await client.query('SELECT');
-  client.send(send.query(`DO $$ BEGIN RAISE NOTICE 'begun'; PERFORM pg_sleep(1000); END $$`));
-  await waitFor('the statement runs', () => client.received.length > 0);
-  await cancelOnServer({ host: '127.0.0.1', port: router.port }, client.backendPid, client.backendKey);
-  expect(await client.replies()).toContain('E ERROR 57014');
+  expect(await cancel(client)).toContain('E ERROR 57014');
 });
 
 it('leaves a large result on the server while the client does not read', async () => {
@@ -466,7 +523,8 @@ it('leaves a large result on the server while the client does not read', async (
   client.pause();
   client.send(send.query(`SELECT repeat('x', 100000) FROM generate_series(1, 2000)`));
   const observer = await router.connect();
-  const blocked = `SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'ClientWrite' AND query_start < now() - '3s'::interval`;
+  const blocked = `SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'ClientWrite'
+    AND query_start < now() - '3s'::interval`;
   await waitFor('the server waits', () => observer.value(blocked));
   let bytes = 0;
   client.consume((count) => (bytes += count));

@@ -81,14 +81,14 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
   });
 
   it("does not mistake another role's session for a job", async () => {
-    await c.run('CREATE ROLE impostor LOGIN', 'CREATE SCHEMA m');
+    await c.run('CREATE SCHEMA m');
     await direct.query(`COMMENT ON SCHEMA m IS 'only here'`);
     const { host, port, database } = direct;
-    const impostor = new pg.Client({ host, port, database, user: 'impostor', application_name: 'pgmm job' });
+    const impostor = new pg.Client({ host, port, database, user: c.cluster.role, application_name: 'pgmm job' });
     await impostor.connect();
     await impostor.query('BEGIN');
     const { differences } = await verify(links, { waitMs: 0 }).finally(() => impostor.end());
-    await c.run('DROP SCHEMA m', 'DROP ROLE impostor');
+    await c.run('DROP SCHEMA m');
     expect(differences).toMatchObject([{ kind: 'schema', object: 'comment on schema m' }]);
   });
 

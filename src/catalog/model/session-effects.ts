@@ -16,10 +16,7 @@ function effectsOfBody(routine: FunctionDefinition): TextEffects {
   const { language, isCompiled, isVolatile, isInHarmlessLibrary, returnsTrigger, source } = routine;
   if (isCompiled) return withEffects(isVolatile && !isInHarmlessLibrary && !returnsTrigger ? UNKNOWN_CODE : 0);
   if (language !== 'sql' && language !== 'plpgsql') return withEffects(UNKNOWN_CODE);
-  if (!bodies.has(routine)) {
-    const found = findEffects(Buffer.from(source), true);
-    bodies.set(routine, { ...found, words: [...new Set(found.words)] });
-  }
+  if (!bodies.has(routine)) bodies.set(routine, findEffects(Buffer.from(source), true));
   return bodies.get(routine)!;
 }
 
@@ -73,6 +70,7 @@ function runsCode({ functions, builtIns }: Definitions, relation: RelationDefini
     return own === undefined ? builtInEffects(builtIns.functions.get(oid)?.name ?? '') !== 0 : isUsers(own);
   };
   return (
+    relation.kind === 'f' ||
     (relation.onRead ?? relation.rules) !== undefined ||
     relation.triggers.some((trigger) => matters(trigger.function)) ||
     onWriteOf(relation).some((one) => one !== undefined && (one.settings !== undefined || one.functions.some(matters)))
@@ -102,6 +100,7 @@ class UseGraph {
       const relation = this.#definitions.relations.get(oid)!;
       const key = nameKey(relation.name);
       this.#add(key, relation.onRead);
+      if (relation.kind === 'f') this.#addText(writeKey(key), withEffects(Effect.external));
       const triggers = { functions: relation.triggers.map((trigger) => trigger.function) };
       const underlying = { relations: relation.onRead?.relations ?? [], writes: true };
       for (const uses of [...onWriteOf(relation), triggers, underlying]) this.#add(writeKey(key), uses);

@@ -2,8 +2,8 @@ import type { PgError } from '../../runtime/errors.ts';
 import { errorResponse, isFatal, parameterStatus, readErrorFields } from '../../wire/backend-messages.ts';
 import { readParameterStatus, readSqlState, readyForQuery } from '../../wire/backend-messages.ts';
 import { Backend, Frontend, ProtocolViolation } from '../../wire/codes.ts';
-import { asPiece, isWhole, MessageSplitter, type Piece } from '../../wire/message-splitter.ts';
-import { ACKNOWLEDGMENT, readRouterMessage, ROUTER_MESSAGE } from '../../wire/router-messages.ts';
+import { asPiece, isWhole, type Piece } from '../../wire/message-splitter.ts';
+import { ACKNOWLEDGMENT, FLUSH, splitReply, readRouterMessage, ROUTER_MESSAGE } from '../../wire/router-messages.ts';
 import type { SessionState } from '../../wire/router-messages.ts';
 import { Journal } from './journal.ts';
 import { finalError, planMove, type Plan } from './plan.ts';
@@ -158,7 +158,7 @@ export class Conversation {
       if (intent.reply !== undefined) this.#journal.isInBlock = false;
     } else if (intent.reply === undefined || this.#isReceivingMessage) head.mayHaveCommitted = true;
     else {
-      const reply = new MessageSplitter(Infinity).push(Buffer.from(intent.reply, 'base64'));
+      const reply = splitReply(intent.reply);
       let skipped = 0;
       for (const piece of reply)
         if (skipped === replies) this.#withheld.push(piece);
@@ -210,6 +210,7 @@ export class Conversation {
     for (const bytes of outstanding.flatMap(({ sent }) => sent)) this.toNode.push(bytes);
     if (head === undefined) return false;
     head.isRepeated = true;
+    if (head.hasReplies && !head.isClosed) this.toNode.push(FLUSH);
     this.#expected = [...head.seen].reverse();
     return this.isRepeating;
   }

@@ -2,11 +2,17 @@ import { Backend, Frontend, type TransactionStatus } from '../../wire/codes.ts';
 import { isWhole, type Piece } from '../../wire/message-splitter.ts';
 import type { CommitIntent, Hazard } from '../../wire/router-messages.ts';
 import { Statements, type Step } from './statements.ts';
+import { readSqlState } from '../../wire/backend-messages.ts';
 
 /** The bytes that each kept message counts as, beyond its own. */
 const OVERHEAD = 100;
 /** The bytes of a pipeline that may wait at the node, and so delay an acknowledgment. */
 const WINDOW = 64 * 1024;
+
+/** Parse, Bind, Describe, Execute and Close, and the replies of which each gets exactly one unless it fails. */
+const [ANSWERED, ANSWERS] = ['PBDEC', '123TnCIs'].map(
+  (types) => new Set(Array.from(types, (type) => type.charCodeAt(0))),
+);
 
 /** A client's messages that one ReadyForQuery answers. */
 export class Request {
@@ -21,9 +27,12 @@ export class Request {
   isClosed = false;
   /** Whether the client waits for replies before ReadyForQuery, as after Flush and during COPY. */
   isInteractive = false;
-  /** Whether a Query has ended extended-protocol messages. After an error, the server skips that Query. */
+  /** Whether a Query has ended extended-protocol messages. If one of those fails, the server skips the Query. */
   isMixed = false;
-  copy: 'awaited' | 'sent' | undefined;
+  /** The extended-protocol messages that have no reply yet. */
+  unanswered = 0;
+  /** The numbers of CopyInResponse, and of CopyDone and CopyFail. A client may send its data in advance. */
+  readonly copies = { begun: 0, ended: 0 };
   hasReplies = false;
   hasFailed = false;
   isCancelled = false;
@@ -37,6 +46,15 @@ export class Request {
 
   constructor(type: number) {
     this.isExtended = type !== Frontend.query && type !== Frontend.functionCall;
+  }
+
+  get awaitsCopyData(): boolean {
+    return this.copies.begun > this.copies.ended && !this.hasFailed;
+  }
+
+  /** Whether the client's next message, of this type, belongs to this request. */
+  continuesWith(type: number): boolean {
+    return !this.isClosed || isCopy(type) || this.awaitsCopyData;
   }
 }
 
@@ -74,18 +92,18 @@ export class Journal {
   admits({ type, bytes, isFirst }: Piece, mayPipeline: boolean): boolean {
     const last = this.outstanding.at(-1);
     if (last === undefined || !isFirst) return true;
-    if (type === Frontend.terminate) return !this.outstanding[0].isClosed;
-    const continues = !last.isClosed || isCopy(type);
+    if (type === Frontend.terminate) return this.outstanding[0].continuesWith(type);
+    const continues = last.continuesWith(type);
     if (continues && last === this.head) return true;
     // After COPY data, only CopyInResponse shows whether a Sync begins a new request.
-    return (continues || (mayPipeline && last.copy === undefined)) && this.#pipelined + bytes.length <= WINDOW;
+    return (continues || (mayPipeline && last.copies.ended === 0)) && this.#pipelined + bytes.length <= WINDOW;
   }
 
   addSent(piece: Piece): void {
     const { type, isFirst, isLast } = piece;
     let request = this.outstanding.at(-1);
     if (this.isDisabled || type === Frontend.terminate) return;
-    if (request === undefined || (request.isClosed && !isCopy(type))) {
+    if (request?.continuesWith(type) !== true) {
       // The server ignores the rest of a failed COPY, and has nothing to flush.
       if (isCopy(type) || type === Frontend.flush) return;
       this.outstanding.push((request = new Request(type)));
@@ -93,9 +111,10 @@ export class Journal {
     this.#keep(request, request.sent, piece);
     const step = isFirst && !request.hasFailed ? this.statements.stepOf(piece) : undefined;
     if (step !== undefined) request.steps.push(step);
-    if (type === Frontend.flush) request.isInteractive = true;
-    else if (type === Frontend.copyDone || type === Frontend.copyFail) request.copy = 'sent';
-    else if (type === Frontend.sync) request.isClosed = request.copy !== 'awaited';
+    if (ANSWERED.has(type)) request.unanswered += Number(isFirst);
+    else if (type === Frontend.flush) request.isInteractive = true;
+    else if (type === Frontend.copyDone || type === Frontend.copyFail) request.copies.ended++;
+    else if (type === Frontend.sync) request.isClosed ||= !request.awaitsCopyData;
     else if (type === Frontend.query || type === Frontend.functionCall) {
       request.isClosed = isLast;
       request.isMixed = request.isExtended;
@@ -111,6 +130,7 @@ export class Journal {
     head.hasReplies = true;
     this.#keep(head, head.seen, piece);
     if (!piece.isFirst || type === Backend.dataRow) return;
+    if (head.unanswered > 0 && ANSWERS.has(type)) head.unanswered--;
     if (head.steps.length > 0) this.statements.answer(head.steps, bytes, reading);
     if (!head.isKept) this.statements.settle();
     if (type === Backend.ready) this.#complete(head, String.fromCharCode(bytes[5]) as TransactionStatus);
@@ -118,8 +138,8 @@ export class Journal {
     else if (type === Backend.commandComplete) this.isInBlock ||= beginsBlock(bytes);
     else if (type === Backend.error) {
       head.hasFailed = true;
-      head.copy = undefined;
-      if (head.isMixed) this.disable();
+      head.isCancelled ||= readSqlState(bytes) === '57014';
+      if (head.isMixed && head.unanswered > 0) this.disable();
     }
   }
 
@@ -138,11 +158,11 @@ export class Journal {
   /** In the extended protocol, the server ignores the Sync that precedes the data. */
   #beginCopy(head: Request): void {
     head.isInteractive = true;
+    head.copies.begun++;
     if (!head.isExtended || head.isMixed) return;
-    const isPipelined = head.copy === 'sent' && head.isClosed && head.sent.at(-1)?.[0] !== Frontend.copyDone;
+    const isPipelined = !head.awaitsCopyData && head.isClosed && head.sent.at(-1)?.[0] !== Frontend.copyDone;
     if (this.outstanding.length > 1 || isPipelined) return this.disable();
     head.isClosed = false;
-    head.copy ??= 'awaited';
   }
 
   #keep(request: Request, list: Buffer[], piece: Piece): void {
@@ -169,8 +189,10 @@ export class Journal {
     for (const hazard of request.hazards ?? []) this.hazards.add(hazard);
     this.#answeredBytes += request.bytes;
     const hasCommitted = request.commit !== undefined || request.mayHaveCommitted;
-    if (this.answered === undefined || !request.isKept || hasCommitted || this.#answeredBytes > this.#limit)
-      this.abandonBlock();
+    // Without its error, a cancelled statement would run to its end, and a COPY would wait for more data.
+    const wasCutShort = request.hasFailed && (request.isCancelled || request.copies.begun > 0);
+    const isRepeatable = request.isKept && !hasCommitted && !wasCutShort;
+    if (this.answered === undefined || !isRepeatable || this.#answeredBytes > this.#limit) this.abandonBlock();
     else this.answered.push(request);
   }
 }

@@ -13,30 +13,35 @@ export type Plan =
   | { readonly type: 'fail'; readonly state: MovableState; readonly isInBlock: boolean; readonly error?: PgError }
   | { readonly type: 'end'; readonly error: PgError };
 
-export const cannotMove = (detail: string): PgError =>
+const cannotMove = (detail: string): PgError =>
   new PgError('57P01', 'terminating connection because its node is unavailable and the session cannot move', {
     severity: 'FATAL',
     detail,
     hint: 'Reconnect. An open transaction was rolled back.',
   });
 
-export const outcomeUnknown = (detail: string, severity = 'FATAL'): PgError =>
+const outcomeUnknown = (detail: string, severity = 'FATAL'): PgError =>
   new PgError('08007', 'the connection to a node was lost, and the result of the statement is not known', {
     severity,
     detail,
   });
 
 const CANCELLED = new PgError('57014', 'canceling statement due to user request');
-const EXTERNAL = 'The statement has effects outside its transaction, so the router has not run it again.';
+const EXTERNAL = 'A statement has effects outside its transaction, so the router has not run it again.';
 
 const isExternal = ({ hazards }: Request): boolean => hazards?.has('external') === true;
 
+/** An outstanding request may also be the COMMIT of an earlier write to a foreign table, which has no gid. */
+const mayActExternally = ({ outstanding, hazards }: Journal): boolean =>
+  outstanding.some((request) => isExternal(request) || hazards.has('external'));
+
 /** Returns the error that ends a session. It must not suggest a rollback if a statement may have taken effect. */
-export function finalError({ head, outstanding, isDisabled }: Journal, reason: string): PgError {
+export function finalError(journal: Journal, reason: string): PgError {
+  const { head, isDisabled } = journal;
   if (head?.mayHaveCommitted === true) return outcomeUnknown('A part of the request may have committed.');
   if (head?.commit !== undefined)
     return outcomeUnknown(`${reason} Ask multimaster.outcome('${head.commit.intent.gid}') later.`);
-  return isDisabled || outstanding.some(isExternal) ? outcomeUnknown(reason) : cannotMove(reason);
+  return isDisabled || mayActExternally(journal) ? outcomeUnknown(reason) : cannotMove(reason);
 }
 
 /** `mayRepeat` is false if that is turned off, or if a repetition has already given other results. */
@@ -50,19 +55,21 @@ export function planMove(journal: Journal, state: SessionState, mayRepeat: boole
 
   // Until the client has a reply, it cannot rely on a lock or on a change of its session.
   const hazards = new Set([...journal.hazards, ...((head?.hasReplies === true && head.hazards) || [])]);
-  const canSend = (request: Request): boolean => request.isKept && !isExternal(request) && !request.isCancelled;
+  const canSend = (request: Request): boolean =>
+    request.isKept && !isExternal(request) && !request.isCancelled && !request.hasFailed;
   // A request that has lost two nodes may be the cause, and must not reach a third.
   const isRepeatable = answered !== undefined && outstanding.every(canSend) && head?.isRepeated !== true;
   if (mayRepeat && isRepeatable && !hazards.has('lock') && !hazards.has('external')) return { type: 'repeat', state };
 
+  if (journal.isInBlock && mayActExternally(journal)) return end(EXTERNAL);
   if (hazards.has('lasting'))
     return end('The open transaction has taken a session-level lock, or has changed the session beyond a rollback.');
   if (head === undefined || (status !== 'I' && !head.hasReplies && outstanding.every(canSend)))
     return { type: 'fail', state, isInBlock: true };
   // If the failed request had a BEGIN, the requests behind it would run outside their transaction.
-  if (outstanding.length > 1 || head.isMixed) return end('A pipeline was in progress, and cannot run again.');
+  if (outstanding.length > 1 || (head.isMixed && head.unanswered > 0))
+    return end('A pipeline was in progress, and cannot run again.');
   const { isInBlock } = journal;
-  if (isExternal(head) && !isInBlock)
-    return { type: 'fail', state, isInBlock, error: outcomeUnknown(EXTERNAL, 'ERROR') };
+  if (isExternal(head)) return { type: 'fail', state, isInBlock, error: outcomeUnknown(EXTERNAL, 'ERROR') };
   return { type: 'fail', state, isInBlock, error: head.isCancelled ? CANCELLED : NODE_LOST };
 }

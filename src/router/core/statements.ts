@@ -1,6 +1,6 @@
 import { Backend, Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
-import type { Piece } from '../../wire/message-splitter.ts';
+import { detached, type Piece } from '../../wire/message-splitter.ts';
 
 /** A statement that the client has prepared with a Parse message. */
 export interface Statement {
@@ -27,8 +27,7 @@ const [MAX_BYTES, OVERHEAD] = [16 * 1024 * 1024, 512];
 const keyOf = (name: string | undefined): string | undefined => name?.slice(0, 63);
 const sizeOf = (statement: Statement | undefined): number => (statement ? statement.parse.length + OVERHEAD : 0);
 
-/** Copies a message of a named statement, which would otherwise retain the whole input buffer for long. */
-const keep = (name: string, bytes: Buffer): Buffer => (name === '' ? bytes : Buffer.from(new Uint8Array(bytes).buffer));
+const keep = (name: string, bytes: Buffer): Buffer => (name === '' ? bytes : detached(bytes));
 
 /** The prepared statements that the client knows to exist. */
 export class Statements {
@@ -79,6 +78,9 @@ export class Statements {
       case Backend.error:
         if (type === Frontend.parse && name === '') this.#set('', undefined);
         steps.length = 0;
+        return;
+      default:
+        return;
     }
   }
 

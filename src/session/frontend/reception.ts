@@ -225,8 +225,10 @@ export class Reception {
     }
     const { places } = this.#options;
     const routing = packet.parameters.get(ROUTER_PARAMETER);
-    if (routing === STATUS_STREAM && this.#statusStreams !== undefined && this.#shutdown === undefined)
-      return this.#statusStreams.add(socket);
+    if (routing === STATUS_STREAM && this.#statusStreams !== undefined && this.#shutdown === undefined) {
+      this.#statusStreams.add(socket);
+      return;
+    }
     if (this.#refuse(socket)) return;
     const plan = await this.#plan(socket, packet.parameters);
     if (plan === undefined) return;

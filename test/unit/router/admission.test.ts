@@ -20,7 +20,10 @@ async function logInTo(isLocal: boolean, ...requests: [number, string?][]) {
   );
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const abort = new AbortController();
-  onTestFinished(() => (server.close(), abort.abort()));
+  onTestFinished(() => {
+    server.close();
+    abort.abort();
+  });
   const endpoint = new Endpoint({ host: '127.0.0.1', port: (server.address() as AddressInfo).port }, 0);
   return await logIn(
     endpoint,

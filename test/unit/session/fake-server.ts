@@ -5,6 +5,7 @@ import {
   noticeResponse,
   parameterStatus,
   readyForQuery,
+  message as framed,
   textRow,
 } from '../../../src/wire/backend-messages.ts';
 import { ClientStream } from '../../../src/wire/client-stream.ts';
@@ -17,11 +18,7 @@ const withoutMark = (sql: string): string => sql.replace(PROXY_MARK, '');
 
 const empty = (type: string): Buffer => message(type);
 
-/** Builds a protocol message. The body must be shorter than 252 bytes. */
-function message(type: string, ...parts: readonly Buffer[]): Buffer {
-  const body = Buffer.concat(parts);
-  return Buffer.concat([Buffer.from(type), Buffer.from([0, 0, 0, body.length + 4]), body]);
-}
+const message = (type: string, ...parts: readonly Buffer[]): Buffer => framed(type.charCodeAt(0), Buffer.concat(parts));
 
 const field = (text: string): Buffer => Buffer.concat([Buffer.from([0, 0, 0, text.length]), Buffer.from(text)]);
 

@@ -9,18 +9,32 @@ import type { Context } from '../../context.ts';
 
 /** The OIDs of the other large object functions that drivers call with FunctionCall, such as lo_open(). */
 const LARGE_OBJECT_READS: ReadonlySet<number> = new Set([952, 953, 954, 956, 958, 3170, 3171, 3458, 3459]);
-const [MAX_SETTINGS, MAX_STATEMENTS, MAX_WORDS] = [1000, 2000, 10_000];
+const MAX_SETTINGS = 1000;
+/** The bytes of text that each list of statements may have. A statement also counts as OVERHEAD. */
+const [MAX_BYTES, OVERHEAD] = [8 * 1024 * 1024, 1024];
+
+interface Analyzed {
+  readonly text: TextEffects;
+  readonly size: number;
+  /** The statement that the name meant before. It remains if the Parse fails. */
+  readonly older?: Analyzed | undefined;
+}
 
 /** Predicts the effects of a client's messages on its session, from their texts and the schema. */
 export class EffectTracker {
   readonly #context: Context;
   readonly #settings = new Set<string>();
-  /** The statements that each name may mean. If a Parse reuses a name and fails, the older statement remains. */
-  readonly #statements = new Map<string, readonly TextEffects[]>();
-  /** The words of the recent statements, which were looked up in `#schema` or a later version. */
-  #words: string[] = [];
+  readonly #parsed = new Map<string, Analyzed>();
+  #parsedBytes = 0;
+  /** The recent statements, with their effects under `#schema` or a later version. */
+  readonly #recent = new Map<TextEffects, number>();
+  /** From MAX_BYTES on, `#recent` is incomplete. */
+  #recentBytes = 0;
+  /** The recent results of `#confirmed`. */
+  readonly #definitions = new Map<string, Analyzed>();
   #schema: SchemaEffects | undefined;
-  #hasTooManyWords = false;
+  /** The effects of all texts that may have prepared a statement. An unknown statement may have any of them. */
+  #preparedEffects = 0;
 
   constructor(context: Context) {
     this.#context = context;
@@ -34,21 +48,28 @@ export class EffectTracker {
   /** Whether a recent statement may have run code that the schema model does not have yet. */
   get isUncertain(): boolean {
     const { classifier } = this.#context;
-    return this.#words.length > 0 && (classifier.isIncomplete || classifier.sessionEffects === undefined);
+    return this.#recentBytes > 0 && (classifier.isIncomplete || classifier.sessionEffects === undefined);
   }
 
   /** Returns the effects of the recent statements if the schema has changed since their arrival, and otherwise 0. */
   recheck(): number {
     const schema = this.#context.classifier.sessionEffects;
-    if (schema === this.#schema || schema === undefined || this.#words.length === 0) return 0;
+    if (schema === this.#schema || schema === undefined || this.#recentBytes === 0) return 0;
     this.#schema = schema;
-    return effectsOfNames(schema, this.#hasTooManyWords ? [...schema.byName.keys()] : this.#words, true);
+    let effects = this.#recentBytes >= MAX_BYTES ? effectsOfNames(schema, [...schema.byName.keys()], true) : 0;
+    for (const [text, before] of this.#recent) {
+      const now = effectsOfNames(schema, text.words, text.writes);
+      this.#recent.set(text, before | now);
+      effects |= now;
+    }
+    return effects;
   }
 
   /** Called after `recheck` when all statements have ended, unless `isUncertain`. */
   forgetRecent(): void {
-    this.#words.length = 0;
-    this.#hasTooManyWords = false;
+    if (this.#recentBytes > 0) this.#recent.clear();
+    if (this.#definitions.size > 0) this.#definitions.clear();
+    this.#recentBytes = 0;
   }
 
   /** Returns the effects of a message, given its first piece. */
@@ -58,11 +79,13 @@ export class EffectTracker {
         return isLast ? this.#run(this.#analyze(bytes.subarray(5, -1))) : HIDDEN_STATE;
       case Frontend.parse:
         return isLast ? this.#parse(bytes) : HIDDEN_STATE;
-      case Frontend.bind:
-        return this.#execute(readBind(bytes, 0, bytes.length)?.statement ?? '', bytes);
+      case Frontend.bind: {
+        const name = readBind(bytes, 0, bytes.length)?.statement ?? '';
+        return this.#run(this.#parsed.get(name) ?? this.#confirmed(name), bytes);
+      }
       case Frontend.close: {
         const name = readStatementName(bytes, 0, bytes.length);
-        if (name !== undefined) this.#statements.delete(name);
+        if (name !== undefined) this.#forget(name);
         return 0;
       }
       case Frontend.functionCall: {
@@ -74,50 +97,65 @@ export class EffectTracker {
     }
   }
 
-  #analyze(text: Buffer): TextEffects {
-    return findEffects(readable(text, this.#context.link));
+  #analyze(text: Buffer, older?: Analyzed): Analyzed {
+    const size = text.length + OVERHEAD + (older?.size ?? 0);
+    return { text: findEffects(readable(text, this.#context.link)), size, older };
   }
 
   #parse(message: Buffer): number {
     const fields = readParse(message, 0, message.length);
     if (fields === undefined) return 0;
     const { name, textStart, textEnd } = fields;
-    const older = name !== '' && this.#statements.has(name) ? this.#confirmed(name) : [];
-    if (this.#statements.size >= MAX_STATEMENTS) this.#statements.delete(this.#statements.keys().next().value!);
-    this.#statements.set(name, [...older, this.#analyze(message.subarray(textStart, textEnd))]);
+    const older = name === '' ? undefined : this.#confirmed(name);
+    const statement = this.#analyze(message.subarray(textStart, textEnd), older);
+    this.#forget(name);
+    this.#parsed.set(name, statement);
+    this.#parsedBytes += name.length + statement.size;
+    while (this.#parsedBytes > MAX_BYTES) this.#forget(this.#parsed.keys().next().value!);
     return 0;
   }
 
-  #confirmed(name: string): TextEffects[] {
-    const text = this.#context.backend.statements.definitionOf(name)?.replace(/^prepare\b/i, 'select');
-    return text === undefined ? [] : [this.#analyze(Buffer.from(text, 'latin1'))];
+  #forget(name: string): void {
+    const size = this.#parsed.get(name)?.size ?? 0;
+    if (this.#parsed.delete(name)) this.#parsedBytes -= name.length + size;
   }
 
-  /** Returns the effects of a prepared statement, which a Bind message or the command EXECUTE runs. */
-  #execute(name: string, bind?: Buffer): number {
-    const texts = (bind && this.#statements.get(name)) ?? this.#confirmed(name);
-    let effects = texts.length === 0 ? Effect.state : 0;
-    for (const text of texts) effects |= this.#run(bind === undefined ? { ...text, executes: [] } : text, bind);
-    return effects;
-  }
-
-  #run(text: TextEffects, bind?: Buffer): number {
-    const schema = this.#context.classifier.sessionEffects;
-    if (this.#words.length === 0) this.#schema = schema;
-    for (const word of text.words) this.#words.push(word);
-    if (this.#words.length > 2 * MAX_WORDS) {
-      this.#words = [...new Set(this.#words)].slice(0, MAX_WORDS);
-      this.#hasTooManyWords ||= this.#words.length === MAX_WORDS;
+  /** Returns the statement that the server is known to have under a name. */
+  #confirmed(name: string): Analyzed | undefined {
+    const key = name.slice(0, 63);
+    if (!this.#definitions.has(key)) {
+      const text = this.#context.backend.statements.definitionOf(key)?.replace(/^prepare\b/i, 'select');
+      if (text !== undefined) this.#definitions.set(key, this.#analyze(Buffer.from(text, 'latin1')));
     }
-    let effects = this.#record(text) | (schema === undefined ? 0 : effectsOfNames(schema, text.words, text.writes));
+    return this.#definitions.get(key);
+  }
+
+  /** Returns the effects of a statement, which may be unknown. `bind` has its parameters. */
+  #run(statement: Analyzed | undefined, bind?: Buffer, isNested = false): number {
+    if (statement === undefined) return Effect.state | (this.#preparedEffects & (Effect.lock | Effect.external));
+    const { text, size, older } = statement;
+    let effects = this.#recent.get(text);
+    if (effects === undefined) {
+      const schema = this.#context.classifier.sessionEffects;
+      if (this.#recentBytes === 0) this.#schema = schema;
+      effects = this.#record(text) | (schema === undefined ? 0 : effectsOfNames(schema, text.words, text.writes));
+      for (const name of text.executes)
+        effects |= isNested ? UNKNOWN_CODE : this.#run(this.#confirmed(name), undefined, true);
+      if ((this.#recentBytes % MAX_BYTES) + size >= MAX_BYTES) this.#recent.clear();
+      this.#recentBytes += size;
+      this.#recent.set(text, effects);
+      if ((effects & Effect.lasting) !== 0) this.#preparedEffects |= effects;
+      if ((text.effects & Effect.lasting) !== 0 && !isNested) this.#definitions.clear();
+    }
     if (text.parameters.length > 0) effects |= this.#record(boundSettings(text.parameters, bind));
-    for (const name of text.executes) effects |= this.#execute(name);
-    return effects;
+    return older === undefined ? effects : effects | this.#run(older, bind);
   }
 
   #record({ settings, effects }: TextEffects): number {
     const before = this.#settings.size;
-    for (const name of settings) if (this.#settings.size < MAX_SETTINGS) this.#settings.add(name);
+    // Copy each name, which would otherwise retain the text of its statement.
+    for (const name of settings)
+      if (this.#settings.size < MAX_SETTINGS) this.#settings.add(Buffer.from(name).toString());
     if (this.#settings.size === before) return effects;
     // Even SET LOCAL defines a custom setting for the rest of the session.
     return effects | (this.#settings.size < MAX_SETTINGS ? Effect.state : HIDDEN_STATE);

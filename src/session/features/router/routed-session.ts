@@ -72,7 +72,10 @@ export class RoutedSession implements RouterHooks {
     if (stream.buffered === 0) this.#replyBytes = 0;
     if (link.status !== 'I' || backend.isLost) return undefined;
     if (this.#due !== undefined) return this.#report(this.#due);
-    if (this.#tracker.isUncertain) return this.#pollSchema();
+    if (this.#tracker.isUncertain) {
+      this.#pollSchema();
+      return undefined;
+    }
     this.#recheck();
     if (this.#hasChanged && this.#hasRunChanges && this.#reported !== undefined) return this.#report('state');
     if (stream.buffered === 0 && this.channel.backlog === 0) this.#tracker.forgetRecent();
@@ -176,7 +179,7 @@ export class RoutedSession implements RouterHooks {
     return this.#record(this.#tracker.recheck(), this.channel.passed);
   }
 
-  #pollSchema(): undefined {
+  #pollSchema(): void {
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined;
       this.#context.wake();

@@ -1,10 +1,10 @@
 import type pg from 'pg';
 import { expect, it, vi } from 'vitest';
-import { confirmedBy, SchemaReadings } from '../../../src/cli/verify/confirmation.ts';
-import type { Difference } from '../../../src/cli/verify/report.ts';
-import { confirmSchema } from '../../../src/cli/verify/schema.ts';
-import type { Snapshot } from '../../../src/cli/verify/snapshot.ts';
-import { pacedParts } from '../../../src/comparison/verify/scan-pace.ts';
+import { confirmedBy, SchemaReadings } from '../../src/cli/verify/confirmation.ts';
+import type { Difference } from '../../src/cli/verify/report.ts';
+import { confirmSchema } from '../../src/cli/verify/schema.ts';
+import type { Snapshot } from '../../src/cli/verify/snapshot.ts';
+import { pacedParts } from '../../src/comparison/verify/scan-pace.ts';
 
 const pauses = vi.hoisted((): number[] => []);
 vi.mock('node:timers/promises', () => ({ setTimeout: (delay: number) => Promise.resolve(pauses.push(delay)) }));
