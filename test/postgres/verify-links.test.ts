@@ -93,7 +93,9 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
   });
 
   it('finds the same rows when it reads a table in parts', async () => {
-    await c.run('CREATE TABLE wide AS SELECT g % 1500 AS n FROM generate_series(1, 3000) g');
+    // A visibility map would add to the table's size, and so to the number of parts.
+    await c.run(`CREATE TABLE wide WITH (autovacuum_enabled = off)
+      AS SELECT g % 1500 AS n FROM generate_series(1, 3000) g`);
     await direct.query('UPDATE wide SET n = -1 WHERE n = 700');
     const { differences } = await verify(links, { waitMs: 0, maxRate: 200_000 });
     expect(differences).toEqual((await verify(links, { waitMs: 0 })).differences);
