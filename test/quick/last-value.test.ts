@@ -67,6 +67,27 @@ describe('last_value on every node', () => {
     expect(await (await on(3)).rows('SELECT seen()::int'), TIMING).toEqual([[-11]]);
   });
 
+  it.each([
+    ['a Query', 'SELECT last_value FROM SEQ', 'SELECT FUN(0)', 0],
+    ['a batch', 'SELECT last_value FROM SEQ', 'SELECT FUN($1)', 0],
+    ['a Query with nextval', `SELECT nextval('SEQ')`, 'SELECT FUN(0)', 1],
+    ['a batch with nextval', `SELECT nextval('SEQ')`, 'SELECT FUN($1)', 1],
+    ['a block', `SELECT nextval('SEQ')`, 'BEGIN | SELECT FUN(0) | COMMIT', 1],
+    ['a batch in a block', `SELECT nextval('SEQ')`, 'BEGIN | SELECT FUN($1) | COMMIT', 1],
+  ])('in a function that is called right after its creation, by %s', async (title, body, calls, step) => {
+    const [writer, reader, name] = [await on(1), await on(3), title.replaceAll(' ', '_')];
+    await writer.rows(`CREATE SEQUENCE ${name}`);
+    for (let round = 0; round < 3; round++) {
+      const [[last]] = await writer.rows(`SELECT nextval('${name}')::int`);
+      const definition = `${name}${round}(int) RETURNS int LANGUAGE sql AS $$ ${body.replace('SEQ', name)} $$`;
+      await writer.rows(`CREATE FUNCTION ${definition}`);
+      const rows = [];
+      for (const sql of calls.replace('FUN', `${name}${round}`).split(' | '))
+        rows.push(...(await reader.rows(sql, ...(sql.includes('$1') ? [0] : []))));
+      expect(rows, TIMING).toEqual([[Number(last) + step]]);
+    }
+  });
+
   it('right after its creation, and after values without order', async () => {
     await c.on(2, 'CREATE SEQUENCE fresh; CREATE SEQUENCE cached CACHE 10');
     expect(await onAll('SELECT last_value FROM fresh')).toEqual(['1', '1', '1']);

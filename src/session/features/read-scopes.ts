@@ -7,8 +7,8 @@ import { harmlessNames } from './temporary-names.ts';
 
 /**
  * Whether a statement that was classified as a read must be analyzed like a write, because the schema has changed.
- * While the catalogs are being read, only a statement that may lock rows according to the previous schema has to wait
- * for them. That includes every call of a new function.
+ * While the catalogs are being read, only a statement that may lock rows or use sequences according to the previous
+ * schema has to wait for them. That includes every call of a new function.
  */
 export function mayHaveBecomeWrite(context: Context, claims: Claims, text: Buffer): boolean {
   const { classifier, database, hooks, link, transaction } = context;
@@ -16,11 +16,9 @@ export function mayHaveBecomeWrite(context: Context, claims: Claims, text: Buffe
   if (verdict !== 'read') return verdict !== 'parse';
   if (classifier.changingSince === undefined || transaction.schema.any) return false;
   const { analyzer } = Analysis.of(classifier, claims, database, hooks.log);
-  return (
-    analyzer
-      ?.scopesOf({ text }, link, harmlessNames(context))
-      .some(({ table, mode }) => table !== '' || mode === 'any') ?? true
-  );
+  if (analyzer === undefined || analyzer.sequencesOf({ text }, link).length > 0) return true;
+  const scopes = analyzer.scopesOf({ text }, link, harmlessNames(context));
+  return scopes.some(({ table, mode }) => table !== '' || mode === 'any');
 }
 
 /**

@@ -1,3 +1,4 @@
+import type { Claims } from '../../ports/lease.ts';
 import type { SequenceMover } from '../../ports/schema.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { TokenBucket } from '../../runtime/token-bucket.ts';
@@ -5,8 +6,9 @@ import type { NamedSequence } from '../../sql/scopes/sequences.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
-import { isReadOnly } from '../query/route.ts';
+import { isReadOnly, mayBeOutdatedRead } from '../query/route.ts';
 import { waitFor } from '../wait.ts';
+import { mayHaveBecomeWrite } from './read-scopes.ts';
 import { expandExecute } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
 
@@ -48,14 +50,25 @@ function needsTurn(mover: SequenceMover, database: string, sequence: NamedSequen
   return false;
 }
 
+/** Returns the text of a read, if a schema change since its classification may have made it use sequences. */
+function outdatedRead(context: Context, claims: Claims, demand: Demand): Demand['source'] {
+  const { kind, edition, source, readText } = demand;
+  const text = source?.text ?? readText;
+  if (kind.type !== 'read' || text === undefined) return undefined;
+  // A statement without an edition may have been classified during a schema change that has ended since.
+  if (edition !== undefined && !mayBeOutdatedRead(context, demand)) return undefined;
+  return mayHaveBecomeWrite(context, claims, text) ? { text } : undefined;
+}
+
 /** Returns the sequences that a statement may use, or undefined while the schema or search path has yet to be read. */
 function sequencesOf(context: Context, demand: Demand): readonly NamedSequence[] | undefined {
   const { transaction, classifier, commits, database, hooks, link } = context;
   const { type, fills } = demand.kind;
   if (type === 'commit') return transaction.sequenceTurn.deferred;
   const { claims } = commits.lease;
-  if (claims === undefined || (type !== 'write' && type !== 'locking' && fills !== true)) return [];
-  const { source } = expandExecute(context, demand);
+  if (claims === undefined) return [];
+  const writes = type === 'write' || type === 'locking' || fills === true;
+  const source = writes ? expandExecute(context, demand).source : outdatedRead(context, claims, demand);
   if (source === undefined || isReadOnly(context) || commits.refusal(database) !== undefined) return [];
   const analysis = transaction.lease.analyze(classifier, claims, database, hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;

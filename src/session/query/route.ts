@@ -197,7 +197,7 @@ export function routeLease(
 }
 
 /** Whether a statement was classified as a read before the proxy knew of a schema change that may make it write. */
-function mayBeOutdatedRead(context: Context, { kind, edition, words }: Demand): boolean {
+export function mayBeOutdatedRead(context: Context, { kind, edition, words }: Demand): boolean {
   if (kind.type !== 'read' || isReadOnly(context)) return false;
   const { classifier } = context;
   if (classifier.changingSince !== undefined) return true;
