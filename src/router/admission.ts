@@ -90,7 +90,7 @@ function negotiate(socket: Socket, packet: Extract<StartupPacket, { type: 'start
   return new Map([...parameters].filter(([name]) => !options.includes(name)));
 }
 
-/** Asks for the password in clear text, because the router must be able to log in again without the client. */
+/** Asks for a cleartext password, because the router must be able to log in again without the client. */
 function askPassword(socket: Socket, timeout: number): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     let received = Buffer.alloc(0);

@@ -111,7 +111,7 @@ async function authenticate(connection: NodeConnection, credentials: Credentials
   } else if (code !== Authentication.cleartext)
     throw fatal('28000', 'the router supports only authentication by password');
   else if (socket instanceof TLSSocket || isLocalAddress(socket.remoteAddress)) send(await credentials.password());
-  else throw fatal('28000', 'the router does not send a password in clear text to a node without TLS');
+  else throw fatal('28000', 'the router does not send a cleartext password to a node without TLS');
   await readRequest(connection, Authentication.ok);
 }
 

@@ -79,6 +79,7 @@ export class Monitor {
       } catch (error) {
         // A proxy ends each stream after a while, so only a failure of the next connection counts.
         if (received === 0) recordFailure(endpoint, error);
+        else this.#log.debug({ err: error }, `the status stream of the node at ${endpoint.name} has ended`);
       }
       clearTimeout(timer);
       abort.abort();

@@ -125,7 +125,7 @@ export class Mover {
     await catchUp(connection);
     await restoreSettings(connection, plan.state, this.#types);
     const omitted = await restoreStatements(connection, plan.state.commands, this.#conversation.statementsFor(plan));
-    if (omitted > 0) this.#shared.log.info({ omitted }, 'some prepared statements of a session are no longer valid');
+    for (const detail of omitted) this.#shared.log.info({ detail }, 'a prepared statement is no longer valid');
     if (plan.type === 'fail' && plan.isInBlock)
       await openFailedBlock(connection, this.#conversation.knowsOfFailure(plan));
     return { upstream, plan };

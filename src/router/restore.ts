@@ -69,37 +69,42 @@ function assignment(name: string, hex: string): string {
 }
 
 /**
- * Prepares the statements, and returns how many were left out. A statement is left out if it is no longer valid, or
- * has other types than the client expects. Its use would also have failed on the old node, and now fails with 26000.
+ * Prepares the statements, and returns the reason for each that was left out: it is no longer valid, or has other
+ * types than the client expects. Its use would also have failed on the old node, and now fails with 26000.
  */
 export async function restoreStatements(
   connection: NodeConnection,
   commands: readonly string[],
   statements: readonly Statement[],
-): Promise<number> {
-  let omitted = 0;
+): Promise<string[]> {
+  const omitted: string[] = [];
   for (const command of commands) connection.write(queryMessage(Buffer.from(command, 'latin1')));
   for (const { name, parse } of statements)
     connection.write(Buffer.concat([parse, message(Frontend.describe, Buffer.from(`S${name}\0`, 'latin1')), SYNC]));
-  for (let left = commands.length; left > 0; left--) if (isInvalid(await connection.readReply())) omitted++;
+  for (let left = commands.length; left > 0; left--) {
+    const reason = whyInvalid(await connection.readReply());
+    if (reason !== undefined) omitted.push(reason);
+  }
   const closes: Buffer[] = [];
   for (const statement of statements) {
     const reply = await connection.readReply();
-    if (isInvalid(reply) || !isUnchanged(statement, reply, readingOf(connection.parameters)))
-      closes.push(closeStatement(statement.name));
+    const reason = whyInvalid(reply);
+    if (reason === undefined && isUnchanged(statement, reply, readingOf(connection.parameters))) continue;
+    omitted.push(`"${statement.name}": ${reason ?? 'its types or the interpretation of its text have changed'}`);
+    closes.push(closeStatement(statement.name));
   }
   if (closes.length === 0) return omitted;
   connection.write(Buffer.concat([...closes, SYNC]));
   await connection.readReply();
-  return omitted + closes.length;
+  return omitted;
 }
 
-/** Whether the server has refused a statement because of its text or the schema. Throws any other error. */
-function isInvalid(reply: readonly Buffer[]): boolean {
+/** Returns the server's message if it has refused a statement for its text or the schema. Throws any other error. */
+function whyInvalid(reply: readonly Buffer[]): string | undefined {
   const failure = reply.find(([type]) => type === Backend.error);
   const error = failure && readError(failure);
   if (error !== undefined && !/^(?:0A|2[26]|3[4F]|42)/.test(error.sqlstate)) throw error;
-  return error !== undefined;
+  return error?.message;
 }
 
 function isUnchanged(

@@ -34,6 +34,7 @@ CREATE VIEW entering AS SELECT set_config('in.view', 'x', false);
 CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN SET in_trigger.x = 'x'; RETURN NULL; END $$;
 CREATE TABLE parent (n int) PARTITION BY LIST (n); CREATE TABLE child PARTITION OF parent DEFAULT;
 CREATE TRIGGER fires AFTER INSERT ON child FOR EACH ROW EXECUTE FUNCTION fires();
+CREATE EXTENSION dblink; SET password_encryption = md5; CREATE ROLE md5 LOGIN PASSWORD 'weak';
 CREATE TYPE mood AS ENUM ('good')`;
 
 const direct = (sql: string) => queryOnce(cluster.node(1).uri, sql);
@@ -42,7 +43,8 @@ const idsOf = async (n: number) => (await direct(`SELECT id FROM t WHERE n = ${n
 beforeAll(async () => {
   const prepare = (dataDir: string) => {
     const file = join(dataDir, 'pg_hba.conf');
-    const lines = 'local all scram,changing scram-sha-256\nhost all scram,changing all scram-sha-256\n';
+    // For a role with a SCRAM secret, the method md5 uses SCRAM.
+    const lines = 'local all scram,changing,md5 md5\nhost all scram,changing,md5 all md5\n';
     writeFileSync(file, lines + readFileSync(file, 'utf8'));
     return Promise.resolve();
   };
@@ -174,11 +176,47 @@ describe('a session between transactions', () => {
     ['BEGIN; SELECT pg_advisory_lock(3)', 'session-level lock'],
     [`SELECT computed('x')`, 'not known'],
     ['SELECT setseed(0.5)', 'not known'],
+    ['SELECT dblink_get_connections()', 'not known'],
   ])('ends with the reason after: %s', async (sql, reason) => {
     const client = await router.connect();
     await client.query(sql);
     await loseNode();
     expect(await client.ended).toMatchObject({ code: '57P01', detail: expect.stringContaining(reason) as string });
+  });
+
+  it('ends if a prepared statement is too large to keep', async () => {
+    const client = await router.connect();
+    await client.query({ name: 'large', text: `SELECT length('${'x'.repeat(1_100_000)}')` });
+    await loseNode();
+    expect(await client.ended).toMatchObject({ code: '57P01', detail: expect.stringContaining('prepared') as string });
+  });
+
+  it('gets an error from currval(), and no value of another session', async () => {
+    const client = await router.connect();
+    await client.query(`SELECT nextval('t_id_seq')`);
+    await move();
+    for (const call of [`currval('t_id_seq')`, 'lastval()'])
+      await expect(client.query(`SELECT ${call}`)).rejects.toMatchObject({ code: '55000' });
+  });
+
+  it('waits until the new node has committed its own writes', async () => {
+    const [client, n] = [await router.connect(), ++serial];
+    await client.query(`SET synchronous_commit = local; INSERT INTO t VALUES (0, 0)`);
+    const port = Number(await client.value('SHOW port'));
+    const others = [1, 2, 3].map((id) => cluster.node(id)).filter(({ postgresPort }) => postgresPort !== port);
+    const committers = `SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'pgmm committer%'`;
+    const found = (await Promise.all(others.map(({ postgresUri }) => queryOnce(postgresUri, committers)))).flat();
+    const signal = (name: string) => found.forEach(({ pid }) => process.kill(Number(pid), name));
+    signal('SIGSTOP');
+    onTestFinished(() => signal('SIGCONT'));
+    await client.query(`INSERT INTO t VALUES (0, ${n})`);
+    await move();
+    const count = client.value(`SELECT count(*) FROM t WHERE n = ${n}`);
+    const waits = `SELECT FROM multimaster.activity
+      WHERE state = 'idle in transaction' AND state_change < now() - '0.5s'::interval`;
+    await Promise.race([count, waitFor('the session waits', async () => (await direct(waits)).length > 0)]);
+    signal('SIGCONT');
+    expect(await count).toBe('1');
   });
 
   it('keeps a setting of a function that another session has just created', async () => {
@@ -240,6 +278,31 @@ describe('logins', () => {
     const client = await router.connect({ user: 'scram', password: 'pässword' });
     await move();
     expect(await client.value('SELECT current_user')).toBe('scram');
+  });
+
+  it('use MD5 where the node asks for it', async () => {
+    const client = await router.connect({ user: 'md5', password: 'weak' });
+    await move();
+    expect(await client.value('SELECT current_user')).toBe('md5');
+  });
+
+  it('are refused for replication', async () => {
+    await expect(queryOnce(`${router.uri}?replication=database`, 'IDENTIFY_SYSTEM')).rejects.toThrow('replication');
+  });
+
+  it("do not run a role's code to read or restore its state, and give it no other role", async () => {
+    await direct('CREATE SCHEMA trap AUTHORIZATION scram');
+    const client = await router.connect({ user: 'scram', password: 'pässword' });
+    const raises = `LANGUAGE plpgsql AS 'BEGIN RAISE EXCEPTION ''run as %'', current_user; END'`;
+    for (const head of ['current_setting(text, bool)', 'set_config(text, text, bool)', 'encode(bytea, text)'])
+      await client.query(`CREATE FUNCTION trap.${head} RETURNS text ${raises}`);
+    await client.query(`CREATE FUNCTION trap.equal(text, text) RETURNS bool ${raises};
+      CREATE OPERATOR trap.= (FUNCTION = trap.equal, LEFTARG = text, RIGHTARG = text)`);
+    await client.query(`SET search_path = trap, pg_catalog; SET a.b = $$'; SET ROLE postgres; --$$`);
+    await move();
+    expect(await client.value('SHOW a.b')).toBe(`'; SET ROLE postgres; --`);
+    await expect(client.query('SET SESSION AUTHORIZATION postgres')).rejects.toMatchObject({ code: '42501' });
+    await direct('DROP SCHEMA trap CASCADE');
   });
 
   it("keep the role's former defaults, but not a role that was revoked", async () => {
@@ -325,7 +388,7 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
     expect(position).toBeGreaterThan(5);
   });
 
-  it.each(['INSERT', 'acknowledge'])('happens once if the old node gets the %s late', async (text) => {
+  it.each(['INSERT', 'acknowledge'])('happens once if the old node gets the %s after the repetition', async (text) => {
     const [client, n] = [await router.connect(), ++serial];
     const cut = cutAt((message, to) => to === 'node' && message.includes(text) && 'late');
     await client.query(insert(n));
@@ -335,6 +398,18 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
       async () => (await direct('SELECT multimaster.in_doubt()')).length === 0,
     );
     expect([cut.isDone, (await idsOf(n)).length]).toEqual([true, 1]);
+  });
+
+  it('happens once if the old node gets the acknowledgment while the router asks for the outcome', async () => {
+    const [client, n] = [await router.connect(), ++serial];
+    let restored: Promise<unknown> | undefined;
+    for (const tap of taps)
+      tap.cut = (message) => {
+        if (message.includes('in progress')) restored ??= restore();
+        return message.includes('acknowledge') && 'late';
+      };
+    await client.query(insert(n));
+    expect([await restored, await idsOf(n)].map((list) => (list as unknown[]).length)).toEqual([3, 1]);
   });
 
   it('gets the end of a long reply', async () => {
@@ -436,6 +511,13 @@ describe('an open transaction', () => {
     expect(await client.value('SELECT 1')).toBe(1);
   });
 
+  it('gets 40001 if the same request loses two nodes', async () => {
+    const client = await router.connect();
+    for (const tap of taps) tap.cut = (message, to) => to === 'node' && message.includes('poison');
+    await expect(client.query(`SELECT 'poison'`)).rejects.toMatchObject({ code: '40001' });
+    expect(await client.value('SELECT 1')).toBe(1);
+  });
+
   it('fails a COPY that is too large to keep, and ignores the rest of its data', async () => {
     const [client, n] = [await raw(), ++serial];
     const data = Array.from({ length: 40 }, () => send.copyData(`${String(n).padEnd(50_000)}\n`));
@@ -520,12 +602,15 @@ it('forwards a cancel request to the current node', async () => {
 
 it('leaves a large result on the server while the client does not read', async () => {
   const client = await raw();
+  let received = 0;
+  cutAt((message) => (received += message.length) < 0);
   client.pause();
   client.send(send.query(`SELECT repeat('x', 100000) FROM generate_series(1, 2000)`));
   const observer = await router.connect();
   const blocked = `SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'ClientWrite'
     AND query_start < now() - '3s'::interval`;
   await waitFor('the server waits', () => observer.value(blocked));
+  expect(received, 'the bytes in the router and in the buffers of its sockets').toBeLessThan(1e8);
   let bytes = 0;
   client.consume((count) => (bytes += count));
   client.resume();
