@@ -54,6 +54,7 @@ import type { SharedWalIndex } from './row-locks/wal-index.ts';
 import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
+import { parseGid } from '../commit/gid.ts';
 
 /**
  * Verifies that a PostgreSQL server belongs to this node. `examine` runs before the proxy changes anything in the
@@ -650,7 +651,7 @@ export class DatabaseReplica {
     if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key, sequences);
     this.#options.notifications.committed(gid, members);
     this.#notify();
-    await this.#schema.committed(gid);
+    await this.#schema.committed(gid, parseGid(gid)?.node !== this.#options.node);
   }
 
   /** Delivers the notifications of committed transactions to this server's listeners. */

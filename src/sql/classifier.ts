@@ -253,6 +253,11 @@ export class Classifier {
     return this.#safety().changingSince;
   }
 
+  /** Whether the catalogs are read only when a session asks for the schema model. */
+  get isDeferred(): boolean {
+    return this.#safety().isDeferred === true;
+  }
+
   #names(): NameHashes {
     const names = this.#safety();
     if (this.#hashes === undefined || names !== this.#hashedFrom) {

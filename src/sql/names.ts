@@ -48,6 +48,8 @@ export interface SafetyNames {
    * have been read again.
    */
   readonly changingSince?: Lsn;
+  /** Set if the catalogs are not being read yet, so that the other fields may lack many changes. */
+  readonly isDeferred?: boolean;
 }
 
 /**

@@ -33,6 +33,14 @@ const analysisDelay = (relations: number): number => Math.max(500, relations / 4
 /** The milliseconds after which `lockSchema` checks for roles that were changed from an uncoordinated database. */
 const MAX_ROLES_AGE = 5000;
 
+/**
+ * Another node's changes form a series if they are less than `SERIES_GAP` milliseconds apart. Their refresh waits for
+ * the end of the series, unless a session asks for the model, or has done so within `RECENT_USE` milliseconds.
+ */
+const [SERIES_GAP, RECENT_USE] = [250, 5000];
+/** The most changes that wait, which limits the work for a session that asks. */
+const MAX_DEFERRED = 50;
+
 /** The OIDs of the relations that may have changed, or undefined if they are unknown. Never rejects. */
 type Candidates = Promise<readonly number[] | undefined>;
 
@@ -64,6 +72,9 @@ export class KnownSchema {
   #found: SafetyNames | undefined;
   #safety!: SafetyNames;
   #analysisTimer: NodeJS.Timeout | undefined;
+  #seriesTimer: NodeJS.Timeout | undefined;
+  #changedAt = -Infinity;
+  #askedAt = -Infinity;
 
   constructor(options: KnownSchemaOptions) {
     this.#options = options;
@@ -84,6 +95,7 @@ export class KnownSchema {
    * committed by now.
    */
   async lockSchema(after: SchemaCursor | undefined): Promise<LockSchemaChanges> {
+    this.#askedAt = performance.now();
     if (!this.#isComplete) await this.#queue;
     if (!this.#isComplete) this.#pending.add(UNKNOWN);
     const isStale = this.#pending.size > 0 || performance.now() - this.#refreshedAt > MAX_ROLES_AGE;
@@ -147,7 +159,7 @@ export class KnownSchema {
    * Called when the transaction and all earlier ones are committed locally. Refreshes the model if the transaction
    * changed the schema.
    */
-  async committed(gid: Gid): Promise<void> {
+  async committed(gid: Gid, isReplayed = false): Promise<void> {
     if (this.#roleChanges.delete(gid)) {
       this.#pending.add(UNKNOWN);
       this.#options.rolesChanged();
@@ -156,16 +168,29 @@ export class KnownSchema {
     if (candidates === undefined) return;
     this.#ddl.delete(gid);
     this.#committingDdl.delete(gid);
-    await this.changed(candidates);
+    await this.changed(candidates, isReplayed);
   }
 
   /** Refreshes the model after a transaction or a job has changed the schema. */
-  async changed(candidates: Candidates = UNKNOWN): Promise<void> {
+  async changed(candidates: Candidates = UNKNOWN, isReplayed = false): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
     this.#pending.add(candidates);
     this.#markStale();
-    await this.#refresh();
+    const now = performance.now();
+    const isUnusedSeries = now - this.#changedAt < SERIES_GAP && now - this.#askedAt > RECENT_USE;
+    this.#changedAt = now;
+    if (isReplayed && isUnusedSeries && this.#pending.size < MAX_DEFERRED) this.#refreshAfterSeries();
+    else await this.#refresh();
+  }
+
+  #refreshAfterSeries(): void {
+    if (this.#safety.isDeferred !== true) this.#setSafety({ ...this.#safety, isDeferred: true });
+    clearTimeout(this.#seriesTimer);
+    this.#seriesTimer = setTimeout(() => {
+      if (this.#options.isClosed()) return;
+      this.#refresh().catch((error: unknown) => this.#warn(error, 'could not read the changed schema'));
+    }, SERIES_GAP).unref();
   }
 
   #markStale(): void {
@@ -219,6 +244,8 @@ export class KnownSchema {
    * migration of hundreds of statements does not queue up hundreds of refreshes.
    */
   #refresh(): Promise<void> {
+    clearTimeout(this.#seriesTimer);
+    this.#seriesTimer = undefined;
     if (!this.#isRefreshQueued) this.#lastRefresh = this.#enqueue(() => this.#readPending());
     this.#isRefreshQueued = true;
     return this.#lastRefresh;
@@ -241,7 +268,8 @@ export class KnownSchema {
       throw error;
     }
     const { changingSince } = this.#safety;
-    if (!this.#isUnchangedSince(seen)) this.#setSafety({ ...this.#found, changingSince });
+    if (!this.#isUnchangedSince(seen))
+      this.#setSafety({ ...this.#found, changingSince, isDeferred: this.#seriesTimer !== undefined });
     else if (changingSince !== undefined || this.#found !== before) this.#setSafety({ ...this.#found });
   }
 

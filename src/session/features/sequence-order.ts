@@ -54,7 +54,7 @@ function needsTurn(mover: SequenceMover, database: string, sequence: NamedSequen
 function outdatedRead(context: Context, claims: Claims, demand: Demand): Demand['source'] {
   const { kind, edition, source, readText } = demand;
   const text = source?.text ?? readText;
-  if (kind.type !== 'read' || text === undefined) return undefined;
+  if (kind.type !== 'read' || text === undefined || isReadOnly(context)) return undefined;
   // A statement without an edition may have been classified during a schema change that has ended since.
   if (edition !== undefined && !mayBeOutdatedRead(context, demand)) return undefined;
   return mayHaveBecomeWrite(context, claims, text) ? { text } : undefined;

@@ -3,6 +3,7 @@ import type { Gid } from '../../../runtime/ids.ts';
 import { Effect } from '../../../sql/session-effects.ts';
 import { ProtocolViolation } from '../../../wire/codes.ts';
 import { NODE_LOST, type SessionState } from '../../../wire/router-messages.ts';
+import { Analysis } from '../../analysis.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import { waitFor } from '../../wait.ts';
 import { EffectTracker } from './effect-tracker.ts';
@@ -180,6 +181,9 @@ export class RoutedSession implements RouterHooks {
   }
 
   #pollSchema(): void {
+    const { classifier, commits, database, hooks } = this.#context;
+    const { claims } = commits.lease;
+    if (classifier.isDeferred && claims !== undefined) Analysis.of(classifier, claims, database, hooks.log);
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined;
       this.#context.wake();

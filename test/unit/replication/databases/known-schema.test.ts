@@ -35,11 +35,11 @@ async function knownSchema() {
     log: pino({ level: 'silent' }),
   });
   await schema.read();
-  const commit = (gid = GID): Promise<void> => {
+  const commit = (gid = GID, isReplayed = false): Promise<void> => {
     schema.add(gid);
     schema.prepared(gid);
     schema.committing(gid);
-    return schema.committed(gid);
+    return schema.committed(gid, isReplayed);
   };
   return { schema, model, lockedRelations, commit };
 }
@@ -54,6 +54,22 @@ it('reads the schema once for all changes made during the previous read', async 
   await commit();
   await Promise.all(later);
   expect(model.refresh).toHaveBeenCalledTimes(2);
+});
+
+it("reads another node's series of changes at its end, or when a session asks", async () => {
+  const { schema, model, commit } = await knownSchema();
+  const state = () => [model.refresh.mock.calls.length, schema.safety.changingSince];
+  const series = async () => {
+    for (let count = 0; count < 10; count++) await commit(GID, true);
+    return state();
+  };
+  expect(await series()).toEqual([1, 0n]);
+  await vi.advanceTimersByTimeAsync(300);
+  expect(state()).toEqual([2, undefined]);
+  expect(await series()).toEqual([3, 0n]);
+  await schema.lockSchema(undefined);
+  expect(state()).toEqual([4, undefined]);
+  expect(await series()).toEqual([14, undefined]);
 });
 
 it('discards side effects that were analyzed while the schema changed, and analyzes them again', async () => {
