@@ -22,6 +22,8 @@ export interface GroupLimits {
    * while it waits for a group, which causes further conflicts.
    */
   readonly conflicts: number;
+  /** While the proxy is mostly idle, up to this many transactions in progress do not wait for each other. */
+  readonly overlapping?: number;
 }
 
 /**
@@ -34,7 +36,16 @@ const MAX_UNCOMMITTED = 1;
  */
 const MANY_CLIENTS = 8;
 
-export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, maxDelay: 100, conflicts: 0.15 };
+/** The proxy is mostly idle if it had no work for this share of an interval of at least this many milliseconds. */
+const [IDLE_SHARE, IDLE_INTERVAL] = [0.85, 200];
+
+export const GROUP_LIMITS: GroupLimits = {
+  members: 128,
+  bytes: 1024 * 1024,
+  maxDelay: 100,
+  conflicts: 0.15,
+  overlapping: 3,
+};
 
 interface TrackedTransaction {
   readonly dependsOn: LogIndex;
@@ -70,6 +81,7 @@ export class Announcements {
   readonly #returning: ReturningClients;
   readonly #conflicts = new ConflictRate();
   #waitsUntil: number | undefined;
+  #load = { now: 0, idle: 0, isLow: false };
 
   constructor(limits: GroupLimits) {
     this.#limits = limits;
@@ -124,9 +136,17 @@ export class Announcements {
     if (canJoin === undefined || this.#hasManyConflicts) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
+    if (this.#mayOverlap(now, idle)) return this.#takeGroup();
     if (this.#mustWait(now)) return undefined;
     this.#waitsUntil = this.#returning.waitUntil(this.#ready.length, now, idle);
     return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
+  }
+
+  /** A group saves only processor time and flushes. A few clients that mostly wait for the network lack neither. */
+  #mayOverlap(now: number, idle: number): boolean {
+    const elapsed = now - this.#load.now;
+    if (elapsed >= IDLE_INTERVAL) this.#load = { now, idle, isLow: idle - this.#load.idle >= IDLE_SHARE * elapsed };
+    return this.#load.isLow && this.#own.size + this.#uncommitted.size <= (this.#limits.overlapping ?? 0);
   }
 
   /** Whether conflicts are too frequent for groups. With few clients, groups gain little, so the threshold is lower. */

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test } from 'vitest';
-import { Announcements } from '../../../src/cluster/core/announcements.ts';
+import { Announcements, GROUP_LIMITS } from '../../../src/cluster/core/announcements.ts';
 import { logIndex, type Gid } from '../../../src/runtime/ids.ts';
 
 const [a, b, c, d] = ['a', 'b', 'c', 'd'] as Gid[];
@@ -29,6 +29,18 @@ test('what comes while something waits for its decision goes together when that 
   own.sendGroup(group, [b, c], 0);
   expect(own.get(group)).toMatchObject({ dependsOn: 3, members: [b, c], data: Uint8Array.from(Buffer.from('bc')) });
   expect([...own.gids()]).toEqual([group]);
+});
+
+test.each([
+  ['overlaps on an idle proxy', 900, [b], [b]],
+  ['waits on a busy proxy', 500, [b], undefined],
+  ['waits among many clients', 900, [b, c, d], undefined],
+])('a second transaction %s', (_, idle, later, expected) => {
+  own = new Announcements(GROUP_LIMITS);
+  decode(a);
+  own.send(own.next(anyone, 1000, idle)![0], 1000);
+  for (const gid of later) decode(gid);
+  expect(own.next(anyone, 1001, idle)).toEqual(expected);
 });
 
 test('a decision that takes long holds up nobody', () => {
