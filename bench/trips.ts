@@ -22,7 +22,12 @@ const COMMIT_LEVELS = ['on', 'local'];
 export async function trips({ delay, seconds, postgresBin, pgbench: program }: TripsOptions): Promise<void> {
   const pgbench = await Pgbench.find(program);
   const interrupts = new Interrupts();
-  const cluster = await startProxies({ nodes: NODES, postgresBin, relays: true });
+  const cluster = await startProxies({
+    nodes: NODES,
+    postgresBin,
+    relays: true,
+    settings: { election: { follow_writer: '0s' } },
+  });
   const medianMs = async (node: number, level: string): Promise<number> => {
     interrupts.check();
     const target: Target = { ...cluster, ports: [cluster.ports[node - 1]] };

@@ -267,7 +267,12 @@ export class ClusterNode implements LocalNode {
       case 'check':
         return void this.#check(effect.resource);
       case 'hand-over':
-        log.warn(`this node is slow, lacks links or is in maintenance: asking node ${effect.to} to become the leader`);
+        if (effect.isMainWriter === true)
+          log.info(`node ${effect.to} has most commits: asking it to become the leader`);
+        else
+          log.warn(
+            `this node is slow, lacks links or is in maintenance: asking node ${effect.to} to become the leader`,
+          );
         return this.#options.raft.transferLeadership(effect.to);
       case 'members-changed': {
         if (this.core.logState.index <= this.#options.lastIndex) return;

@@ -63,6 +63,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'heartbeat.interval': 'restart',
   'heartbeat.timeout': 'restart',
   'election.timeout': 'restart',
+  'election.follow_writer': 'reload',
   'member.vote_timeout': 'restart',
   'member.exclude_impaired': 'reload',
   'member.slow_threshold': 'reload',

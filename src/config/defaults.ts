@@ -22,7 +22,7 @@ export const DEFAULTS = {
   /** The timeout is twenty intervals, so that a pause for garbage collection does not get a node excluded. */
   heartbeat: { interval: '100ms', timeout: '2s' },
   /** The timeout is five heartbeat intervals. A new leader is usually elected within a second. */
-  election: { timeout: '500ms' },
+  election: { timeout: '500ms', follow_writer: '5s' },
   /** The timeout is long enough to replay a large transaction, and short enough to exclude a hung node in seconds. */
   member: { vote_timeout: '10s', exclude_impaired: true, slow_threshold: '50ms' },
   /**

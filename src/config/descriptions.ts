@@ -89,6 +89,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'How long a node waits for a leader before it starts an election, randomized up to twice this value. At least ' +
     'twice `heartbeat.interval`.',
 
+  'election.follow_writer':
+    'How long one node must have 90% of the commits before it becomes the leader and the lease holder, which saves ' +
+    'it round trips. 0s disables this, and so does `reads.outside_cluster: refuse`. Set both alike on all nodes.',
   'member.vote_timeout':
     'How long a member can take to vote before it is excluded. The time starts when the whole transaction has been ' +
     'decoded, and a replay that makes progress is waited for.',

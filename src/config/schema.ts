@@ -176,7 +176,10 @@ export const configSchema = group({
     interval: duration('10ms', '1min').prefault(DEFAULTS.heartbeat.interval),
     timeout: duration('50ms', '10min').prefault(DEFAULTS.heartbeat.timeout),
   }).prefault({}),
-  election: group({ timeout: duration('50ms', '1min').prefault(DEFAULTS.election.timeout) }).prefault({}),
+  election: group({
+    timeout: duration('50ms', '1min').prefault(DEFAULTS.election.timeout),
+    follow_writer: duration('0s', '1h').prefault(DEFAULTS.election.follow_writer),
+  }).prefault({}),
   member: group({
     vote_timeout: duration('100ms', '1h').prefault(DEFAULTS.member.vote_timeout),
     exclude_impaired: boolean().default(DEFAULTS.member.exclude_impaired),

@@ -1,4 +1,5 @@
 import type { PgError } from '../runtime/errors.ts';
+import type { Gid } from '../runtime/ids.ts';
 
 /** One advisory lock of a session. */
 export interface HeldLock {
@@ -70,6 +71,8 @@ export interface LockSession {
   /** Must be called before a statement whose advisory locks cannot be determined in advance. */
   unforeseen(options: UnforeseenOptions): UnforeseenLocks;
   release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait;
+  /** Lets the cluster release locks as soon as a transaction commits. The later call of `release` then seldom waits. */
+  releaseWith(gid: Gid, locks: readonly (readonly [key: string, shared: boolean])[]): void;
   /**
    * Whether the session's locks are certainly still valid. They can expire unnoticed if this process stalls, so the
    * session must check this before it handles more input.

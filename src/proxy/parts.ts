@@ -74,6 +74,10 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
     decisionTimeout: commit.decisionTimeout,
     resendAfter: 500,
     lease: config.lease,
+    get followWriter() {
+      // A node that refuses reads without a leader would also refuse them during the transfer.
+      return config.reads.outsideCluster === 'refuse' ? 0 : config.election.followWriter;
+    },
     get health() {
       return config.member;
     },

@@ -201,6 +201,7 @@ export interface LockCalls {
   acquire(waitId: LockWaitId, lock: HeldLock, options: AcquireOptions): void;
   claim(waitId: LockWaitId, lock: HeldLock): void;
   release(waitId: LockWaitId, locks: readonly (readonly [key: string, shared: boolean])[]): void;
+  releaseWith(session: number, gid: Gid, locks: readonly (readonly [key: string, shared: boolean])[]): void;
   /** Cancels the session's last wait and returns its result. The wait may already have ended with a grant. */
   cancelLock(session: number, error: PgError): LockResult;
   /** Starts to track a statement whose advisory locks are not known in advance. Resolves when it may begin. */

@@ -61,6 +61,8 @@ class Client {
   #again: readonly Statement[] | undefined;
   #losses = 0;
   #isLeased = false;
+  /** Whether the transaction is an autocommit write that has no reason of its own to fail. */
+  #isPlain = false;
   committing = false;
   busy = false;
 
@@ -102,20 +104,21 @@ class Client {
     return world.rng.chance(world.settings.exclusive);
   }
 
-  begin(statements: readonly Statement[], isExclusive = false): void {
+  begin(statements: readonly Statement[], isExclusive = false, isPlain = false): void {
+    this.#isPlain = isPlain;
     this.#backend = this.#node.postgres.connect(this.#node.run, true);
     this.#isAborted = this.committing = false;
     this.#isExclusive = isExclusive;
     this.#again = isExclusive ? statements : undefined;
     const { core, world } = this.#node;
     const hasLease = core.refusal === undefined && core.logState.version >= LEASE_SINCE && world.settings.leased > 0;
-    this.#isLeased = hasLease && (isExclusive || world.rng.chance(world.settings.leased));
+    this.#isLeased = hasLease && !isPlain && (isExclusive || world.rng.chance(world.settings.leased));
     this.#gid = isExclusive || this.#isLeased ? this.#node.allocate(this.#senior, this.#isLeased) : undefined;
     this.busy = true;
     this.#life++;
     this.#everywhere = this.#node.world.rng.chance(this.#node.world.settings.everywhere);
     this.#serializable = undefined;
-    const isSerializable = !isExclusive && world.rng.chance(world.settings.serializable);
+    const isSerializable = !isExclusive && !isPlain && world.rng.chance(world.settings.serializable);
     const life = this.#life;
     const run = (): void => {
       if (life !== this.#life) return;
@@ -189,6 +192,7 @@ class Client {
     const clientName = mayClientPrepare ? world.manager.draw(gid) : undefined;
     const times = clientName === undefined ? this.#schemaChange : undefined;
     if (times !== undefined) world.oracle.schemaChanges.begun(gid, times.seen);
+    if (world.settings.hasTransactionLocks && clientName === undefined) this.#node.locks.endWith(gid);
     this.#node.feed({
       type: 'begin',
       times,
@@ -200,7 +204,7 @@ class Client {
       serializable: term,
     });
     const command = (reply: Reply<Tx>): void => {
-      if (world.rng.chance(0.02)) {
+      if (world.rng.chance(0.02) && !this.#isPlain) {
         postgres.abort(backend);
         return reply({ ok: false, sqlstate: '23503' });
       }
@@ -413,15 +417,16 @@ export class Clients {
   }
 
   answer(gid: Gid, outcome: CoordinatorOutcome): void {
+    this.#node.locks.ended(gid);
     const client = this.#clients.find((one) => one.gid === gid);
     if (client === undefined) this.#node.world.checkUndelivered(this.#node, gid, outcome);
     else client.answer(outcome);
   }
 
   /** Begins a small write, with which the end of a run checks that the node can commit. */
-  probe(): void {
+  probe(isPlain = false): void {
     const key = `k${this.#node.id}.0`;
-    this.#clients[0].begin([{ key, change: update(() => 'probe') }]);
+    this.#clients[0].begin([{ key, change: update(() => 'probe') }], false, isPlain);
   }
 
   /** Kills the backend of a random client, if that client is in a transaction. */

@@ -1,7 +1,7 @@
 import type { LockAnswer, LockEffect } from '../../src/cluster/core/lock-agent.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
 import type { ReadAnswer } from '../../src/consensus/core/types.ts';
-import type { LogIndex } from '../../src/runtime/ids.ts';
+import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 
@@ -36,6 +36,8 @@ class LockClient {
   /** The callback for the answer to the current request. */
   #then: ((answer: LockAnswer['type']) => void) | undefined;
   #life = 0;
+  /** The transaction at whose end the session releases its locks. */
+  transaction: Gid | undefined;
 
   constructor(
     node: SimNode,
@@ -127,6 +129,36 @@ class LockClient {
     this.#hold();
   }
 
+  /** Makes the session's locks those of a transaction that is about to commit. Returns false if it has other work. */
+  endWith(gid: Gid): boolean {
+    if (this.held.size === 0 || (this.#then ?? this.waitsFor ?? this.transaction) !== undefined) return false;
+    this.#life++;
+    this.transaction = gid;
+    this.#node.world.count('locks released with a commit');
+    const request = { type: 'release-with', session: this.session, locks: [...this.held], gid } as const;
+    this.#node.feed({ type: 'lock-request', request });
+    return true;
+  }
+
+  endTransaction(): void {
+    const { session } = this;
+    const [locks, { id }] = [[...this.held], this.#node];
+    for (const lock of [...this.held.keys()]) this.#letGo(lock);
+    this.transaction = undefined;
+    this.#then = (answer) => {
+      const holders = this.#node.core.logState.locks.list(Infinity).flatMap((lock) => lock.holders);
+      if (answer === 'released' && holders.some((one) => one.node === id && one.session === session))
+        throw new Violation('advisory locks', `session ${session} of node ${id} still has a released lock`);
+      this.#hold();
+    };
+    this.#node.feed({ type: 'lock-request', request: { type: 'release', session, locks } });
+  }
+
+  /** Whether the log has committed the session's transaction, which ends its locks. */
+  get hasCommitted(): boolean {
+    return this.transaction !== undefined && this.#node.world.oracle.commits.has(this.transaction);
+  }
+
   #hold(): void {
     const { rng } = this.#node.world;
     this.#after(rng.wait(20), () => {
@@ -178,7 +210,7 @@ class LockClient {
     const shared = this.held.get(lock) === true;
     this.held.delete(lock);
     // A paused proxy's locks ended when their lease expired, so this later time is not recorded as the release.
-    if (now >= core.locksValidUntil) return;
+    if (now >= core.locksValidUntil || this.hasCommitted) return;
     const ends = world.lockEnds.get(lock)?.filter((one) => one.node !== id || one.shared !== shared) ?? [];
     world.lockEnds.set(lock, [...ends, { node: id, shared, at: world.loop.now }]);
   }
@@ -216,7 +248,7 @@ class LockClient {
     this.waitsFor = undefined;
     this.session = 0;
     for (const lock of [...this.held.keys()]) this.#letGo(lock);
-    this.#asked = this.#then = undefined;
+    this.#asked = this.#then = this.transaction = undefined;
   }
 
   /** Requests the lock LAST in a new session, for the checks at the end of a run. */
@@ -274,6 +306,14 @@ export class LockClients {
     });
   }
 
+  endWith(gid: Gid): void {
+    this.#clients.slice(1).some((client) => client.endWith(gid));
+  }
+
+  ended(gid: Gid): void {
+    this.#clients.find(({ transaction }) => transaction === gid)?.endTransaction();
+  }
+
   /** Resets the state after a crash of the proxy. */
   lost(): void {
     for (const client of this.#clients) client.reset();
@@ -300,7 +340,8 @@ export class LockClients {
     if (!process.alive) return;
     const isOver = Number.isFinite(core.locksValidUntil) && now >= core.locksValidUntil;
     if (isOver) return;
-    for (const { held, session } of this.#clients) for (const [lock, shared] of held) each(lock, shared, session);
+    for (const { held, session, hasCommitted } of this.#clients)
+      if (!hasCommitted) for (const [lock, shared] of held) each(lock, shared, session);
   }
 
   perform(effect: LockEffect): void {

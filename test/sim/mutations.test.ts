@@ -40,6 +40,10 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['excludes a silent node early down to one copy', 'copies', 2],
   ['a slow leader keeps the leadership', 'health', 8],
   ['a leader outside the connected majority keeps the leadership', 'health', 125],
+  ['keeps its roles from the main writer', 'main writer', 11],
+  ['takes a simple majority for the main writer', 'main writer', 11],
+  ['appends an UNLOCK without its COMMIT', 'advisory locks', 159],
+  ['answers a release before its UNLOCK is in the log', 'advisory locks', 9],
   ['replays changes whose CRC differs', 'equal data', 6],
   ['replays changes that have lost their checksum', 'equal data', 6],
 ];

@@ -1,4 +1,5 @@
 import { HEALTH_MUTATIONS } from './health-mutations.ts';
+import { OVERLAP_MUTATIONS } from './overlap-mutations.ts';
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { CLIENT_PREPARED_MUTATIONS } from './client-prepared-mutations.ts';
 
@@ -46,6 +47,7 @@ export const MUTATIONS: readonly Mutation[] = [
   ...CLIENT_PREPARED_MUTATIONS,
   ...LEASE_MUTATIONS,
   ...HEALTH_MUTATIONS,
+  ...OVERLAP_MUTATIONS,
   { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
   { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },
   {

@@ -198,6 +198,7 @@ export class SimNode implements Endpoint {
       recentCommits,
       groups,
       lease: settings.lease,
+      followWriter: this.version === FIRST_VERSION ? 0 : settings.followWriter,
       health: this.version === FIRST_VERSION ? undefined : settings.health,
       version: this.version,
     };

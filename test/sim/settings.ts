@@ -51,6 +51,9 @@ export interface SimSettings {
   readonly hasIdenticalRows: boolean;
   /** Undefined if no node measures its health, so that only the timeouts exclude a node. */
   readonly health: HealthSettings | undefined;
+  readonly followWriter: number;
+  /** Whether some transactions hold an advisory lock until they end. */
+  readonly hasTransactionLocks: boolean;
 }
 
 export function drawSettings(rng: Rng, seed: number): SimSettings {
@@ -61,6 +64,8 @@ export function drawSettings(rng: Rng, seed: number): SimSettings {
     nodes,
     hasIdenticalRows: seed % 8 === 4,
     health: seed % 3 === 2 ? { excludeImpaired: true, slowThreshold: 80 } : undefined,
+    followWriter: seed % 12 === 11 ? 50 : 0,
+    hasTransactionLocks: seed % 10 === 9,
     begins: rng.chance(0.3),
     clientsPerNode: rng.pick([1, 2, 3, 6]),
     thinkTime: rng.pick([5, 20, 60]),
@@ -88,6 +93,7 @@ export function drawSettings(rng: Rng, seed: number): SimSettings {
     groups: {
       members: rng.pick([1, 2, 100, 100]),
       bytes: 1e9,
+      overlapping: seed % 10 === 3 ? 3 : 0,
       maxDelay: rng.pick([20, 100, 100]),
       conflicts: rng.pick([0.15, Infinity, Infinity]),
     },

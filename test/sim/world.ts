@@ -20,6 +20,7 @@ import { Trace, Violation } from './trace.ts';
 import { TransactionManager } from './two-phase.ts';
 import { nodeListOf } from './removal.ts';
 import { checkSalvage } from './salvage.ts';
+import { mainWriterScenario } from './main-writer.ts';
 
 /** The minimum duration of the faults, in virtual milliseconds. It is at least twice as long as each timeout. */
 const CHAOS = 3000;
@@ -130,6 +131,8 @@ export class World {
     if (this.nodes.length > 1) this.#stopOne();
     if (this.settings.health !== undefined) for (const [what, isSo] of healthScenario(this)) this.#until(what, isSo);
     for (const node of this.nodes) this.#probe(node);
+    if (this.settings.followWriter > 0 && this.nodes.length > 1)
+      for (const [what, isSo] of mainWriterScenario(this)) this.#until(what, isSo);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();
     if (this.seed % 4 === 0) this.#removeNodes();

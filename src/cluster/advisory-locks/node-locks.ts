@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { PgError } from '../../runtime/errors.ts';
-import type { LogIndex } from '../../runtime/ids.ts';
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { LOCKS_LOST } from '../../session/features/advisory-locks/session-locks.ts';
 import type {
   AcquireOptions,
@@ -380,6 +380,11 @@ class Session implements LockSession {
     const named = locks.map(([key, shared]) => [this.#name(key), shared] as const);
     this.#parts.request({ type: 'release', session, locks: named });
     return wait;
+  }
+
+  releaseWith(gid: Gid, locks: readonly (readonly [key: string, shared: boolean])[]): void {
+    const named = locks.map(([key, shared]) => [this.#name(key), shared] as const);
+    this.#parts.request({ type: 'release-with', session: this.number, locks: named, gid });
   }
 
   answer(answer: LockAnswer): void {

@@ -1,4 +1,5 @@
 import type { LogState } from '../../commit/core/log-state.ts';
+import { SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
@@ -10,6 +11,7 @@ import { ADVISORY_LOCK_VALIDITY } from './leader-duties.ts';
 import { LeaseAgent } from './lease/lease-agent.ts';
 import { LockAgent } from './lock-agent.ts';
 import { LogReader } from './log-reader.ts';
+import { MainWriter } from './main-writer.ts';
 import { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import { Origin } from './origin.ts';
@@ -48,6 +50,8 @@ export interface CoreParts {
   readonly locks: LockAgent;
   /** Requests, grants and moves the write lease and its scopes. */
   readonly leases: LeaseAgent;
+  /** Moves the leadership and the lease to the node that has nearly all commits. */
+  readonly mainWriter: MainWriter;
 }
 
 /**
@@ -101,6 +105,16 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     dispatched: () => log.queue.dispatched,
     isCommitting: (gid) => isInProgress(gid) || log.state.hasDecided(gid),
   });
+  const mainWriter = new MainWriter(node, health, [
+    {
+      isHeld: () => proposals.leader?.node === self,
+      offerTo: (to) => node.emit({ type: 'hand-over', to, isMainWriter: true }),
+    },
+    {
+      isHeld: () => log.state.version >= SCOPES_SINCE && log.state.leaseHolder?.node === self,
+      offerTo: (to) => leases.offer(to),
+    },
+  ]);
   const finisher = new Finisher(settings, {
     ...view,
     isDone: (gid, index) => log.queue.committed >= index && !isInProgress(gid),
@@ -116,6 +130,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     membership,
     proposals,
     leases,
+    locks,
     recover: () => recovery.onTransactionMissing(),
   });
   const peers = new PeerTransactions(node, { membership, origin });
@@ -128,6 +143,6 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   });
   const decisions = new Decisions(node, { membership, origin, peers, finisher, locks, schemaOrder });
   const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
-  const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting };
+  const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting, mainWriter };
   return { ...readers, health, inquiries, leases, schemaOrder, logReader: new LogReader(node, readers) };
 }

@@ -1,6 +1,8 @@
 import type { LockCommand, LockOutcome, LockWaits } from '../../commit/core/advisory-locks.ts';
 import type { ErrorReport, LogCommand } from '../../commit/core/types.ts';
-import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+
+type Locks = readonly (readonly [lock: string, shared: boolean])[];
 
 /**
  * A local session's request about advisory locks. A session has one request in progress at a time, but may send
@@ -17,11 +19,9 @@ export type LockRequest =
     }
   /** Cancels the session's latest `acquire`. */
   | { readonly type: 'withdraw'; readonly session: number }
-  | {
-      readonly type: 'release';
-      readonly session: number;
-      readonly locks: readonly (readonly [lock: string, shared: boolean])[];
-    }
+  | { readonly type: 'release'; readonly session: number; readonly locks: Locks }
+  /** Announces that the session will release `locks` if the transaction commits. It must still send `release`. */
+  | { readonly type: 'release-with'; readonly session: number; readonly locks: Locks; readonly gid: Gid }
   /** The session has ended, and no longer relies on any of its locks. */
   | { readonly type: 'close'; readonly session: number }
   /**
@@ -110,10 +110,20 @@ interface Session {
   lastGrant: { readonly command: Lock; readonly granted: LogIndex } | undefined;
   /** The locks that the session has been granted and has not released, in the format of `lockKey`. */
   readonly held: Set<string>;
+  early: EarlyUnlock | undefined;
   closed: boolean;
 }
 
+/** An UNLOCK that is proposed right behind a COMMIT, so that both share their round trip. */
+interface EarlyUnlock {
+  readonly gid: Gid;
+  readonly command: Unlock;
+  /** Whether the log has the entry. Otherwise the session's `release` needs an entry of its own. */
+  isDone: boolean;
+}
+
 type Lock = Extract<LogCommand, { type: 'lock' }>;
+type Unlock = Extract<LogCommand, { type: 'unlock' }>;
 
 /** The maximum number of locks for which this node remembers when another node last released them. */
 const MAX_TRACKED_RELEASES = 10_000;
@@ -138,6 +148,7 @@ export class LockAgent {
   readonly #settings: LockAgentSettings;
   readonly #view: LockAgentView;
   readonly #sessions = new Map<number, Session>();
+  readonly #earlyUnlocks = new Map<Gid, EarlyUnlock>();
   #request = 0;
   #attempt = 0;
   #now = 0;
@@ -173,6 +184,8 @@ export class LockAgent {
         return this.#withdraw(request.session);
       case 'release':
         return this.#release(request);
+      case 'release-with':
+        return this.#releaseWith(request);
       case 'close': {
         const session = this.#sessions.get(request.session);
         if (session !== undefined) this.#close(session);
@@ -204,10 +217,36 @@ export class LockAgent {
   #release({ session: number, locks }: Extract<LockRequest, { type: 'release' }>): void {
     const session = this.#session(number);
     for (const [lock, shared] of locks) session.held.delete(lockKey(lock, shared));
-    this.#send(session, this.#unlock(session, locks));
+    const early = this.#takeEarly(session);
+    const released = new Set(early?.isDone === true ? early.command.locks?.map((lock) => lockKey(...lock)) : []);
+    if (released.size > 0 && locks.every((lock) => released.has(lockKey(...lock))))
+      this.#answer(session, { type: 'released' });
+    else this.#send(session, this.#unlock(session, locks));
   }
 
-  #unlock({ number }: Session, locks: Extract<LogCommand, { type: 'unlock' }>['locks']): LockCommand {
+  #releaseWith({ session: number, locks, gid }: Extract<LockRequest, { type: 'release-with' }>): void {
+    const session = this.#sessions.get(number);
+    // The log would ignore an outstanding command after one with a higher request number.
+    if (session?.outgoing.length !== 0) return;
+    this.#takeEarly(session);
+    session.early = { gid, command: this.#unlock(session, locks), isDone: false };
+    this.#earlyUnlocks.set(gid, session.early);
+  }
+
+  #takeEarly(session: Session): EarlyUnlock | undefined {
+    const { early } = session;
+    if (early !== undefined) this.#earlyUnlocks.delete(early.gid);
+    session.early = undefined;
+    return early;
+  }
+
+  /** Called after each proposal of a local transaction's COMMIT. */
+  onProposed(gid: Gid): void {
+    const early = this.#earlyUnlocks.get(gid);
+    if (early !== undefined) this.#view.propose({ ...early.command, after: gid, attempt: ++this.#attempt });
+  }
+
+  #unlock({ number }: Session, locks: Locks | undefined): Unlock {
     const [node, epoch] = [this.#settings.self, this.#view.epoch()];
     return { type: 'unlock', node, epoch, session: number, request: ++this.#request, locks };
   }
@@ -264,6 +303,7 @@ export class LockAgent {
       granted: undefined,
       lastGrant: undefined,
       held: new Set<string>(),
+      early: undefined,
       closed: false,
     };
     this.#sessions.set(number, fresh);
@@ -273,6 +313,7 @@ export class LockAgent {
   // ---- proposals
 
   #send(session: Session, command: LockCommand, silent = false): void {
+    this.#takeEarly(session);
     session.outgoing.push({ command, since: this.#now, sentAt: -Infinity, silent });
     if (session.outgoing.length === 1) this.#propose(session);
   }
@@ -336,6 +377,7 @@ export class LockAgent {
 
   #onOwn(command: LockCommand): void {
     const session = this.#sessions.get(command.session);
+    if (session?.early?.command.request === command.request) session.early.isDone = true;
     const first = session?.outgoing.at(0);
     if (session === undefined || first?.command.request !== command.request) return;
     session.outgoing.shift();
@@ -465,6 +507,7 @@ export class LockAgent {
     this.#unread = [];
     const sessions = [...this.#sessions.values()];
     this.#sessions.clear();
+    this.#earlyUnlocks.clear();
     for (const session of sessions) {
       if (session.held.size > 0) this.#lose(session, reason);
       else if (!session.closed && this.#isAwaited(session)) this.#fail(session.number, reason);

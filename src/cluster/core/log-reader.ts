@@ -4,6 +4,7 @@ import type { Epoch, LogIndex } from '../../runtime/ids.ts';
 import type { Decisions } from './decisions.ts';
 import type { Finisher } from './finisher.ts';
 import type { LockAgent } from './lock-agent.ts';
+import type { MainWriter } from './main-writer.ts';
 import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Origin } from './origin.ts';
@@ -20,6 +21,7 @@ interface Parts {
   readonly recovery: Pick<Recovery, 'onEpochEnded' | 'onSnapshot' | 'onGapChanged' | 'onClientPrepared'>;
   readonly finisher: Pick<Finisher, 'onEnd'>;
   readonly locks: Pick<LockAgent, 'onEntry'>;
+  readonly mainWriter: Pick<MainWriter, 'onCommit'>;
   readonly proposals: Pick<Proposals, 'resumeDuties'>;
   readonly voting: Pick<VotingAgent, 'onVoterEntry'>;
 }
@@ -39,6 +41,7 @@ export class LogReader {
     const { index, command } = entry;
     const wasMember = command?.type === 'commit' && membership.epoch !== 0;
     const outcomes = this.#node.log.state.apply(index, command);
+    if (command?.type === 'commit') this.#parts.mainWriter.onCommit(command);
     if (command?.type === 'commit') decisions.onDecision(index, command, wasMember);
     else if (command?.type === 'park') this.#handOverClientPrepared();
     else if (command?.type === 'rollback') this.#onRollback(index, command);

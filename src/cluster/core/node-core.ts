@@ -353,14 +353,15 @@ export class NodeCore {
   }
 
   #onTick(now: number, wall: number): void {
-    const { membership, origin, inquiries, finisher, proposals, voting, locks, leases } = this.#parts;
+    const { membership, origin, inquiries, finisher, proposals, voting, locks, leases, mainWriter } = this.#parts;
     this.#node.onTick(now, wall);
     origin.step({ type: 'tick', now });
     membership.confirmToOwnLeader();
     proposals.tick(now);
     this.#parts.health.tick();
     locks.tick(now);
-    leases.tick();
+    mainWriter.tick();
+    leases.tick(mainWriter.current);
     finisher.tick(now);
     membership.tick();
     if (now - this.#lastAsk < this.#node.settings.resendAfter) return;

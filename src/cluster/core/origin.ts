@@ -1,5 +1,5 @@
 import { Coordinator, type CoordinatorEffect, type CoordinatorEvent } from '../../commit/core/coordinator.ts';
-import { GROUPS_SINCE } from '../../commit/core/protocol-version.ts';
+import { EARLY_UNLOCK_SINCE, GROUPS_SINCE } from '../../commit/core/protocol-version.ts';
 import type { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import { groupGid, parseGid } from '../../commit/gid.ts';
@@ -7,6 +7,7 @@ import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 import { Announcements, GROUP_LIMITS } from './announcements.ts';
 import type { LeaseAgent } from './lease/lease-agent.ts';
+import type { LockAgent } from './lock-agent.ts';
 import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Proposals } from './proposals.ts';
@@ -16,6 +17,7 @@ interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'isRecovering'>;
   readonly proposals: Pick<Proposals, 'propose' | 'suspect'>;
   readonly leases: Pick<LeaseAgent, 'committing' | 'proposed' | 'long'>;
+  readonly locks: Pick<LockAgent, 'onProposed'>;
   readonly schemaOrder: SchemaOrder;
   readonly recover: () => void;
 }
@@ -227,5 +229,7 @@ export class Origin {
     // The transactions can release the lease before they commit. Their replays already hold their locks on every
     // member, and any later change of lease holder enters the log after this proposal.
     for (const name of members ?? [gid]) leases.proposed(name);
+    if (clientName === undefined && this.#node.log.state.version >= EARLY_UNLOCK_SINCE)
+      for (const name of members ?? [gid]) this.#parts.locks.onProposed(name);
   }
 }

@@ -22,6 +22,8 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
   readonly nodes: readonly NodeId[];
   /** The number of recent commits whose gids `LogState` keeps. Tests lower it to reach rare cases. */
   readonly recentCommits?: number;
+  /** The milliseconds after which the main writer gets the leadership and the lease. 0 disables that. */
+  readonly followWriter?: number;
   /** Overrides the default limits of a group. */
   readonly groups?: GroupLimits;
   /** Without these settings, the node behaves like an older proxy, which neither measures nor reports its health. */
@@ -177,7 +179,7 @@ export type NodeEffect =
   | Finished
   | CheckEffect
   /** Transfers the Raft leadership. The transfer may fail. */
-  | { readonly type: 'hand-over'; readonly to: NodeId }
+  | { readonly type: 'hand-over'; readonly to: NodeId; readonly isMainWriter?: true }
   /** Sets the timer for the event `wake` to `after` milliseconds, replacing any earlier timer. Undefined cancels it. */
   | { readonly type: 'wake'; readonly after: number | undefined }
   | { readonly type: 'members-changed' }

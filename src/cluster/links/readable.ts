@@ -132,6 +132,7 @@ const COMMANDS: Variants<LogCommand, 'type'> = {
   unlock: {
     ...lockRequest,
     locks: z.array(z.tuple([text, flag])).optional(),
+    after: text.optional(),
     attempt: count.optional(),
   },
   'lock-waits': { ...lockRequest, blocks: z.array(count) },

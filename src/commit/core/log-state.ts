@@ -196,6 +196,8 @@ export class LogState {
       case 'lock':
       case 'unlock':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };
+        if (command.type === 'unlock' && command.after !== undefined && !this.#recent.has(command.after))
+          return { type: 'too-early' };
         return this.#locks.has(command) ? { type: 'no-change' } : undefined;
       case 'lock-waits':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };

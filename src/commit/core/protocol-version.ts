@@ -28,6 +28,9 @@ export const SCHEMA_WAITS_SINCE = 17;
 /** The first version in which a node forwards cancel requests, and lists and signals sessions for its peers. */
 export const ACTIVITY_SINCE = 17;
 
+/** The first version in which the leader checks that an UNLOCK follows the COMMIT that its proposal names. */
+export const EARLY_UNLOCK_SINCE = 17;
+
 /** The first version in which a blocked statement steps back (docs/internals/lease.md). */
 export const STEP_BACK_SINCE = 16;
 

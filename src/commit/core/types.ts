@@ -123,6 +123,8 @@ export type LogCommand =
       readonly session: number;
       readonly request: number;
       readonly locks: readonly (readonly [lock: string, shared: boolean])[] | undefined;
+      /** The leader appends the entry only if its log has this transaction's COMMIT. The field is not stored. */
+      readonly after?: Gid | undefined;
       readonly attempt?: number | undefined;
     }
   /**

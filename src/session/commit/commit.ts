@@ -7,6 +7,7 @@ import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import { answered, answeredOrLost, refused } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
+import { releaseLocks } from '../features/advisory-locks/taking.ts';
 import { confirmLocks } from '../features/advisory-locks/unforeseen.ts';
 import { staysUnprepared, beginUnprepared } from '../features/unprepared.ts';
 import type { UnpreparedInSession } from '../features/unprepared.ts';
@@ -88,6 +89,9 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
 
   context.transaction.sequenceTurn.willPrepare();
   context.phase.beginCommit();
+  const endsAllLocks = context.advisoryIfUsed?.allEndWithTransaction === true && written.advisoryLocks === undefined;
+  const releasesEarly = endsAllLocks && unprepared === undefined && clientName === undefined;
+  if (releasesEarly) context.advisory.releaseWith(gid);
   if (possibleLocks !== undefined) context.locks.carry(gid, possibleLocks);
   const sql = unprepared === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* unprepared.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
@@ -139,12 +143,10 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* redactDetail(context, style, outcome.error) };
   context.hooks.count(outcome.type);
   if (outcome.type === 'unknown' && isOnCommitDue(context)) yield* terminateBeforeOnCommit(context, outcome.error);
-  const hasEndedAllLocks =
-    context.advisoryIfUsed?.allEndWithTransaction === true &&
-    written.advisoryLocks === undefined &&
-    outcome.type === 'committed';
   context.resetTransaction();
-  if (hasEndedAllLocks) context.transaction.advisory.beginWithoutLocks();
+  if (endsAllLocks && outcome.type === 'committed') context.transaction.advisory.beginWithoutLocks();
+  // A later statement of the same request must not count on locks that another node may have by now.
+  if (releasesEarly && outcome.type !== 'aborted') yield* releaseLocks(context, context.advisory.held);
   return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
 }
 

@@ -9,6 +9,7 @@ import type {
   UnforeseenOptions,
 } from '../../ports/locks.ts';
 import type { LockWaitId, LockResult, ToCore } from '../calls.ts';
+import type { Gid } from '../../runtime/ids.ts';
 
 /** Implements `ClusterLocks` in a worker. */
 export class RemoteLocks implements ClusterLocks {
@@ -66,6 +67,10 @@ class RemoteSession implements LockSession {
 
   release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait {
     return this.#wait(wake, (waitId) => this.#core.notify('release', waitId, locks));
+  }
+
+  releaseWith(gid: Gid, locks: readonly (readonly [key: string, shared: boolean])[]): void {
+    this.#core.notify('releaseWith', this.#number, gid, locks);
   }
 
   unforeseen(options: UnforeseenOptions): UnforeseenLocks {

@@ -30,6 +30,7 @@ export class ServedLocks {
         const session = of(waitId.session);
         session.wait(waitId, undefined, (wake) => session.locks.release(held, wake));
       },
+      releaseWith: (number, gid, held) => of(number).locks.releaseWith(gid, held),
       cancelLock: (number, error) => of(number).cancel(error),
       follow: (number, backend) => of(number).follow(backend),
       unfollow: (number) => of(number).unforeseen.end(),

@@ -95,6 +95,11 @@ export class Health {
     };
   }
 
+  /** Whether a peer is a healthy member that could lead. */
+  isSuccessor(node: NodeId): boolean {
+    return this.#assess().successors.includes(node);
+  }
+
   mayAdmit(node: NodeId): boolean {
     return this.#node.settings.health?.excludeImpaired !== true || !this.#assess().bars(node);
   }

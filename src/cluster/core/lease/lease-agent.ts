@@ -137,12 +137,18 @@ export class LeaseAgent {
     this.#whole.unscoped.verify();
   }
 
-  tick(): void {
+  /** `mainWriter` is the node with nearly all commits, if any. Another node's occasional claims do not move the lease. */
+  tick(mainWriter?: NodeId): void {
     this.#long.tick(this.#now);
     this.#migrations.tick(this.#now);
     this.#claims.tick(this.#now);
     const writer = this.#claims.arbiter?.soleWriter(this.#now);
-    if (writer !== undefined) this.#whole.offer(writer, this.#now);
+    if (writer !== undefined && writer === (mainWriter ?? writer)) this.offer(writer);
+  }
+
+  /** Starts to move the lease from this node to a peer, unless a transaction needs it elsewhere. */
+  offer(to: NodeId): void {
+    this.#whole.offer(to, this.#now);
   }
 
   step(event: LeaseAgentEvent): void {

@@ -8,6 +8,7 @@ import type {
   UnforeseenLocks,
   UnforeseenOptions,
 } from '../../../ports/locks.ts';
+import type { Gid } from '../../../runtime/ids.ts';
 
 /**
  * The error that terminates a session which may have lost its advisory locks. The cluster could grant them to others.
@@ -190,6 +191,14 @@ export class SessionLocks {
     return this.#session?.release(
       locks.map(({ key, shared }) => [key, shared]),
       wake,
+    );
+  }
+
+  /** Lets the cluster release all locks with a commit. The caller must call `release` before any other statement. */
+  releaseWith(gid: Gid): void {
+    this.#session?.releaseWith(
+      gid,
+      this.held.map(({ key, shared }) => [key, shared]),
     );
   }
 

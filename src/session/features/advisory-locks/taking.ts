@@ -156,10 +156,15 @@ export function* reconcileLocks(context: Context, style: Style): Coroutine {
     held.some(({ key, shared }) => key === lock.key && shared === lock.shared);
   // A failed statement can leave session-level locks behind that the cluster has not granted yet.
   for (const lock of held.filter((one) => !advisory.has(one))) yield* confirmOrUnlock(context, style, lock);
-  const release = advisory.release(
+  yield* releaseLocks(
+    context,
     advisory.held.filter((lock) => !isHeld(lock)),
-    context.wake,
   );
+}
+
+/** Releases locks in the cluster, and waits until the decision log has the release. */
+export function* releaseLocks(context: Context, locks: readonly HeldLock[]): Coroutine {
+  const release = context.advisory.release(locks, context.wake);
   if (release !== undefined)
     yield* waitFor(context, 'advisory settlement', { isOver: () => release.result !== undefined });
 }
