@@ -8,6 +8,7 @@ import { freePort } from '../test/support/free-ports.ts';
 import { makeTempDir, removeTempDir } from '../test/support/temp-dir.ts';
 import { waitFor } from '../test/support/wait-for.ts';
 import { BenchError } from './pgbench.ts';
+import type { TargetOptions } from './targets.ts';
 
 const run = promisify(execFile);
 
@@ -19,18 +20,21 @@ const HOST = '127.0.0.1';
 export interface MariaDb {
   /** The port of the first node. */
   readonly port: number;
+  /** Runs a statement on the first node. */
+  execute(sql: string): Promise<string>;
   stop(): Promise<void>;
 }
 
 /** One MariaDB server, or a Galera cluster of several, with the database `test`. Each commit is flushed. */
-export async function startMariaDb(nodes: number): Promise<MariaDb> {
+export async function startMariaDb({ nodes, env, network }: TargetOptions): Promise<MariaDb> {
   const user = runUser();
   const dir = makeTempDir('mariadb');
   if (user !== undefined) chownSync(dir, user.uid, user.gid);
   const options = { ...asUser(user), cwd: dir };
   const servers: ChildProcess[] = [];
   const stop = async (): Promise<void> => {
-    for (const server of servers) if (server.exitCode === null && server.kill('SIGKILL')) await once(server, 'exit');
+    for (const server of servers.splice(0))
+      if (server.exitCode === null && server.kill('SIGKILL')) await once(server, 'exit');
     removeTempDir(dir);
   };
   const ports: number[] = [];
@@ -44,7 +48,9 @@ export async function startMariaDb(nodes: number): Promise<MariaDb> {
       await run('mariadb-install-db', [...own, '--auth-root-authentication-method=normal'], options);
       own.push(`--bind-address=${HOST}`, `--port=${port}`, `--socket=${data}.socket`, `--log-error=${log}`);
       if (nodes > 1) own.push(...(await galeraOptions(groupPorts)));
-      servers.push(spawn(SERVER, own, { ...options, stdio: 'ignore' }));
+      if (nodes > 1) network?.delay(groupPorts[node - 1]);
+
+      servers.push(spawn(SERVER, own, { ...options, env: { ...process.env, ...env }, stdio: 'ignore' }));
       await waitFor(`MariaDB node ${node} is ready`, () => isReady(port, nodes > 1), {
         everyMs: 200,
         describe: () => readFileSync(log, 'utf8').slice(-2000),
@@ -56,7 +62,7 @@ export async function startMariaDb(nodes: number): Promise<MariaDb> {
     const reason = (error as Error).message;
     throw new BenchError(`MariaDB did not start (it needs mariadb-server, galera-4 and rsync): ${reason}`);
   }
-  return { port: ports[0], stop };
+  return { port: ports[0], execute: (sql) => execute(ports[0], sql), stop };
 }
 
 /**
@@ -81,7 +87,10 @@ async function galeraOptions(groupPorts: number[]): Promise<string[]> {
 }
 
 async function isReady(port: number, isGalera: boolean): Promise<boolean> {
-  const query = "SHOW STATUS LIKE 'wsrep_local_state_comment'";
-  const { stdout } = await run('mariadb', ['--no-defaults', '-h', HOST, '-P', String(port), '-u', 'root', '-e', query]);
-  return !isGalera || stdout.includes('Synced');
+  const state = await execute(port, "SHOW STATUS LIKE 'wsrep_local_state_comment'");
+  return !isGalera || state.includes('Synced');
+}
+
+async function execute(port: number, sql: string): Promise<string> {
+  return (await run('mariadb', ['--no-defaults', '-h', HOST, '-P', String(port), '-u', 'root', '-e', sql])).stdout;
 }

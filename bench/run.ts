@@ -4,12 +4,14 @@
  */
 import { execFileSync } from 'node:child_process';
 import { Command, InvalidArgumentError, Option } from 'commander';
+import { TRANSACTION_NAMES } from '../test/support/costs.ts';
 import { BLOCK_NAMES } from './blocks.ts';
 import { catchUp } from './catch-up.ts';
 import type { CatchUpOptions } from './catch-up.ts';
 import { compare } from './compare.ts';
 import { contention } from './contention.ts';
 import type { ContentionOptions } from './contention.ts';
+import { costs, type CostsOptions } from './costs.ts';
 import { failover } from './failover.ts';
 import type { FailoverOptions } from './failover.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
@@ -284,12 +286,27 @@ function sysbenchCommand(): Command {
   return common(new Command('sysbench'))
     .description('sysbench on one server, on synchronous standbys and on the cluster in turn')
     .option('--galera', 'also on MariaDB, alone and with Galera (needs mariadb-server, galera-4 and rsync)')
+    .option('--latency <ms>', 'add this to each flush, and to each round trip between nodes (needs cc)', integer)
+    .option('--versus <checkout>', 'also on a cluster of another commit, installed and built')
     .option('--seconds <n>', 'length of one run', integer, 3)
     .option('--repeats <n>', 'runs of each kind; the median counts', integer, 5)
     .option('--warm-up <n>', 'seconds of work on each before anything is measured', integer, 10)
     .action(async (flags: SysbenchOptions & CommonFlags) => {
       if (flags.build) build();
       await sysbench(flags);
+    });
+}
+
+function costsCommand(): Command {
+  return common(new Command('costs'))
+    .description('the round trips, flushes, messages, statements and allocated bytes of a transaction (needs cc)')
+    .argument('[transactions...]', `of ${TRANSACTION_NAMES.join(', ')}`)
+    .option('--delay <ms>', 'what a round trip or a flush is made to take', integer, 60)
+    .option('--repeats <n>', 'timed runs of each kind; the median counts', integer, 5)
+    .action(async (names: string[], flags: CostsOptions & CommonFlags) => {
+      const chosen = names.map((name) => oneOf(TRANSACTION_NAMES, name));
+      if (flags.build) build();
+      await costs(chosen.length > 0 ? chosen : TRANSACTION_NAMES, flags);
     });
 }
 
@@ -374,6 +391,7 @@ const program = new Command('bench')
   .addCommand(benchCommand(), { isDefault: true })
   .addCommand(catchUpCommand())
   .addCommand(contentionCommand())
+  .addCommand(costsCommand())
   .addCommand(failoverCommand())
   .addCommand(faultsCommand())
   .addCommand(loadingCommand())

@@ -12,7 +12,7 @@ type Quorum = 'all' | 'any';
 
 /** Starts a primary with synchronous standbys. `uris` has the primary first. */
 export async function startStandbys(
-  { nodes, postgresBin }: TargetOptions,
+  { nodes, postgresBin, network }: TargetOptions,
   quorum: Quorum = 'all',
 ): Promise<Target & { readonly uris: readonly string[] }> {
   const servers: TestPostgres[] = [];
@@ -21,7 +21,8 @@ export async function startStandbys(
   };
   try {
     for (let i = 0; i < nodes; i++) servers.push(await startPostgres({ settings: PLAIN_SETTINGS, bin: postgresBin }));
-    await follow(servers[0], servers.slice(1), quorum);
+    network?.delay(servers[0].port);
+    await follow(servers[0], servers.slice(1), quorum, network?.host);
   } catch (error) {
     await stop();
     throw error;
@@ -40,14 +41,19 @@ export async function startStandbys(
 }
 
 /** Creates the standbys by copying the stopped primary, because the PostgreSQL from npm has no pg_basebackup. */
-async function follow(primary: TestPostgres, standbys: readonly TestPostgres[], quorum: Quorum): Promise<void> {
+async function follow(
+  primary: TestPostgres,
+  standbys: readonly TestPostgres[],
+  quorum: Quorum,
+  host = primary.host,
+): Promise<void> {
   const source = await stopped(primary);
   for (const standby of standbys) {
     const directory = await stopped(standby);
     rmSync(directory, { recursive: true });
     execFileSync('cp', ['-pR', source, directory]);
     writeFileSync(join(directory, 'standby.signal'), '');
-    configure(directory, `primary_conninfo = 'host=${primary.host} port=${primary.port} user=postgres'`);
+    configure(directory, `primary_conninfo = 'host=${host} port=${primary.port} user=postgres'`);
   }
   if (standbys.length > 0)
     configure(source, `synchronous_standby_names = '${quorum === 'all' ? standbys.length : 'ANY 1'} (*)'`);

@@ -1,19 +1,26 @@
 import { execFile } from 'node:child_process';
+import { resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { startMariaDb } from './galera.ts';
+import { slowDisk } from '../test/support/slow-disk.ts';
+import { startMariaDb, type MariaDb } from './galera.ts';
 import { Interrupts } from './interrupts.ts';
 import { median } from './latency.ts';
 import { BenchError } from './pgbench.ts';
 import { aligned } from './report.ts';
+import { SlowNetwork } from './slow-network.ts';
 import { startStandbys } from './standbys.ts';
 import { startPlain, startProxies } from './targets.ts';
-import type { Target } from './targets.ts';
+import type { Target, TargetOptions } from './targets.ts';
 
 export interface SysbenchOptions {
   readonly seconds: number;
   readonly repeats: number;
   readonly warmUp: number;
   readonly galera?: true;
+  /** The milliseconds that are added to each flush, and to each round trip between nodes. */
+  readonly latency?: number;
+  /** A directory with another commit of this project, installed and built. */
+  readonly versus?: string;
   readonly postgresBin?: string;
 }
 
@@ -23,6 +30,9 @@ interface System {
   readonly connection: readonly string[];
   /** The single server that this system is compared with. */
   readonly baseline?: System;
+  /** Whether the system compiles its code as it runs, and so needs a long warm-up. */
+  readonly hasProxies?: boolean;
+  beforeRun?(): Promise<unknown>;
   stop(): Promise<void>;
 }
 
@@ -38,27 +48,25 @@ const WORKS = [
  * `npm run bench -- sysbench`: compares each kind of cluster with a single server of the same database system. All
  * clients use one node.
  */
-export async function sysbench({ seconds, repeats, warmUp, galera, postgresBin }: SysbenchOptions): Promise<void> {
+export async function sysbench(options: SysbenchOptions): Promise<void> {
+  const { seconds, repeats, warmUp, latency } = options;
+  const disk = latency === undefined ? undefined : await slowDisk(latency, options.postgresBin);
+  const network = latency === undefined ? undefined : new SlowNetwork(latency);
+  const env = disk && network && { LD_PRELOAD: [disk.env['LD_PRELOAD'], network.library].join(':') };
+  const target = { nodes: NODES, postgresBin: disk?.postgresBin ?? options.postgresBin, env, network };
   const interrupts = new Interrupts();
   const systems: System[] = [];
   const run = async (system: System, [test, clients]: (typeof WORKS)[number], time: number): Promise<number> => {
     interrupts.check();
+    await system.beforeRun?.();
     const report = await call(system, [test, `--threads=${clients}`, `--time=${time}`, 'run']);
     return Number(/transactions: +\d+ +\(([\d.]+) per sec/.exec(report)?.[1]);
   };
   try {
-    const plain = postgres('PostgreSQL', await startPlain({ postgresBin }));
-    systems.push(plain);
-    systems.push({ ...postgres('standbys', await startStandbys({ nodes: NODES, postgresBin })), baseline: plain });
-    systems.push({ ...postgres('cluster', await startProxies({ nodes: NODES, postgresBin })), baseline: plain });
-    if (galera === true) {
-      const single = await mariaDb('MariaDB', 1);
-      systems.push(single);
-      systems.push({ ...(await mariaDb('Galera', NODES)), baseline: single });
-    }
+    for await (const system of startSystems(target, options)) systems.push(system);
     for (const system of systems) {
-      await call(system, ['oltp_read_write', 'prepare']);
-      await run(system, WORKS[2], warmUp);
+      for (const step of ['cleanup', 'prepare']) await call(system, ['oltp_read_write', step]);
+      for (const work of WORKS.slice(1)) await run(system, work, system.hasProxies === true ? warmUp : 1);
     }
     const rows = [['test', 'clients', ...systems.map(({ name }) => name)]];
     for (const work of WORKS) {
@@ -74,6 +82,25 @@ export async function sysbench({ seconds, repeats, warmUp, galera, postgresBin }
   } finally {
     interrupts.end();
     for (const system of systems) await system.stop();
+    network?.remove();
+    disk?.remove();
+  }
+}
+
+async function* startSystems(target: TargetOptions, { galera, versus }: SysbenchOptions): AsyncGenerator<System> {
+  const baseline = postgres('PostgreSQL', await startPlain(target));
+  yield baseline;
+  yield { ...postgres('standbys', await startStandbys(target)), baseline };
+  yield { ...postgres('cluster', await startProxies(target)), baseline };
+  if (versus !== undefined)
+    yield { ...postgres('other', await startProxies({ ...target, main: resolve(versus, 'dist/main.js') })), baseline };
+  if (galera !== true) return;
+  const single = mariaDb('MariaDB', await startMariaDb({ ...target, nodes: 1 }));
+  yield single;
+  const server = await startMariaDb(target);
+  for (const [name, mask] of Object.entries({ Galera: 0, wsrep_sync_wait: 7 })) {
+    const beforeRun = (): Promise<string> => server.execute(`SET GLOBAL wsrep_sync_wait = ${mask}`);
+    yield { ...mariaDb(name, server), baseline: single, beforeRun };
   }
 }
 
@@ -86,11 +113,10 @@ function describe(rates: readonly number[], baseline: readonly number[] | undefi
 function postgres(name: string, target: Target): System {
   const connection = ['--db-driver=pgsql', '--pgsql-host=127.0.0.1', `--pgsql-port=${target.ports[0]}`];
   connection.push('--pgsql-user=postgres', '--pgsql-db=postgres');
-  return { name, connection, stop: () => target.stop() };
+  return { name, connection, hasProxies: target.proxies.length > 0, stop: () => target.stop() };
 }
 
-async function mariaDb(name: string, nodes: number): Promise<System> {
-  const server = await startMariaDb(nodes);
+function mariaDb(name: string, server: MariaDb): System {
   const connection = ['--db-driver=mysql', '--mysql-host=127.0.0.1', `--mysql-port=${server.port}`];
   connection.push('--mysql-user=root', '--mysql-db=test');
   return { name, connection, stop: () => server.stop() };

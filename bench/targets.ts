@@ -3,13 +3,16 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
+import { PortPlan } from '../src/cli/dev/ports.ts';
 import { startCluster } from '../test/support/cluster.ts';
+import { freeFirstPort } from '../test/support/free-ports.ts';
 import { startPostgres } from '../test/support/postgres.ts';
 import type { TestPostgres } from '../test/support/postgres.ts';
 import { waitFor } from '../test/support/wait-for.ts';
 import { values } from './histograms.ts';
 import { BenchError } from './pgbench.ts';
 import type { Pgbench } from './pgbench.ts';
+import type { SlowNetwork } from './slow-network.ts';
 import { EXTRA_TABLES } from './workloads.ts';
 
 const MAIN = fileURLToPath(new URL('../dist/main.js', import.meta.url));
@@ -46,6 +49,8 @@ export interface TargetOptions {
   readonly main?: string;
   /** True if the nodes connect through relays, which can delay their traffic. */
   readonly relays?: boolean;
+  /** Delays the traffic between the nodes. `env` must preload its library. */
+  readonly network?: SlowNetwork | undefined;
 }
 
 export interface ClusterTarget extends Target {
@@ -87,7 +92,9 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
   const { nodes, postgresBin, env, settings, main = MAIN, relays = false } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
-  const cluster = await startCluster({ asSuperuser: true, nodes, postgresBin, relays, env, settings, main });
+  const firstPort = await freeFirstPort(nodes);
+  for (const id of ids) options.network?.delay(new PortPlan(firstPort, nodes).peer(id));
+  const cluster = await startCluster({ asSuperuser: true, nodes, firstPort, postgresBin, relays, env, settings, main });
   const metrics = async (): Promise<string[]> => Promise.all(ids.map((id) => page(cluster.node(id).metrics)));
   const areWritable = async (): Promise<boolean> =>
     (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));

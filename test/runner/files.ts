@@ -26,6 +26,7 @@ export const SAFETY_FILES: readonly string[] = [
   'test/faults/crash-matrix.test.ts',
   'test/faults/checksums.test.ts',
   'test/faults/last-release.test.ts',
+  'test/postgres/costs.test.ts',
   'test/postgres/streamed-transactions.test.ts',
   'test/consistency/faults.test.ts',
   'test/consistency/lived-in-oldest.test.ts',
