@@ -295,7 +295,7 @@ describe('logins', () => {
     const client = await router.connect({ user: 'scram', password: 'pässword' });
     const raises = `LANGUAGE plpgsql AS 'BEGIN RAISE EXCEPTION ''run as %'', current_user; END'`;
     for (const head of ['current_setting(text, bool)', 'set_config(text, text, bool)', 'encode(bytea, text)'])
-      await client.query(`CREATE FUNCTION trap.${head} RETURNS text ${raises}`);
+      await direct(`SET ROLE scram; CREATE FUNCTION trap.${head} RETURNS text ${raises}`);
     await client.query(`CREATE FUNCTION trap.equal(text, text) RETURNS bool ${raises};
       CREATE OPERATOR trap.= (FUNCTION = trap.equal, LEFTARG = text, RIGHTARG = text)`);
     await client.query(`SET search_path = trap, pg_catalog; SET a.b = $$'; SET ROLE postgres; --$$`);
