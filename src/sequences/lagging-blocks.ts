@@ -17,6 +17,8 @@ const STAGGER = 80;
  * example, when this node cannot write.
  */
 const LONGEST_DELAY = 10_000;
+/** Changes of one database within this many milliseconds, as in a migration, are checked on one connection. */
+const SERIES_GAP = 3000;
 
 /**
  * The OIDs of the sequences named in $1. It has all sequences if $1 is null, or if a name no longer exists, because
@@ -63,6 +65,7 @@ export class LaggingBlocks {
   readonly #current = new Set<string>();
   /** For each database, the names of the sequences that the next `#checkLagging` must check. */
   readonly #unchecked = new Map<string, Set<string> | 'all'>();
+  #lastCheck = { database: '', at: -Infinity };
 
   constructor(options: LaggingBlocksOptions) {
     this.#options = options;
@@ -119,6 +122,9 @@ export class LaggingBlocks {
           ...(await this.#move(client, database, names)),
         ])
       : undefined;
+    const [last, at] = [this.#lastCheck, performance.now()];
+    if (names !== undefined) this.#lastCheck = { database, at };
+    if (left !== undefined && last.database === database && at - last.at < SERIES_GAP) writer.keepOpen(database);
     writer.release(database);
     if (left === undefined) {
       this.#current.delete(database);
