@@ -137,7 +137,7 @@ export class LeaseAgent {
     this.#whole.unscoped.verify();
   }
 
-  /** `mainWriter` is the node with nearly all commits, if any. Another node's occasional claims do not move the lease. */
+  /** `mainWriter` is the node with nearly all commits, if any. Other nodes' claims then do not move the lease. */
   tick(mainWriter?: NodeId): void {
     this.#long.tick(this.#now);
     this.#migrations.tick(this.#now);
