@@ -95,8 +95,10 @@ export class Health {
     };
   }
 
-  /** Whether a peer is a healthy member that could lead. */
+  /** Whether a peer is a healthy member that could lead without cutting another node off from the log. */
   isSuccessor(node: NodeId): boolean {
+    const { self, nodes } = this.#node.settings;
+    if (nodes.some((other) => this.#links.isUp(self, other) && !this.#links.isUp(node, other))) return false;
     return this.#assess().successors.includes(node);
   }
 
