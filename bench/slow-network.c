@@ -74,7 +74,7 @@ int main(int count, char **arguments) {
       if (connect(server, &address, sizeof address) == 0) {
         if (fork() == 0) forward(client, server, atol(arguments[2]));
         if (fork() == 0) forward(server, client, atol(arguments[2]));
-      }
+      } else perror("could not forward a connection");
       close(client);
       close(server);
     }

@@ -102,6 +102,7 @@ export class ClusterNode implements LocalNode {
   #hasStartedVoting = false;
   #ticker: NodeJS.Timeout | undefined;
   /** The timer that NodeCore has requested, which sends it a `wake` event. */
+  #transferTimer: NodeJS.Timeout | undefined;
   #wakeTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ClusterNodeOptions) {
@@ -120,6 +121,7 @@ export class ClusterNode implements LocalNode {
   }
 
   stop(): void {
+    clearTimeout(this.#transferTimer);
     clearTimeout(this.#wakeTimer);
     clearTimeout(this.#ticker);
     this.#ticker = undefined;
@@ -267,13 +269,7 @@ export class ClusterNode implements LocalNode {
       case 'check':
         return void this.#check(effect.resource);
       case 'hand-over':
-        if (effect.isMainWriter === true)
-          log.info(`node ${effect.to} has most commits: asking it to become the leader`);
-        else
-          log.warn(
-            `this node is slow, lacks links or is in maintenance: asking node ${effect.to} to become the leader`,
-          );
-        return this.#options.raft.transferLeadership(effect.to);
+        return this.#transferLeadership(effect.to, effect.isMainWriter === true);
       case 'members-changed': {
         if (this.core.logState.index <= this.#options.lastIndex) return;
         const members = [...this.core.logState.members].map(([node, epoch]) => ({ node, epoch }));
@@ -464,7 +460,17 @@ export class ClusterNode implements LocalNode {
     this.#options.outcomes.onApplied();
   }
 
+  #transferLeadership(to: NodeId, isMainWriter: boolean): void {
+    const { log, raft, settings } = this.#options;
+    if (isMainWriter) log.info(`node ${to} has most commits: asking it to become the leader`);
+    else log.warn(`this node is slow, lacks links or is in maintenance: asking node ${to} to become the leader`);
+    clearTimeout(this.#transferTimer);
+    this.#transferTimer = setTimeout(() => log.warn(`node ${to} has not become the leader`), settings.heartbeatTimeout);
+    raft.transferLeadership(to);
+  }
+
   onLeadership({ leader, term, ready }: Leadership): void {
+    if (leader !== null && leader !== this.#options.settings.self) clearTimeout(this.#transferTimer);
     this.step({ type: 'leadership', leader, term, ready });
     this.#options.observer.leader(leader);
   }

@@ -25,7 +25,7 @@ it('moves the leadership and the lease to each node that writes, without an erro
     const client = await connect(cluster.node(node).uri);
     onTestFinished(() => client.end());
     await client.query(`SET multimaster.read_level = strict; SELECT pg_advisory_lock(${100 + node})`);
-    while (!state.isOver) await client.query('SELECT pg_advisory_xact_lock_shared(100), pg_sleep(0.2)');
+    while (!state.isOver) await client.query('SELECT pg_advisory_xact_lock_shared(100)');
   });
   const moves = async () => {
     for (const node of [2, 3, 1]) await makeMainWriter(cluster, node, clients[node - 1]);

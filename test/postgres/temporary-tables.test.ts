@@ -273,10 +273,12 @@ describe('temporary tables', () => {
 
   it('of functions are filled from permanent ones by a SERIALIZABLE transaction', async () => {
     const { run, client } = await session();
+    await run(`INSERT INTO kept VALUES (-7, 'copied')`);
     await run('BEGIN ISOLATION LEVEL SERIALIZABLE');
-    await run('DO $$ BEGIN CREATE TEMP TABLE report AS SELECT count(*) >= 0 AS done FROM kept; END $$');
+    await run('DO $$ BEGIN CREATE TEMP TABLE report AS SELECT v FROM kept WHERE id = -7; END $$');
     await run('COMMIT');
-    expect(await run('TABLE report')).toEqual([true]);
+    expect(await run('TABLE report')).toEqual(['copied']);
+    await run('DELETE FROM kept WHERE id = -7');
     await client.end();
   });
 

@@ -18,4 +18,8 @@ export const OVERLAP_MUTATIONS = [
     name: 'answers a release before its UNLOCK is in the log',
     edits: [['src/cluster/core/lock-agent.ts', 'isDone: false', 'isDone: true']],
   },
+  {
+    name: 'overlaps a group that it never announces',
+    edits: [['src/cluster/core/announcements.ts', 'idle)) return this.#takeGroup();', 'idle)) return void this.#takeGroup();']],
+  },
 ] as const;
