@@ -2,8 +2,8 @@
 #
 #   docker compose -f docker/compose.yaml up --build
 #   psql postgresql://postgres:change-me@127.0.0.1:6001/app     6002 and 6003: the other nodes
-#   http://127.0.0.1:3000                                       the dashboard; http://127.0.0.1:6301 is node 1's own
-#   page
+#   http://127.0.0.1:3000                                       the dashboard
+#   http://127.0.0.1:6301                                       the status page of node 1
 #
 # All ports are published on 127.0.0.1 only. The passwords and the secret are in this file and in node1.yaml to
 # node3.yaml; change them in all these files.
@@ -11,8 +11,17 @@ name: pg-multimaster
 
 x-postgres: &postgres
   image: postgres:18
-  # PostgreSQL's defaults suffice for all other settings (docs/how-to/install-from-npm.md).
-  command: [postgres, -c, wal_level=logical, -c, max_prepared_transactions=240]
+  # These limits leave room for five further databases.
+  command:
+    - postgres
+    - --wal_level=logical
+    - --max_connections=200
+    - --max_prepared_transactions=300
+    - --max_replication_slots=20
+    - --max_wal_senders=20
+    - --max_active_replication_origins=40
+  # Parallel queries need more than Docker's 64 MB.
+  shm_size: 1gb
   environment: { POSTGRES_DB: app, POSTGRES_PASSWORD: change-me }
   restart: unless-stopped
   healthcheck:
@@ -21,9 +30,10 @@ x-postgres: &postgres
     interval: 2s
     retries: 30
 
-x-pgmm: &pgmm
-  image: pg-multimaster
-  build: { context: .., dockerfile: docker/Dockerfile }
+x-pgmm: &pgmm # The services have no common image name, because parallel builds of one name can fail.
+  build: { context: .., dockerfile: docker/Dockerfile, args: [PGMM_COMMIT] }
+  # The proxy drains for up to 65 seconds and stops within another 9.
+  stop_grace_period: 90s
   restart: unless-stopped
 
 services:

@@ -6,6 +6,8 @@ cluster:
 admin: { host: 0.0.0.0, port: 6434 }
 postgres: { host: postgres3, password: change-me }
 databases: [app]
+guard: 'on'
+session: { drain_timeout: 60s, readmission_timeout: 5s }
 nodes:
   - {
       id: 1,

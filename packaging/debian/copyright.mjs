@@ -51,7 +51,29 @@ function print(title, licence, notices = []) {
   } else console.log([`\n${'='.repeat(80)}\n${title}`, licence, ...notices].join('\n\n'));
 }
 
-if (node !== undefined) print(`Node.js ${process.version}`, nodeLicence());
+/** The notices for conda-forge's packages that have no licence file, by the name of their licence. */
+const WITHOUT_FILE = {
+  blessing: 'SQLite is in the public domain.',
+  'GPL-3.0-only WITH GCC-exception-3.1':
+    'See /usr/share/common-licenses/GPL-3, and the GCC Runtime Library Exception in\n' +
+    '/usr/share/doc/libstdc++6/copyright. The source of this version is at https://gcc.gnu.org/releases.html.',
+};
+
+/** Prints the licences of the conda packages of which the program contains a file. */
+function printCondaLicences(records) {
+  for (const record of textsIn(records, /\.json$/).map((text) => JSON.parse(text))) {
+    if (!record.files.some((file) => existsSync(join(program, 'runtime', file)))) continue;
+    const directory = join(record.extracted_package_dir, 'info/licenses');
+    const licence = existsSync(directory) ? ownLicence({ directory }) : WITHOUT_FILE[record.license];
+    print(`${record.name} ${record.version} from conda-forge`, licence);
+  }
+}
+
+if (node !== undefined) {
+  const records = join(node, '../../conda-meta');
+  if (existsSync(records)) printCondaLicences(records);
+  else print(`Node.js ${process.version}`, nodeLicence());
+}
 for (const one of packages) {
   // The folder "notices" has the licences of libraries that are compiled into a package, but that the package omits.
   const added = new URL(`notices/${one.name}.txt`, import.meta.url);

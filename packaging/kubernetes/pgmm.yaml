@@ -66,7 +66,14 @@ spec:
         - name: postgres
           restartPolicy: Always
           image: postgres:18
-          args: [-c, wal_level=logical, -c, max_prepared_transactions=240]
+          # These limits leave room for five further databases.
+          args:
+            - --wal_level=logical
+            - --max_connections=200
+            - --max_prepared_transactions=300
+            - --max_replication_slots=20
+            - --max_wal_senders=20
+            - --max_active_replication_origins=40
           env:
             - { name: POSTGRES_DB, value: app }
             - { name: POSTGRES_PASSWORD_FILE, value: /secrets/password }
@@ -74,6 +81,7 @@ spec:
             - { name: POSTGRES_INITDB_ARGS, value: --auth-host=scram-sha-256 }
           volumeMounts:
             - { name: postgres, mountPath: /var/lib/postgresql }
+            - { name: shm, mountPath: /dev/shm }
             - { name: secrets, mountPath: /secrets, readOnly: true }
       containers:
         - name: pgmm
@@ -102,6 +110,7 @@ spec:
             - { name: config, mountPath: /config }
             - { name: secrets, mountPath: /secrets, readOnly: true }
       volumes:
+        - { name: shm, emptyDir: { medium: Memory, sizeLimit: 1Gi } }
         - { name: config, configMap: { name: pgmm } }
         - { name: secrets, secret: { secretName: pgmm } }
   volumeClaimTemplates:

@@ -5,6 +5,7 @@ import { parse, parseAllDocuments } from 'yaml';
 import { Metrics } from '../../src/admin/metrics.ts';
 import { parseConfig } from '../../src/config/load.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { requiredResources } from '../../src/cli/check/required-resources.ts';
 
 const path = (file: string): URL => new URL(`../../${file}`, import.meta.url);
 const read = (file: string): string => readFileSync(path(file), 'utf8');
@@ -51,6 +52,33 @@ describe('docker/', () => {
     expect(files.length).toBeGreaterThan(5);
     expect(files.filter((file) => !existsSync(path(`docker/${file}`)))).toEqual([]);
   });
+});
+
+it.each(['docker/compose.yaml', 'packaging/kubernetes/pgmm.yaml'])('%s has room for five more databases', (file) => {
+  const need = requiredResources(nodes[0].config, 5);
+  const limits = {
+    connections: need.connections + 10,
+    prepared_transactions: need.preparedTransactionsAtMost,
+    replication_slots: need.replicationSlots,
+    wal_senders: need.walSenders,
+    active_replication_origins: need.replicationOrigins,
+  };
+  for (const [name, least] of Object.entries(limits))
+    expect(Number(new RegExp(`--max_${name}=(\\d+)`).exec(read(file))?.[1]), name).toBeGreaterThanOrEqual(least);
+});
+
+it('pins each dependency to the tested version, and bundles all that have no native code', () => {
+  type Versions = Record<string, string>;
+  const { dependencies, optionalDependencies, bundleDependencies } = JSON.parse(read('package.json')) as {
+    dependencies: Versions;
+    optionalDependencies: Versions;
+    bundleDependencies: string[];
+  };
+  const { packages } = JSON.parse(read('package-lock.json')) as { packages: Record<string, { version: string }> };
+  for (const [name, version] of Object.entries({ ...dependencies, ...optionalDependencies }))
+    expect(version, name).toBe(packages[`node_modules/${name}`].version);
+  const unbundled = Object.keys(dependencies).filter((name) => !bundleDependencies.includes(name));
+  expect(unbundled).toEqual(['msgpackr', 'net-keepalive']);
 });
 
 interface Manifest {
