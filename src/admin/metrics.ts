@@ -3,6 +3,7 @@ import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
+import { registerProcessMetrics } from './process-metrics.ts';
 
 /**
  * The timed phases of a commit.
@@ -144,6 +145,7 @@ export class Metrics {
   readonly #nodes = new Map<number, { committed: GaugeChild; lag: GaugeChild; lagBytes: GaugeChild }>();
 
   constructor() {
+    registerProcessMetrics(this.registry);
     const registers = [this.registry];
     const counter = <Label extends string = never>(
       name: string,

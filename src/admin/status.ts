@@ -16,12 +16,14 @@ import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
 import type { LargeTransaction } from '../replication/large-transactions.ts';
 import type { Drift } from '../postgres/server-profile.ts';
+import type { Build } from './build.ts';
 
 /**
  * A snapshot of what a node knows about itself and the cluster. `/status` sends it as JSON, so it must be plain data.
  */
-export interface ClusterStatus {
-  readonly version: string;
+export interface ClusterStatus extends Build {
+  /** The protocol version that the decision log has reached. */
+  readonly clusterProtocolVersion?: number;
   readonly cluster: string;
   readonly node: number;
   /** This node's Raft role. */
@@ -139,12 +141,13 @@ export interface NodeStatus {
   readonly client: string | null;
   /** The milliseconds that the node's last latency checks took. Witnesses and older proxies omit this field. */
   readonly latencies?: Latencies;
+  /** The highest protocol version that the node could read at its last heartbeat. */
+  readonly protocolVersion?: number | undefined;
   /** The details that the node reports about itself. Absent if the node is unreachable or runs an older proxy. */
   readonly report?: NodeDetails | undefined;
 }
 
-interface NodeDetails {
-  readonly version: string;
+interface NodeDetails extends Omit<Build, 'protocolVersion'> {
   readonly postgresVersion: string | null;
   readonly startedAt: string;
   readonly maintenance: string | null;

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { WAL_PAGE, WalReader } from '../replication/row-locks/wal-reader.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import { dataOf } from './description.ts';
+import { UnknownWalFormat } from '../postgres/versions.ts';
 
 /** Field offsets in XLogLongPageHeaderData (access/xlog_internal.h), the header at the start of a WAL segment. */
 const HEADER = { flags: 2, address: 8, system: 24, segmentSize: 32, length: 40 } as const;
@@ -51,7 +52,8 @@ export class ArchivedWal {
         try {
           yield* reader.push(segment.subarray(at, at + WAL_PAGE));
         } catch (error) {
-          throw new Error(`WAL segment ${name} is damaged: ${(error as Error).message}`, { cause: error });
+          const state = error instanceof UnknownWalFormat ? 'damaged, or from an untested PostgreSQL' : 'damaged';
+          throw new Error(`WAL segment ${name} is ${state}: ${(error as Error).message}`, { cause: error });
         }
       }
       const size = BigInt(segment.length);

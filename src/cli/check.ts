@@ -30,23 +30,16 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
   return new Command('check')
     .description('check the configuration and the PostgreSQL server, and print a fix for each problem')
     .addOption(configOption())
+    .option('--offline', 'check only the configuration and the files that it names, without any connection')
     .option('--json', 'print JSON')
-    .action(async (options: { config: string; json?: true }) => {
+    .action(async (options: { config: string; json?: true; offline?: true }) => {
       let results: CheckResult[];
       try {
         const config = loadConfig(options.config);
         results = [
           ok('configuration', options.config),
-          ...(await checkDiagnosis(config, options.config)),
-          ...(await checkMachine(config)),
-          ...(await checkPorts(config)),
-          ...checkProxyProtocol(config),
-          ...(await checkPeerTls(config)),
-          ...(await checkReferee(config)),
-          ...(isWitness(config) ? [ok('PostgreSQL', 'none: a witness needs no server')] : await checkPostgres(config)),
+          ...(options.offline ? [] : await checkNode(config, options.config)),
         ];
-        const isConnected = results.some(({ name, status }) => name === 'connection' && status === 'ok');
-        if (isConnected) results.push(...(await checkTypeOids(config, options.config)));
       } catch (error) {
         if (!(error instanceof ConfigError)) throw error;
         results = [failed('configuration', error.message, 'Correct the settings named above.')];
@@ -55,6 +48,21 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
       else for (const line of formatResults(results)) print(line);
       if (results.some(({ status }) => status === 'failed')) process.exitCode = 1;
     });
+}
+
+async function checkNode(config: Config, file: string): Promise<CheckResult[]> {
+  const results = [
+    ...(await checkDiagnosis(config, file)),
+    ...(await checkMachine(config)),
+    ...(await checkPorts(config)),
+    ...checkProxyProtocol(config),
+    ...(await checkPeerTls(config)),
+    ...(await checkReferee(config)),
+    ...(isWitness(config) ? [ok('PostgreSQL', 'none: a witness needs no server')] : await checkPostgres(config)),
+  ];
+  const isConnected = results.some(({ name, status }) => name === 'connection' && status === 'ok');
+  if (isConnected) results.push(...(await checkTypeOids(config, file)));
+  return results;
 }
 
 /** Checks the PostgreSQL server: its settings, the proxy's privileges, and the replicated databases. */

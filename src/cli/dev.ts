@@ -37,6 +37,7 @@ interface UpOptions extends DirOption {
   postgresBin?: string;
   relays: boolean;
   localTemplate?: true;
+  allowUntestedVersion?: true;
   router?: true;
 }
 
@@ -54,10 +55,8 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     )
     .option('--witness', 'add a witness as the third vote for --nodes 2')
     .option('--referee <url>', 'use a running Redis server as the third vote for --nodes 2')
-    .option(
-      '--postgres-bin <dir>',
-      'programs of PostgreSQL 15 or newer, or "npm" (default: an installed one, else npm\'s)',
-    )
+    .option('--postgres-bin <dir>', 'programs of PostgreSQL, or "npm" (default: an installed one, else npm\'s)')
+    .option('--allow-untested-version', 'accept an untested major version in --postgres-bin')
     .option('--router', 'also start a router, whose sessions outlive their node')
     .option('--no-relays', 'connect the nodes directly, which is faster but allows no partitions or delays')
     .option('--local-template', 'keep template1 outside the cluster; pg_dumpall then fails')
@@ -172,6 +171,7 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
     postgresBin: options.postgresBin,
     relays: options.relays,
     localTemplate: options.localTemplate,
+    allowUntestedVersion: options.allowUntestedVersion,
     router: options.router,
     program: program(),
     proxyCommand: proxyCommand(),

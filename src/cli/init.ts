@@ -120,5 +120,5 @@ async function firstConfig(options: Options, former: string | undefined): Promis
       },
     ],
   };
-  return await fitToServer(written, postgres);
+  return await fitToServer(written, options);
 }

@@ -110,7 +110,7 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     if (asWitness) return witnessText(written);
     const permission = { alters: alterSystem && !dryRun, editsRules: start && !dryRun, print };
     await alignServer(postgresOf(options), welcome!, permission);
-    return withCopiedSettings(await fitToServer(written, postgresOf(options)), welcome!.proxySettings ?? {}, print);
+    return withCopiedSettings(await fitToServer(written, options), welcome!.proxySettings ?? {}, print);
   });
   if (asWitness !== isWitness(config)) throw new Error(`${file} belongs to a node with data, not to a witness`);
   if (welcome !== undefined && !asWitness) warnOfDifferences(config, welcome, file, print);

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { Command } from 'commander';
 import { useConfigFile } from '../runtime/command-text.ts';
-import { VERSION } from '../runtime/version.ts';
+import { describeBuild } from '../admin/build.ts';
 
 type Loaders = Readonly<Record<string, () => Promise<Command>>>;
 
@@ -13,6 +13,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
     check: async () => (await import('./check.ts')).checkCommand(),
     import: async () => (await import('./import.ts')).importCommand(),
     token: async () => (await import('./token.ts')).tokenCommand(),
+    completion: async () => (await import('./completion.ts')).completionCommand(),
   },
   'Operating:': {
     run: async () => (await import('./run.ts')).runCommand(),
@@ -43,14 +44,15 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
 export async function loadProgram(name = ''): Promise<Command> {
   const program = new Command('pgmm')
     .description('make ordinary PostgreSQL servers one database that is writable on every node')
-    .version(VERSION)
+    .version(describeBuild())
     .hook('preAction', (_, command) => {
       const { config } = command.opts<{ config?: string }>();
       if (config !== undefined) useConfigFile(resolve(config));
     });
-  const isCommand = Object.values(GROUPS).some((commands) => Object.hasOwn(commands, name));
+  // `pgmm completion` needs the options of all commands.
+  const loadsOne = name !== 'completion' && Object.values(GROUPS).some((commands) => Object.hasOwn(commands, name));
   for (const [group, commands] of Object.entries(GROUPS))
     for (const [one, load] of Object.entries(commands))
-      if (!isCommand || one === name) program.addCommand((await load()).helpGroup(group));
+      if (!loadsOne || one === name) program.addCommand((await load()).helpGroup(group));
   return program;
 }

@@ -11,6 +11,7 @@ import { createLogger, type Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
 import { tuneV8 } from '../runtime/v8-flags.ts';
 import { ClientTls } from '../session/frontend/client-tls.ts';
+import { describeBuild } from '../admin/build.ts';
 
 const LOOPBACK = '127.0.0.1';
 const SSL_MODES = ['disable', 'prefer', 'require', 'verify-full'] as const;
@@ -60,6 +61,7 @@ async function run(seeds: readonly Address[], flags: Flags): Promise<void> {
   tuneV8();
   const log = createLogger('info', undefined, flags.logFormat);
   const signalled = new Promise((resolve) => process.once('SIGTERM', resolve).once('SIGINT', resolve));
+  log.info(`starting pgmm ${describeBuild()} as a router`);
   let router: Router | undefined;
   try {
     router = new Router(optionsOf(seeds, flags, log));

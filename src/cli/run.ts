@@ -20,7 +20,7 @@ import { checkKeepalive } from './check/machine.ts';
 import { refuseUnfinishedRestore } from './restore/state.ts';
 import { configOption } from './config-option.ts';
 import { refuseUnfinishedDecision } from './force-quorum/decision.ts';
-import { VERSION } from '../runtime/version.ts';
+import { describeBuild } from '../admin/build.ts';
 import { asFailure } from '../proxy/observer.ts';
 import { isBug } from '../runtime/errors.ts';
 import { readServerSetup } from '../proxy/operations/server-setup.ts';
@@ -143,5 +143,5 @@ function startLine(config: Config): string {
   const { node, cluster, listen, peerListen, admin } = config;
   const clients = isWitness(config) ? '' : `clients on port ${listen.port}, `;
   const ports = `${clients}peers on port ${peerListen.port}, status on port ${admin.port}`;
-  return `starting pgmm ${VERSION} as node ${node} of cluster "${cluster.name}": ${ports}`;
+  return `starting pgmm ${describeBuild()} as node ${node} of cluster "${cluster.name}": ${ports}`;
 }

@@ -16,7 +16,7 @@ const LEAVE_NO_FILE = ['backup', 'import', 'verify', 'check', 'status', 'token']
  * proxy could not read files that root created there.
  */
 export async function ownerOfNode(args: string[]): Promise<string | undefined> {
-  if (args[0] === 'dev') return undefined;
+  if (args[0] === 'dev' || args[0] === 'completion') return undefined;
   const options = { config: { type: 'string' }, 'data-dir': { type: 'string' } } as const;
   const { values } = parseArgs({ args, options, strict: false });
   const file = String(values.config ?? DEFAULT_CONFIG_FILE);

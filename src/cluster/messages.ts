@@ -196,6 +196,7 @@ export type ActivityMessage =
 export interface NodeReport {
   readonly t: 'report';
   readonly version: string;
+  readonly commit?: string | undefined;
   readonly startedAt: string;
   readonly maintenance: string | null;
   readonly clients: readonly (readonly [address: string, sessions: number])[];

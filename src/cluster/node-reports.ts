@@ -41,6 +41,10 @@ export class NodeReports {
     return { t: 'report', ...this.#options.describe(), profile: this.#profile };
   }
 
+  get profile(): NamedValues {
+    return this.#profile;
+  }
+
   of(node: NodeId): NodeReport | undefined {
     return this.#options.peers().includes(node) ? this.#received.get(node) : undefined;
   }

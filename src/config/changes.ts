@@ -45,6 +45,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'postgres.session_host': 'restart',
   'postgres.session_ssl': 'restart',
   'postgres.ssl_ca_file': 'restart',
+  'postgres.allow_untested_version': 'restart',
   databases: 'restart',
   'nodes[].id': 'restart',
   'nodes[].peer.host': 'reload',

@@ -56,6 +56,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'postgres.ssl': "TLS for the proxy's own connections. `require` does not verify the certificate.",
   'postgres.session_host': 'Where client sessions connect instead of `postgres.host`, whose socket may require `peer`.',
   'postgres.session_ssl': 'TLS for client sessions, which is off if not set.',
+  'postgres.allow_untested_version':
+    'Lets a server of an untested major version become a node. See docs/reference/support.md.',
   'postgres.ssl_ca_file': "The authority for `verify-full`, instead of the system's authorities.",
 
   databases:

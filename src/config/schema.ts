@@ -68,6 +68,7 @@ const postgres = group({
   session_host: choice(['127.0.0.1', '::1']).optional(),
   session_ssl: sslMode().optional(),
   ssl_ca_file: file().optional(),
+  allow_untested_version: boolean().optional(),
 });
 
 const node = group({

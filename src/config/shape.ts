@@ -28,7 +28,8 @@ export function settingSchemas(at: z.ZodType = configSchema, name = ''): [string
   );
 }
 
-function unwrap(schema: unknown): unknown {
+/** Returns the schema of a value as it is written in the file. */
+export function unwrap(schema: unknown): unknown {
   if (schema instanceof z.ZodDefault || schema instanceof z.ZodPrefault || schema instanceof z.ZodOptional) {
     return unwrap(schema.unwrap());
   }

@@ -3,7 +3,7 @@ import { parseNetwork } from '../runtime/networks.ts';
 
 /**
  * The schemas for the types of value that a setting can have. Each has a short phrase that describes the expected value
- * in error messages.
+ * in error messages. `meta` adds keywords to config.schema.json where Zod cannot derive them.
  */
 
 const DURATION_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, min: 60_000, h: 3_600_000 };
@@ -45,10 +45,13 @@ export const parseDuration = (input: unknown): number | undefined => parseQuanti
 /** Parses a size into bytes. Returns undefined for invalid input. */
 export const parseSize = (input: unknown): number | undefined => parseQuantity(input, SIZE_UNITS);
 
-function quantity(parse: (input: unknown) => number | undefined, what: string, min: number, max: number) {
+function quantity(units: Readonly<Record<string, number>>, what: string, least: string, most: string) {
+  const parse = (input: unknown): number | undefined => parseQuantity(input, units);
+  const [min, max] = [parse(least)!, parse(most)!];
   return z
     .union([z.string(), z.number()], { error: expected(what) })
     .refine((input) => within(parse(input), min, max), { error: expected(what) })
+    .meta({ pattern: String.raw`^(0|\d+(\.\d+)? ?(${Object.keys(units).join('|')}))$`, minimum: 0, maximum: 0 })
     .transform((input) => parse(input) as number);
 }
 
@@ -59,13 +62,13 @@ function within(value: number | undefined, min: number, max: number): boolean {
 /** The schema of a duration, which is parsed into milliseconds. */
 export function duration(min = '1ms', max = '24h') {
   const what = `a duration from ${min} to ${max} with its unit (ms, s, min, h)`;
-  return quantity(parseDuration, what, parseDuration(min) as number, parseDuration(max) as number);
+  return quantity(DURATION_UNITS, what, min, max);
 }
 
 /** The schema of a size, which is parsed into bytes. */
 export function size(min: string, max: string) {
   const what = `a size from ${min} to ${max} with its unit (B, kB, MB, GB)`;
-  return quantity(parseSize, what, parseSize(min) as number, parseSize(max) as number);
+  return quantity(SIZE_UNITS, what, min, max);
 }
 
 export function integer(min: number, max: number) {
@@ -80,7 +83,8 @@ const withoutQuotes = (input: unknown): unknown =>
 export function integerOrAuto(min: number, max: number) {
   const isValid = (input: unknown): boolean => input === 'auto' || integer(min, max).safeParse(input).success;
   const error = expected(`auto, or a whole number from ${min} to ${max}`);
-  return z.preprocess(withoutQuotes, z.custom<number | 'auto'>(isValid, { error }));
+  const anyOf = [{ const: 'auto' }, { type: 'integer', minimum: min, maximum: max }];
+  return z.preprocess(withoutQuotes, z.custom<number | 'auto'>(isValid, { error }).meta({ anyOf }));
 }
 
 export const port = () => integer(1, 65_535);

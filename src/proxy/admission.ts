@@ -13,6 +13,7 @@ import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import { AwaitsCopy } from '../replication/databases/connector.ts';
+import { isUntested, refuseUntested } from '../postgres/versions.ts';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;
@@ -66,6 +67,7 @@ export class ServerAdmission implements ServerCheck {
   async examine(client: ControlClient): Promise<void> {
     const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
     if (logRefusal !== undefined) throw new IdentityError(logRefusal);
+    await this.#checkVersion(client);
     try {
       await identity.validate(await readPostgresIdentity(client), lastIndex());
     } finally {
@@ -111,6 +113,13 @@ export class ServerAdmission implements ServerCheck {
     return this.#isNewServer;
   }
 
+  /** A server that is already a node remains one, and gets a finding. */
+  async #checkVersion(client: ControlClient): Promise<void> {
+    const [{ server_version: version }] = (await client.ask<{ server_version: string }>('SHOW server_version')).rows;
+    if (isUntested(version) && (await isUntouched(client)))
+      refuseUntested(version, this.#config.postgres.allowUntestedVersion, 'set postgres.allow_untested_version');
+  }
+
   async #checkNewServer(): Promise<void> {
     const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
     if (identity.mayVote) return;
@@ -118,6 +127,7 @@ export class ServerAdmission implements ServerCheck {
     const { databases, postgres } = this.#config;
     const client = await connect(this.#config, maintenanceDatabase(databases, postgres.database), 'pgmm identity');
     try {
+      await this.#checkVersion(client);
       this.#isNewServer = await isUntouched(client);
       if (this.#isNewServer) await identity.validateNew(await readPostgresIdentity(client), lastIndex());
     } finally {

@@ -30,9 +30,9 @@ import type { TransactionSpool } from '../replication/decode/spool.ts';
 import type { Listener } from '../session/frontend/listener.ts';
 import type { Maintenance } from './operations/maintenance.ts';
 import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
-import { VERSION } from '../runtime/version.ts';
+import { BUILD } from '../admin/build.ts';
 import { NodeReports } from '../cluster/node-reports.ts';
-import { REPORTS_SINCE } from '../commit/core/protocol-version.ts';
+import { FIRST_VERSION, REPORTS_SINCE } from '../commit/core/protocol-version.ts';
 import { findDrift, versionIn } from '../postgres/server-profile.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Databases } from './databases.ts';
@@ -89,6 +89,7 @@ const LOGGED: readonly FindingCode[] = [
   'disk-low',
   'proxy-connections',
   'postgres-connections',
+  'untested-postgres',
   'clock-skew',
   'node-slow',
   'link-down',
@@ -128,7 +129,8 @@ export class NodeStatusSource implements StatusSource {
     this.observer = new Observer({ ...parts, server: { isUp: () => replica.isUp, usage: () => databases.usage() } });
     this.reports = new NodeReports({
       describe: () => ({
-        version: VERSION,
+        version: BUILD.version,
+        commit: BUILD.commit,
         startedAt: this.#startedAt,
         // Report a shutdown like maintenance, so that commands on other nodes do not count on this node's vote.
         maintenance: maintenance.drainingSince,
@@ -202,10 +204,10 @@ export class NodeStatusSource implements StatusSource {
       ...summary,
       nodes: summary.nodes.map((one) => ({
         ...one,
+        protocolVersion: one.id === summary.node ? BUILD.protocolVersion : this.#protocolVersionOf(one.id as NodeId),
         latencies: node.core.health.latenciesOf(one.id as NodeId),
         report: one.reachable ? this.#report(one.id as NodeId) : undefined,
       })),
-      postgres: { ...summary.postgres, version: versionIn(this.reports.own.profile) },
       inDoubt: commits.inDoubt(),
       largeTransactions: replica.largeTransactions,
       lease: commits.lease.status,
@@ -230,7 +232,8 @@ export class NodeStatusSource implements StatusSource {
     const { role, term, leader, lastIndex, commitIndex } = raft.status;
     const { writable, reasons } = this.readiness();
     return {
-      version: VERSION,
+      ...BUILD,
+      clusterProtocolVersion: node.core.logState.version,
       cluster: config.cluster.name,
       node: config.node,
       writable,
@@ -254,7 +257,7 @@ export class NodeStatusSource implements StatusSource {
       advisoryLocks: [],
       postgres: {
         state: replica.isUp ? 'up' : 'down',
-        version: null,
+        version: versionIn(this.reports.profile),
         address: `${config.postgres.host}:${config.postgres.port}`,
       },
       bypasses: this.#parts.bypasses.current,
@@ -320,13 +323,19 @@ export class NodeStatusSource implements StatusSource {
     });
   }
 
+  #protocolVersionOf(peer: NodeId): number | undefined {
+    const heartbeat = this.#parts.node.lastHeartbeatOf(peer);
+    return heartbeat && (heartbeat.version ?? FIRST_VERSION);
+  }
+
   #report(id: NodeId): NodeStatus['report'] {
     const { own } = this.reports;
     const report = id === this.#parts.config.node ? own : this.reports.of(id);
     if (report === undefined) return undefined;
-    const { version, startedAt, maintenance, clients, retainedWal, profile } = report;
+    const { version, commit, startedAt, maintenance, clients, retainedWal, profile } = report;
     return {
       version,
+      commit,
       startedAt,
       maintenance,
       retainedWal,

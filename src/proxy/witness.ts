@@ -40,7 +40,7 @@ import { MEASURE_EVERY, Observer } from './observer.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
-import { VERSION } from '../runtime/version.ts';
+import { BUILD } from '../admin/build.ts';
 
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
 /** The number of log entries between two compactions. It is small, because a witness has no use for old entries. */
@@ -320,7 +320,8 @@ export class Witness {
     const { role, term, leader, lastIndex, commitIndex } = this.#raft.status;
     const { logState } = this.#node.core;
     return {
-      version: VERSION,
+      ...BUILD,
+      clusterProtocolVersion: logState.version,
       cluster: this.#config.cluster.name,
       ...this.#readiness(),
       term,

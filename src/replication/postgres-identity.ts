@@ -57,7 +57,7 @@ export async function readPostgresIdentity(client: ControlClient): Promise<Found
 }
 
 /** Whether the server has no replication origin or slot of a proxy. Origins remain even if databases are dropped. */
-export async function isUntouched(client: ControlClient): Promise<boolean> {
+export async function isUntouched(client: Pick<ControlClient, 'ask'>): Promise<boolean> {
   const { rows } = await client.ask<{ untouched: boolean }>(UNTOUCHED);
   return rows[0].untouched;
 }

@@ -3,6 +3,7 @@ import type { ClusterStatus } from '../status.ts';
 import { runHere } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 import { capitalized, named, subject } from './text.ts';
+import { isUntested, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../postgres/versions.ts';
 
 /** A transaction that is in doubt for this many milliseconds is considered stuck. */
 const LONG_IN_DOUBT = 30_000;
@@ -108,6 +109,12 @@ export function diagnoseDrift({ node, nodes }: ClusterStatus): Finding[] {
 export function diagnoseSecretChange({ secretChange }: ClusterStatus): Finding[] {
   if (secretChange === undefined) return [];
   return [finding('secret-change', [], 'A change of the secret is unfinished', `${capitalized(secretChange)}.`)];
+}
+
+export function diagnoseUntested({ node, postgres: { version } }: ClusterStatus): Finding[] {
+  if (version === null || !isUntested(version)) return [];
+  const explanation = `It runs ${version}. ${UNTESTED_RISKS} ${USE_TESTED_MAJOR}`;
+  return [finding('untested-postgres', [node], `Node ${node} runs an untested version of PostgreSQL`, explanation)];
 }
 
 export function diagnoseVersions({ insecurePeers: ids = [] }: ClusterStatus): Finding[] {

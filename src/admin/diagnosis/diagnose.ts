@@ -9,6 +9,7 @@ import {
   diagnoseSecretChange,
   diagnoseStoredXids,
   diagnoseUnscannedWal,
+  diagnoseUntested,
   diagnoseVersions,
 } from './data.ts';
 import { isWitness, runHere, type ProxyDown } from './facts.ts';
@@ -65,6 +66,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...diagnoseClocks(facts, peers),
     ...diagnoseDrift(facts),
     ...diagnoseVersions(facts),
+    ...diagnoseUntested(facts),
     ...diagnoseSecretChange(facts),
     ...diagnoseMembers(facts, peers),
     ...diagnoseUnscannedWal(facts),

@@ -48,6 +48,7 @@ export const SEVERITIES = {
   'clock-skew': 'warning',
   'servers-differ': 'warning',
   'old-proxy': 'warning',
+  'untested-postgres': 'warning',
   'possibly-bypassed': 'notice',
   'stored-transaction-ids': 'notice',
   'secret-change': 'notice',

@@ -8,8 +8,9 @@ import { checkDumpTools } from './dump-tools.ts';
 import { requiredResources, type RequiredResources } from './required-resources.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
+import { isUntested, OLDEST_MAJOR, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../postgres/versions.ts';
+import { isUntouched } from '../../replication/postgres-identity.ts';
 
-const MIN_SERVER_VERSION = 150_000;
 const RESTART = 'then restart PostgreSQL.';
 const RELOAD = 'SELECT pg_reload_conf();';
 /**
@@ -27,15 +28,24 @@ export async function checkServer(client: pg.Client, config: Config, created: nu
   const settings = await readSettings(client);
   const version = Number(settings.get('server_version_num'));
   const results = [
-    version >= MIN_SERVER_VERSION
-      ? ok('version', settings.get('server_version') ?? '')
-      : failed('version', settings.get('server_version') ?? '', 'PostgreSQL 15 or newer is needed: use pg_upgrade.'),
+    await checkVersion(client, config, settings.get('server_version') ?? ''),
     ...checkLimits(settings, config, version, created, await countOtherOrigins(client, config)),
     ...checkModes(settings),
   ];
   results.push(await checkRole(client, config), await checkRecovery(client), await checkClock(client));
   results.push(...(await checkPrepared(client, config)), ...(await checkDumpTools(client, config)));
   return [...results, ...(await checkPhysicalSlots(client))];
+}
+
+async function checkVersion(client: pg.Client, { postgres }: Config, version: string): Promise<CheckResult> {
+  if (Number.parseInt(version, 10) < OLDEST_MAJOR)
+    return failed('version', version, `PostgreSQL ${OLDEST_MAJOR} or newer is needed: use pg_upgrade.`);
+  if (!isUntested(version)) return ok('version', version);
+  const [found, fix] = [`${version} is not tested`, `${UNTESTED_RISKS} ${USE_TESTED_MAJOR}`];
+  const isNew = await isUntouched({ ask: (query, values) => client.query(query, values) });
+  return isNew && postgres.allowUntestedVersion !== true
+    ? failed('version', found, `${fix}\nFor an experiment, set postgres.allow_untested_version.`)
+    : warning('version', found, fix);
 }
 
 /** Warns of the slots that former standbys may have left behind. */

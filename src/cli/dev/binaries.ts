@@ -9,6 +9,7 @@ import { DevError, errorCode, reason } from './dev-error.ts';
 import { installedDirectories } from './installed-postgres.ts';
 import { asUser, canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
+import { isUntested, OLDEST_MAJOR } from '../../postgres/versions.ts';
 
 export interface PostgresBinaries {
   readonly postgres: string;
@@ -17,8 +18,6 @@ export interface PostgresBinaries {
   readonly version: string;
   readonly major: number;
 }
-
-const OLDEST_MAJOR = 15;
 
 /** The value of --postgres-bin that selects the PostgreSQL from npm, even if another is installed. */
 export const FROM_NPM = 'npm';
@@ -54,13 +53,14 @@ export async function findBinaries(options: FindOptions): Promise<PostgresBinari
 }
 
 /**
- * Returns the first usable PostgreSQL that is installed on the system. It is preferred to the one from npm, because it
+ * Returns the first tested PostgreSQL that is installed on the system. It is preferred to the one from npm, because it
  * receives its packager's fixes and the user knows where it came from.
  */
 async function findInstalled({ user, major, installed }: FindOptions): Promise<PostgresBinaries | undefined> {
   for (const directory of installed ?? installedDirectories()) {
     const tried = await tryBinaries(directory, user);
-    if (typeof tried !== 'string' && (major === undefined || tried.major === major)) return tried;
+    if (typeof tried !== 'string' && (major === undefined ? !isUntested(tried.version) : tried.major === major))
+      return tried;
   }
   return undefined;
 }

@@ -17,6 +17,7 @@ import type { Partition } from './relay-mesh.ts';
 import { canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
 import { shellWord } from '../../runtime/command-text.ts';
+import { refuseUntested } from '../../postgres/versions.ts';
 
 export interface PlaygroundOptions {
   readonly directory: PlaygroundDirectory;
@@ -31,6 +32,7 @@ export interface PlaygroundOptions {
   readonly relays: boolean;
   /** Whether template1 stays outside the cluster. */
   readonly localTemplate: boolean | undefined;
+  readonly allowUntestedVersion: boolean | undefined;
   readonly router?: boolean | undefined;
   readonly proxyCommand: readonly string[];
   /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
@@ -127,6 +129,8 @@ export class Playground {
       );
     }
     const binaries = await findBinaries({ bin: postgresBin, major: directory.postgresMajor(), user, print });
+    const isAllowed = this.#options.allowUntestedVersion ?? directory.postgresMajor() !== undefined;
+    refuseUntested(binaries.version, isAllowed, 'specify --allow-untested-version');
     await assertPortsFree(this.#ports, relays);
     directory.saveSettings(this.#settings);
     if (relays) await this.#mesh.open(this.#ports);
@@ -242,6 +246,7 @@ export class Playground {
       postgresHost: this.#socketDir ?? HOST,
       relays,
       localTemplate: this.#options.localTemplate,
+      allowUntestedVersion: this.#options.allowUntestedVersion,
       witness: this.#witness,
       referee: this.#settings.referee,
       // A reclone discards the old data, so the server can be killed instead of shut down cleanly.

@@ -16,6 +16,7 @@ export interface ProxyConfigInput {
   readonly relays: boolean;
   /** Whether template1 stays outside the cluster. Tools such as pg_dumpall then fail, because they connect to it. */
   readonly localTemplate?: boolean | undefined;
+  readonly allowUntestedVersion?: boolean | undefined;
   /** The node ID of the witness, if there is one. */
   readonly witness?: number | undefined;
   /** The URL of the Redis server that provides the third vote. */
@@ -42,7 +43,13 @@ export function proxyConfig(input: ProxyConfigInput): string {
     peer_listen: { host: HOST, port: ports.peer(node) },
     admin: { host: HOST, port: ports.admin(node) },
     ...(node !== witness && {
-      postgres: { host: postgresHost, port: ports.postgres(node), user: 'postgres', database: 'postgres' },
+      postgres: {
+        host: postgresHost,
+        port: ports.postgres(node),
+        user: 'postgres',
+        database: 'postgres',
+        allow_untested_version: input.allowUntestedVersion,
+      },
       databases: input.localTemplate === true ? ['postgres'] : ['postgres', 'template1'],
       session: { max_connections: MAX_CLIENTS, stored_transaction_ids: 'refuse' },
       guard: 'on',

@@ -16,6 +16,7 @@ export interface WrittenConfig {
   readonly postgres: { readonly host: string; readonly port: number; readonly user: string };
   /** The `postgres.session_*` settings, which override the host or SSL mode for clients' connections to PostgreSQL. */
   readonly sessions?: object;
+  readonly allowUntestedVersion?: true | undefined;
   readonly maxConnections?: number | undefined;
   readonly poolTimes?: PoolTimes | undefined;
   /** The value of `listen.tls`. */
@@ -76,7 +77,14 @@ export function configText(config: WrittenConfig): string {
     ],
     [
       'The PostgreSQL beside this proxy, and a superuser for its own connections.',
-      { postgres: { ...postgres, ...sessions, ...(passwordFile !== undefined && { password_file: passwordFile }) } },
+      {
+        postgres: {
+          ...postgres,
+          ...sessions,
+          password_file: passwordFile,
+          allow_untested_version: config.allowUntestedVersion,
+        },
+      },
     ],
     ['The databases to replicate.', { databases }],
     ['With on, PostgreSQL refuses writes that bypass the proxy, which would reach only this node.', { guard }],

@@ -1,22 +1,26 @@
 import { accessSync, constants } from 'node:fs';
 import { resolve } from 'node:path';
 import { parseConfig } from '../../config/load.ts';
-import type { PostgresConfig } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import { adviseOnAccess } from '../../proxy/access-check.ts';
 import { configText, type WrittenConfig } from './config-text.ts';
+import { refuseUntested } from '../../postgres/versions.ts';
+import { postgresOf, type MachineOptions } from './options.ts';
 
 /**
  * Returns the text of the configuration file, adapted to the PostgreSQL server. The TLS certificate and the connection
  * limit come from the server's settings. Client sessions get the host and SSL mode that cause the fewest problems with
  * pg_hba.conf.
  */
-export async function fitToServer(written: WrittenConfig, postgres: PostgresConfig): Promise<string> {
+export async function fitToServer(written: WrittenConfig, options: MachineOptions): Promise<string> {
+  const postgres = postgresOf(options);
+  const { allowUntestedVersion } = options;
   const client = await connect({ postgres }, postgres.database, 'pgmm command');
   const { rows } = await client
     .ask<{ name: string; setting: string }>('SELECT name, setting FROM pg_catalog.pg_settings')
     .finally(() => client.end());
   const settings = new Map(rows.map(({ name, setting }) => [name, setting]));
+  refuseUntested(settings.get('server_version') ?? '', allowUntestedVersion, 'specify --allow-untested-version');
   const number = (name: string): number => Number(settings.get(name) ?? 0);
   const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
   const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };
@@ -30,7 +34,7 @@ export async function fitToServer(written: WrittenConfig, postgres: PostgresConf
   const encrypted = settings.get('ssl') === 'on' ? [{ ...loopback, session_ssl: 'require' }] : [];
   let best = { text: '', problems: Infinity };
   for (const sessions of [{}, ...(hasLoopback ? [loopback, ...encrypted] : [])]) {
-    const text = configText({ ...fitted, sessions });
+    const text = configText({ ...fitted, sessions, allowUntestedVersion });
     const advice = await adviseOnAccess(parseConfig(text, 'the new configuration'));
     const problems = advice.reduce((sum, { status }) => sum + (status === 'failed' ? 100 : 1), 0);
     if (problems < best.problems) best = { text, problems };

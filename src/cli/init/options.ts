@@ -25,6 +25,7 @@ export interface MachineOptions extends ServerOptions {
   readonly peerCertFile?: string;
   readonly peerKeyFile?: string;
   readonly certificateName?: string;
+  readonly allowUntestedVersion?: true;
   readonly alterSystem?: true;
   readonly start?: true;
   readonly dryRun?: true;
@@ -58,6 +59,7 @@ export function addMachineOptions(command: Command): Command {
     .option('--peer-cert-file <file>', "this node's certificate")
     .option('--peer-key-file <file>', "this node's private key")
     .option('--certificate-name <name>', "name in this node's certificate, if it is not --address")
+    .option('--allow-untested-version', 'accept a major version of PostgreSQL that is not tested, for an experiment')
     .option('--alter-system', 'apply the required server settings with ALTER SYSTEM')
     .option('--start', 'as root: also prepare and restart PostgreSQL, start the service, and wait for it')
     .option('--dry-run', 'show what would be done, but change nothing');

@@ -4,11 +4,13 @@ import type { Finding } from '../../admin/diagnosis/finding.ts';
 import { commandLines, named } from '../../admin/diagnosis/text.ts';
 import { serverState } from '../../admin/diagnosis/server.ts';
 import { headcount } from '../../admin/votes.ts';
+import { describeBuild } from '../../admin/build.ts';
 
 /** Formats the status of one node as lines of text for the operator. */
 export function formatStatus(status: ClusterStatus): string[] {
   const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
+  const reached = status.clusterProtocolVersion;
   const findings = findingsOf(status);
   const reasons = status.reasons.join('; ');
   const cause = status.writable || postgres.address === 'none' ? undefined : findings.at(0)?.headline;
@@ -16,6 +18,7 @@ export function formatStatus(status: ClusterStatus): string[] {
   return [
     `node ${node} of cluster "${cluster}" (${headcount(status)}): ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
+    `  pgmm           ${describeBuild(status)}${reached === undefined ? '' : `; the cluster uses protocol ${reached}`}`,
     '  PostgreSQL     ' +
       (postgres.address === 'none' ? 'none' : `${serverState(status)} (${postgres.address}), ${clients} clients`),
     ...describeLease(status.lease).map((line) => `  write lease    ${line}`),
@@ -32,7 +35,7 @@ export function formatStatus(status: ClusterStatus): string[] {
     ...(status.catchUp === null ? [] : [`  catching up    ${describeCatchUp(status.catchUp)}`]),
     ...(status.reclone === null ? [] : [`  copy of data   ${describeReclone(status.reclone)}`]),
     ...aligned([
-      ['', 'node', 'state', 'epoch', 'reachable', 'committed', 'behind', 'pgmm', 'PostgreSQL', 'WAL kept', 'clients'],
+      ['', 'node', 'state', 'epoch', 'reachable', 'committed', 'behind', ...REPORT_COLUMNS],
       ...nodes.map((one) => ['', ...describeNode(one, leader !== null), ...describeReport(one)]),
     ]),
     ...(status.jobs ?? []).map(describeJob),
@@ -189,12 +192,16 @@ function describeNode(node: NodeStatus, hasLeader: boolean): string[] {
   return [String(id), shown, String(epoch), reachable ? 'yes' : 'no', ...progress.map((one) => String(one ?? '?'))];
 }
 
-function describeReport({ report }: NodeStatus): string[] {
-  if (report === undefined) return ['?', '?', '?', '?'];
-  const { version, postgresVersion, retainedWal, clients } = report;
+const REPORT_COLUMNS = ['pgmm', 'protocol', 'PostgreSQL', 'WAL kept', 'clients'];
+
+function describeReport({ report, protocolVersion }: NodeStatus): string[] {
+  const protocol = String(protocolVersion ?? '?');
+  if (report === undefined) return ['?', protocol, '?', '?', '?'];
+  const { version, commit, postgresVersion, retainedWal, clients } = report;
   const shown = clients.slice(0, 3).map(({ address, sessions }) => `${sessions} from ${address}`);
   const more = clients.length > shown.length ? ', …' : '';
-  return [version, postgresVersion ?? '?', `${megabytes(retainedWal)} MB`, (shown.join(', ') || 'none') + more];
+  const build = commit === undefined ? version : `${version}+${commit}`;
+  return [build, protocol, postgresVersion ?? '?', `${megabytes(retainedWal)} MB`, (shown.join(', ') || 'none') + more];
 }
 
 function describeInDoubt({ gid, origin, database, state, ageMs, waitsFor }: ClusterStatus['inDoubt'][number]): string {

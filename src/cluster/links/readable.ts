@@ -286,6 +286,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
   activity: { id: count, rows: text.optional(), error: errorReport.optional() },
   report: {
     version: text,
+    commit: text.optional(),
     startedAt: text,
     maintenance: text.nullable(),
     clients: z.array(z.tuple([text, count])),

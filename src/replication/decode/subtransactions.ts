@@ -1,6 +1,7 @@
 import { formatLsn, lsn, type Lsn } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { LONG_HEADER, SHORT_HEADER, WAL_PAGE } from '../row-locks/wal-reader.ts';
+import { checkWalFormat } from '../../postgres/versions.ts';
 
 /** Queries PostgreSQL about the subtransactions of a streamed transaction. pgoutput does not send these facts. */
 export interface Subtransactions {
@@ -32,10 +33,11 @@ SELECT xid FROM pg_catalog.unnest($1::pg_catalog.int8[]) xid,
 WHERE pg_catalog.pg_xact_status((next + (((xid - next) << 32) >> 32))::pg_catalog.text::pg_catalog.xid8) = 'aborted'`;
 
 const SEGMENT = `SELECT pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')) AS bytes`;
+/** Adds 1, because pg_walfile_name_offset() can assign an LSN at a segment boundary to the previous segment. */
 const WORDS = `
-SELECT pg_catalog.pg_read_binary_file('pg_wal/' || f.file_name, f.file_offset, 8) AS word
+SELECT pg_catalog.pg_read_binary_file('pg_wal/' || f.file_name, f.file_offset - 1, 8) AS word
 FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n),
-  pg_catalog.pg_walfile_name_offset(p.position) f
+  pg_catalog.pg_walfile_name_offset(p.position + 1) f
 ORDER BY p.n`;
 
 /**
@@ -46,6 +48,7 @@ ORDER BY p.n`;
  * 2. The wanted record has xl_xid in its first word.
  */
 async function readWriters(server: Server, ends: readonly Lsn[]): Promise<number[]> {
+  if (ends.length === 0) return [];
   const segment = BigInt((await server.ask<{ bytes: string }>(SEGMENT)).rows[0].bytes);
   const skipPageHeader = (at: bigint): bigint =>
     at + BigInt(at % segment === 0n ? LONG_HEADER : at % BigInt(WAL_PAGE) === 0n ? SHORT_HEADER : 0);
@@ -53,7 +56,9 @@ async function readWriters(server: Server, ends: readonly Lsn[]): Promise<number
     const { rows } = await server.ask<{ word: Buffer }>(WORDS, [positions.map((at) => formatLsn(lsn(at)))]);
     return rows.map(({ word }) => word);
   };
-  const starts = await words(ends.map((end) => skipPageHeader(skipPageHeader(end) + 8n)));
+  const links = ends.map((end) => skipPageHeader(skipPageHeader(end) + 8n));
+  const [pageHeader, ...starts] = await words([links[0] - (links[0] % BigInt(WAL_PAGE)), ...links]);
+  checkWalFormat(pageHeader);
   const headers = await words(starts.map((word) => word.readBigUInt64LE()));
   return headers.map((word) => word.readUInt32LE(4));
 }

@@ -16,6 +16,7 @@ import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { LockSurvey, type SurveyTarget } from './lock-survey.ts';
 import type { SharedWalIndex } from './wal-index.ts';
+import { UnknownWalFormat } from '../../postgres/versions.ts';
 
 export interface LockCompletionOptions {
   readonly connection: ConnectionOptions;
@@ -77,7 +78,7 @@ export class LockCompletion {
   #fail(gid: Gid, error: Error): void {
     const { spool, own, events, log } = this.#options;
     const isRefused = error instanceof PgError && (error instanceof AuditFailure || isChecksumFailure(error));
-    const failure = isRefused ? error : locksUnknown(error);
+    const failure = isRefused || error instanceof UnknownWalFormat ? error : locksUnknown(error);
     spool.fail(gid, failure);
     // A transaction that was aborted meanwhile may have lost its locks, its tables and a part of its changes.
     if (!own.mayCommit(gid)) return log.debug({ err: error, gid }, 'could not examine the WAL of an ended transaction');

@@ -1,3 +1,5 @@
+import { checkWalFormat } from '../../postgres/versions.ts';
+
 /**
  * Constants from access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18. The WAL uses the
  * server's byte order.
@@ -60,7 +62,7 @@ export class WalReader {
     while (this.next()) yield record.bytes.subarray(record.at, record.at + record.length);
   }
 
-  /** Supplies the next page. Only the last page may be partial. Throws if the page has the wrong address. */
+  /** Supplies the next page. Only the last page may be partial. Throws if the page has the wrong address or format. */
   feed(page: Buffer): void {
     const flags = page.length < SHORT_HEADER ? 0 : page.readUInt16LE(2);
     const isLong = (flags & HAS_LONG_HEADER) !== 0;
@@ -74,6 +76,7 @@ export class WalReader {
       throw new Error(
         `could not find the WAL page at ${address.toString(16)}; only little-endian servers are supported`,
       );
+    checkWalFormat(page);
     if (this.#pageOffset > 0 && (flags & OVERWRITES_CONTRECORD) === 0) return;
     this.#parts = undefined;
     this.#missing = (flags & FIRST_IS_CONTRECORD) === 0 ? 0 : page.readUInt32LE(16);

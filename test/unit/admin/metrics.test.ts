@@ -1,5 +1,7 @@
+import { closeSync, openSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { Metrics } from '../../../src/admin/metrics.ts';
+import { PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
 
 async function lines(metrics: Metrics, name: string): Promise<string[]> {
   const text = await metrics.registry.getSingleMetricAsString(name);
@@ -11,9 +13,11 @@ describe('metrics', () => {
     const names = (await new Metrics().registry.getMetricsAsJSON()).map(({ name }) => name);
     expect(names.sort()).toEqual([
       ...[
+        'nodejs_heap_size_used_bytes',
         'pgmm_aborts_total',
         'pgmm_apply_queue_length',
         'pgmm_apply_sessions_busy',
+        'pgmm_build_info',
         'pgmm_bypassing_transactions_total',
         'pgmm_bytes_total',
         'pgmm_catch_up_entries',
@@ -70,7 +74,31 @@ describe('metrics', () => {
       'pgmm_workers',
       'pgmm_workers_lost_total',
       'pgmm_writable',
+      'process_cpu_seconds_total',
+      'process_max_fds',
+      'process_open_fds',
+      'process_resident_memory_bytes',
+      'process_start_time_seconds',
     ]);
+  });
+
+  it('identify the build', async () => {
+    const { version } = JSON.parse(readFileSync('package.json', 'utf8')) as { version: string };
+    const [line] = await lines(new Metrics(), 'pgmm_build_info');
+    expect(line).toContain(`version="${version}",commit="unknown",protocol="${PROTOCOL_VERSION}"`);
+  });
+
+  it('read the descriptors and the processor time at each scrape', async () => {
+    const metrics = new Metrics();
+    const value = async (name: string) => Number((await lines(metrics, name))[0].split(' ')[1]);
+    const before = await value('process_open_fds');
+    const files = Array.from({ length: 100 }, () => openSync('package.json', 'r'));
+    expect(await value('process_open_fds').finally(() => files.forEach(closeSync))).toBeGreaterThan(before + 50);
+    await value('process_cpu_seconds_total');
+    const seconds = await value('process_cpu_seconds_total');
+    const { user, system } = process.cpuUsage();
+    expect(seconds).toBeGreaterThan(0);
+    expect(seconds).toBeLessThanOrEqual((user + system) / 1e6);
   });
 
   it('show series that are still zero', async () => {

@@ -43,6 +43,13 @@ it('names a node whose older proxy has security gaps', () => {
   ]);
 });
 
+it('shows the build, and the protocol versions of the cluster and of each node', () => {
+  const build = { version: '0.9.0', commit: '1234abcd', protocolVersion: 17, clusterProtocolVersion: 16 };
+  const lines = formatStatus({ ...STATUS, ...build, nodes: [{ ...STATUS.nodes[0], protocolVersion: 16 }] });
+  expect(lines).toContain('  pgmm           0.9.0 (commit 1234abcd, protocol 17); the cluster uses protocol 16');
+  expect(lines.join('\n')).toMatch(/pgmm +protocol .*\n.* \? +16 /);
+});
+
 it('shows the progress of large transactions', () => {
   const common = { database: 'app', bytes: 50e6, gid: null, xid: null, unreadWal: null, fetched: [] };
   const largeTransactions = [

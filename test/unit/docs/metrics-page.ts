@@ -14,7 +14,7 @@ const PHASE_MEANINGS: Readonly<Record<Phase, string>> = {
   decode: 'Reading the changes from the WAL, in parallel with `prepare`.',
   vote: 'Waiting for the group, then replay and PREPARE on every other member.',
   precommit: 'Storing the decision on a majority.',
-  commit: 'COMMIT PREPARED, after earlier commits. With `remote_apply`, on all members.',
+  commit: 'COMMIT PREPARED, after earlier commits, and by default on all members.',
   total: 'All of the above.',
   replay: "Replaying another node's transaction on this node.",
 };

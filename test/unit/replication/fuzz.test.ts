@@ -232,6 +232,7 @@ describe('WAL of row locks', () => {
     });
     const page = fc.array(walRecord, { maxLength: 9 }).map((all) => {
       const head = Buffer.alloc(24);
+      head.writeUInt16LE(0xd118);
       head.writeBigUInt64LE(8192n, 8);
       const padded = all.map((one) => Buffer.concat([one, Buffer.alloc(-one.length & 7)]));
       return Buffer.concat([head, ...padded]).subarray(0, 8192);

@@ -1,0 +1,39 @@
+import { PgError } from '../runtime/errors.ts';
+
+/**
+ * The tested major versions of PostgreSQL, each with XLOG_PAGE_MAGIC from its access/xlog_internal.h.
+ * docs/internals/postgresql.md lists what to check before a version is added.
+ */
+const WAL_MAGIC: Readonly<Record<number, number>> = { 15: 0xd110, 16: 0xd113, 17: 0xd116, 18: 0xd118 };
+const KNOWN_WAL_FORMATS = new Set(Object.values(WAL_MAGIC));
+
+export const TESTED_MAJORS: readonly number[] = Object.keys(WAL_MAGIC).map(Number);
+export const OLDEST_MAJOR = Math.min(...TESTED_MAJORS);
+const NEWEST_MAJOR = Math.max(...TESTED_MAJORS);
+
+export const USE_TESTED_MAJOR = `Use PostgreSQL ${OLDEST_MAJOR} to ${NEWEST_MAJOR}, or upgrade pgmm.`;
+export const UNTESTED_RISKS = 'Writes can be refused, and the catalogs can be damaged.';
+
+/** Whether a version, such as `19.1` or `19beta2`, is newer than all tested major versions. */
+export const isUntested = (version: string): boolean => Number.parseInt(version, 10) > NEWEST_MAJOR;
+
+/** Throws unless a server of this version may become a node. `override` tells the operator how to allow it. */
+export function refuseUntested(version: string, isAllowed: boolean | undefined, override: string): void {
+  if (!isUntested(version) || isAllowed === true) return;
+  const tested = `${OLDEST_MAJOR} to ${NEWEST_MAJOR}`;
+  throw new Error(`pgmm is not tested with PostgreSQL ${version}: use ${tested} or, for an experiment, ${override}`);
+}
+
+export class UnknownWalFormat extends PgError {
+  constructor(magic: number) {
+    super('0A000', `cannot read WAL of the unknown format ${magic.toString(16).toUpperCase()}`, {
+      hint: USE_TESTED_MAJOR,
+    });
+  }
+}
+
+/** Throws unless a WAL page has the format of a tested version. */
+export function checkWalFormat(page: Buffer): void {
+  const magic = page.readUInt16LE(0);
+  if (!KNOWN_WAL_FORMATS.has(magic)) throw new UnknownWalFormat(magic);
+}

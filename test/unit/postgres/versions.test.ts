@@ -1,0 +1,41 @@
+import { expect, it } from 'vitest';
+import { diagnose } from '../../../src/admin/diagnosis/diagnose.ts';
+import type { Config } from '../../../src/config/schema.ts';
+import type { ControlClient } from '../../../src/postgres/control-client.ts';
+import { ServerAdmission, type AdmissionParts } from '../../../src/proxy/admission.ts';
+import { subtransactionsOf } from '../../../src/replication/decode/subtransactions.ts';
+import { WalReader } from '../../../src/replication/row-locks/wal-reader.ts';
+import { lsn } from '../../../src/runtime/ids.ts';
+import { HEALTHY } from '../admin/statuses.ts';
+
+/** A server that answers every query with this row. */
+const serverWith = (row: object) => ({ ask: () => Promise.resolve({ rows: [row] }) }) as unknown as ControlClient;
+
+it('does not parse WAL of an unknown format', async () => {
+  const page = Buffer.alloc(24);
+  page.writeUInt16LE(0xd1ff);
+  expect(() => new WalReader(0n).feed(page)).toThrow('unknown format D1FF');
+  const server = serverWith({ bytes: '16777216', word: page });
+  await expect(subtransactionsOf(server).writersOf([lsn(80n)])).rejects.toThrow('unknown format D1FF');
+});
+
+it.each([
+  ['99beta1', true, undefined, 'set postgres.allow_untested_version'],
+  ['99.1', true, true, 'admitted'],
+  ['99.1', false, undefined, 'admitted'],
+  ['18.9 (Debian)', true, undefined, 'admitted'],
+])('PostgreSQL %s, new: %s, allowed: %s: %s', async (version, untouched, allowUntestedVersion, outcome) => {
+  const parts = { identity: { validate: () => undefined }, lastIndex: () => 0, onChecked: () => undefined };
+  const admission = new ServerAdmission(
+    { postgres: { allowUntestedVersion } } as Config,
+    parts as unknown as AdmissionParts,
+  );
+  const server = serverWith({ server_version: version, untouched, committed: null, in_recovery: true });
+  expect(await admission.examine(server).then(() => 'admitted', String)).toContain(outcome);
+});
+
+it('reports a node with an untested major version', () => {
+  const codes = (version: string) =>
+    diagnose({ ...HEALTHY, postgres: { ...HEALTHY.postgres, version } }).map(({ code }) => code);
+  expect([codes('18.9'), codes('99.1')]).toEqual([[], ['untested-postgres']]);
+});
