@@ -21,12 +21,12 @@ groups:
         expr: sum by (job) (pgmm_log_leader) == 0
         for: 30s
         labels: { severity: critical }
-        annotations: { summary: 'The decision log has no leader: no node takes writes.' }
+        annotations: { summary: 'The decision log has no leader: no node accepts writes.' }
       - alert: PgmmNoWrites
         expr: sum by (job) (pgmm_writable) == 0
         for: 30s
         labels: { severity: critical }
-        annotations: { summary: 'No node takes writes.' }
+        annotations: { summary: 'No node accepts writes.' }
       # A partitioned node still reports itself as a member, so the alert fires if any node reports its exclusion.
       - alert: PgmmNotMember
         expr: min by (job, node) (pgmm_member) == 0
@@ -52,14 +52,12 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          {
-            summary: 'WAL kept at {{ $labels.instance }} nears retention.wal: a node that is away needs a new copy when it is reached.',
-          }
+          summary: 'WAL at {{ $labels.instance }} nears retention.wal, beyond which an absent node needs a reclone.'
       - alert: PgmmLagging
         expr: max by (job, node) (pgmm_lag_entries) > 1000 and max by (job, node) (delta(pgmm_lag_entries[10m])) >= 0
         for: 10m
         labels: { severity: warning }
-        annotations: { summary: 'Node {{ $labels.node }} is {{ $value }} entries behind and gets no nearer.' }
+        annotations: { summary: 'Node {{ $labels.node }} is {{ $value }} log entries behind and is not catching up.' }
       - alert: PgmmNodesDiffer
         expr: pgmm_differences > 0
         labels: { severity: critical }
@@ -74,6 +72,4 @@ groups:
           or (pgmm_bypassing_transactions_total unless pgmm_bypassing_transactions_total offset 10m)
         labels: { severity: warning }
         annotations:
-          {
-            summary: 'Somebody wrote to the PostgreSQL of {{ $labels.instance }} past its proxy: it differs from the others now.',
-          }
+          summary: 'A write has bypassed the proxy at {{ $labels.instance }}: this node now differs from the others.'

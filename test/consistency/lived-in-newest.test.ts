@@ -3,4 +3,4 @@ import { canAge } from '../support/lived-in/age.ts';
 import { testedBin } from '../support/postgres.ts';
 import { testLivedIn } from './lived-in.ts';
 
-describe.runIf(canAge(testedBin))('a lived-in cluster of the newest PostgreSQL', () => testLivedIn(testedBin));
+describe.runIf(canAge(testedBin))('an aged cluster of the newest PostgreSQL', () => testLivedIn(testedBin));

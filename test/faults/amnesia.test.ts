@@ -63,7 +63,7 @@ describe('a node whose data or log has been lost or replaced', () => {
   }
 
   it(
-    'is refused with an old data directory, and taken back with the one that it had',
+    'is refused with an old data directory, and readmitted with the one that it had',
     { timeout: 180_000 },
     async () => {
       await cluster.dev('kill', '3', 'both');
@@ -109,7 +109,7 @@ describe('a node whose data or log has been lost or replaced', () => {
   }
 
   it(
-    "is refused with another node's data, and taken in once an operator says that it is a copy",
+    "is refused with another node's data, and admitted once an operator adopts it as a copy",
     { timeout: 180_000 },
     async () => {
       await write(2);
@@ -136,7 +136,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     },
   );
 
-  it('does not vote without its log, until an operator says that it may', { timeout: 180_000 }, async () => {
+  it('does not vote without its log, until an operator allows it', { timeout: 180_000 }, async () => {
     await stop(3);
     rmSync(join(own(3), 'raft'), { recursive: true });
     await refusedWith(3, 'log-lost');
@@ -152,7 +152,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     await expectSame();
   });
 
-  it('is refused by the others when all that it has went back together', { timeout: 180_000 }, async () => {
+  it('is refused by its peers when both its data and its log are reverted', { timeout: 180_000 }, async () => {
     await cluster.dev('kill', '3', 'both');
     await copyDirectory(data(3), `${data(3)}.old`);
     await copyDirectory(own(3), `${own(3)}.old`);

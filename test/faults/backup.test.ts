@@ -70,7 +70,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     expect(await restore(all[0], '--to-index', index, '--dry-run')).toContain(`entry ${index} is dated ${time}`);
   });
 
-  it('refuses what would lose data, before it changes any', async () => {
+  it('refuses a restore that would lose data, before it changes anything', async () => {
     const [one, two] = all;
     await expect(one.pgmm('backup', '--to', archive)).rejects.toThrow('is not empty');
     await expect(two.pgmm('backup', '--point', 'p')).rejects.toThrow('archive_mode is off on node 2');
@@ -94,7 +94,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     expect(await one.values('SELECT id FROM t', DIRECT)).toContain(later[0]);
   });
 
-  it('comes back as it was just before, equal and writable on all nodes', async () => {
+  it('is restored to just before the loss, equal and writable on all nodes', async () => {
     const [one, two, three] = all;
     const target = ['--to-index', String(dropped - 1)];
     await Promise.all([one, two].map((machine) => restore(machine, ...target)));

@@ -30,7 +30,7 @@ async function expectCaughtUp(): Promise<void> {
   expect(await direct(2, ROWS)).toEqual(await direct(1, ROWS));
 }
 
-test('a catch-up that waits for a lock is a finding', async () => {
+test('a catch-up that waits for a lock is reported in the status', async () => {
   await stopSecondNode();
   await direct(2, `BEGIN; LOCK filler; PREPARE TRANSACTION 'direct'`);
   await cluster.dev('start', '2', 'proxy');

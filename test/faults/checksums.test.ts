@@ -106,7 +106,7 @@ describe('a node that catches up', () => {
     expect(c.cluster.log(3, 'proxy')).toContain(REFUSED.message);
   });
 
-  it.each([1, 2])('stays out while all donors alter a piece, and returns when node %i does not', async (donor) => {
+  it.each([1, 2])('stays excluded while all donors alter a piece, and returns when node %i does not', async (donor) => {
     for (const node of [1, 2]) damage(node, 'donor alter');
     await commitWithoutNode3(SMALL);
     await waitFor('node 3 has refused the changes twice', async () => (await failuresOn(3)) >= 2);

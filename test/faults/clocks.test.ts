@@ -81,7 +81,7 @@ describe('clocks that jump by hours', () => {
     }
   }
 
-  it('exclude nobody, fail nothing and starve nobody, during jumps and after', async () => {
+  it('cause no exclusion, failure or starvation, during or after the jumps', async () => {
     const before = await epochs();
     expect(before.map(({ state }) => state)).toEqual(['member', 'member', 'member']);
     const counters = NODES.map((node) => new Counter(node).start());
@@ -118,7 +118,7 @@ describe('clocks that jump by hours', () => {
     console.log('counted on the row that all want:', counters.map(({ hot }) => hot).join(', '));
   });
 
-  it('let a node start whose clock has stepped back, and one whose clock is ahead', async () => {
+  it('let a node start whose clock was set back, and one whose clock is ahead', async () => {
     shift(2, -5);
     shift(3, 5);
     for (const node of ['2', '3']) {

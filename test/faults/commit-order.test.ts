@@ -197,7 +197,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     return names.filter((name) => name.includes('of')).map((name) => name.replace(/.*_/, ''));
   }
 
-  it('commits through as many connections as it says', async () => {
+  it('use one replication origin for each configured committer', async () => {
     write([1, 2, 3]);
     await more(500);
     await expectAllThere();
@@ -206,7 +206,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     expect(await origins(3)).toEqual([]);
   });
 
-  it('knows exactly what is committed after its PostgreSQL or the proxy died', { timeout: 300_000 }, async () => {
+  it('know exactly what is committed after PostgreSQL or the proxy has crashed', { timeout: 300_000 }, async () => {
     for (let round = 0; round < ROUNDS; round++) {
       write([1, 2, 3]);
       await more(200);
@@ -219,7 +219,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     }
   });
 
-  it('is a donor for a node that was away, and catches up by itself', { timeout: 300_000 }, async () => {
+  it('serve as donors for an absent node, and catch up themselves', { timeout: 300_000 }, async () => {
     await kill(3, 'both');
     write([1, 2]);
     await more(500);
@@ -234,7 +234,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     await expectAllThere();
   });
 
-  it('commits strictly as long as something is in progress that began before the committers', async () => {
+  it('commit in strict order while a transaction older than the committers is open', async () => {
     const older = new pg.Client({ connectionString: cluster.node(3).postgresUri });
     await older.connect();
     await older.query('BEGIN; SELECT pg_current_xact_id()');
@@ -255,7 +255,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     expect(await origins(3)).toEqual(['0of2', '1of2']);
   });
 
-  it('goes back to the order "strict", and to another number of committers', { timeout: 300_000 }, async () => {
+  it('can return to the order "strict", and change the number of committers', { timeout: 300_000 }, async () => {
     write([1, 2, 3]);
     await more(100);
     await setOrder(1, { order: 'strict' });

@@ -9,7 +9,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const TOKEN = 'Bearer token-of-the-collector';
 
-describe('what a node reports of its commits', () => {
+describe("a node's commit reporting", () => {
   const folder = makeTempDir('reports');
   const collector = new TestCollector();
   let cluster: TestCluster;

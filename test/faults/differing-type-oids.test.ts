@@ -41,7 +41,7 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
   const reclonesIn = (text = ''): string[][] =>
     [...text.matchAll(/on node (\d) run "pgmm (.*?) --config/g)].map(([, node, words]) => [node, ...words.split(' ')]);
 
-  it('is not advised of a donor while the nodes differ otherwise', async () => {
+  it('gets no suggested donor while the nodes have other differences', async () => {
     await all[2].values('CREATE ROLE extra', { ...DIRECT, database: 'template1' });
     const { warnings, cures } = await verify(targetsOfConfig(all[0].config), { waitMs: 0 });
     await all[2].values('DROP ROLE extra', { ...DIRECT, database: 'template1' });

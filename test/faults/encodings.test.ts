@@ -118,7 +118,7 @@ describe('in SQL_ASCII', () => {
   ])('refuses %s', (sql) => expect(run('SQL_ASCII', sql)).rejects.toThrow('C22021'));
 });
 
-it('brings such text to a node that was down', async () => {
+it('replicates such text to a node that was down', async () => {
   await c.cluster.dev('kill', '3', 'proxy');
   await waitFor('node 1 commits without node 3', () => c.on(1, 'CREATE TABLE IF NOT EXISTS other ()'));
   for (const [encoding, x] of SAMPLES) await run(encoding, `INSERT INTO t VALUES ('late ${x}')`);

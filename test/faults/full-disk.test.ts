@@ -46,7 +46,7 @@ describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
 
   const insert = (rows: number): string => `INSERT INTO t SELECT repeat('x', 1000) FROM generate_series(1, ${rows})`;
 
-  it('under data_dir refuses what needs room there, and nothing else', async () => {
+  it('under data_dir fails only the transactions that need space there', async () => {
     const free = fill(disks[0]);
     expect((await c.refusal(2, insert(3000)))?.code).toBe('53100');
     expect(await c.refusal(1, 'CREATE DATABASE more')).toMatchObject({
@@ -61,7 +61,7 @@ describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
     await c.on(1, 'DROP DATABASE more');
   });
 
-  it('under PostgreSQL and the log takes its node out, which says why, and returns when there is room', async () => {
+  it('under PostgreSQL and the log excludes the node, which reports why and rejoins once there is space', async () => {
     // If a write of the decoder meets the full disk first, the node leaves before it can refuse anything.
     const { free, refusal } = await waitFor(
       'a write reaches the node before it leaves',

@@ -120,7 +120,7 @@ describe.each([
     return one;
   }
 
-  it(`the ${dies} of their origin dies between their commits`, async () => {
+  it(`survive if the ${dies} of their origin dies in the middle of a group commit`, async () => {
     const one = await dieBetweenCommits(dies);
     const other = load(2);
     await progress(other, 50);
@@ -130,7 +130,7 @@ describe.each([
     await expectAll(one, other);
   });
 
-  it(`a node that returns gets them from ${donor}`, async () => {
+  it(`reach a returning node from ${donor}`, async () => {
     await cluster.dev('kill', '3', 'both');
     const one = load(1);
     await progress(one, 300);
@@ -144,7 +144,7 @@ describe.each([
     await expectAll(one);
   });
 
-  it.runIf(order === 'strict')("a copy of their origin's data goes on between their commits", async () => {
+  it.runIf(order === 'strict')('a copy taken in the middle of a group commit finishes the group', async () => {
     const one = await dieBetweenCommits('postgres');
     await cluster.dev('kill', '3', 'both');
     await replaceData(cluster, 3, 1);
@@ -157,7 +157,7 @@ describe.each([
     await expectAll(one);
   });
 
-  it('one that fails on another node takes no other with it', async () => {
+  it('a transaction that fails on another node does not abort the rest of its group', async () => {
     const loads = [load(1), load(2)];
     await Promise.all(loads.map((one) => progress(one, 50)));
     // Both nodes insert the same keys at the same time. For each key, exactly one client must succeed.

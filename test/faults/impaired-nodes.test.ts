@@ -48,7 +48,7 @@ describe.runIf(has('gcc'))('one impaired node of three', () => {
     ['data_dir', 'leader', (node) => f.disk.set(500, files(node).proxyData)],
     ['network', 'leader', (node) => f.cluster.dev('delay', String(node), '150')],
     ['processor', 'follower', (node) => f.cluster.dev('slow', String(node), '3')],
-  ])('leaves and is named while the %s of the %s is slow', async (resource, role, fault) => {
+  ])('is excluded and named while the %s of the %s is slow', async (resource, role, fault) => {
     const { leader, followers } = await roles();
     const [victim, writer] = [role === 'leader' ? leader : followers[1], followers[0]];
     await expectExclusion(victim, writer, () => fault(victim));
@@ -60,7 +60,7 @@ describe.runIf(has('gcc'))('one impaired node of three', () => {
       .toContain(`pgmm_node_impaired{node="${victim}",resource="${resource}"} 1`);
   });
 
-  it('leaves when its PostgreSQL is frozen while it holds the lease', async () => {
+  it('is excluded when its PostgreSQL is frozen while it holds the lease', async () => {
     const [victim, writer] = (await roles()).followers;
     const uri = f.cluster.node(victim).uri;
     await queryOnce(uri, 'CREATE TABLE leased (n int)');
@@ -75,7 +75,7 @@ describe.runIf(has('gcc'))('one impaired node of three', () => {
   });
 
   it.each([[[]], [['--one-way']], [['--reset']]])(
-    'leaves while it has no link to the other follower %j',
+    'is excluded while it has no link to the other follower %j',
     async (how) => {
       const [writer, victim] = (await roles()).followers;
       await expectExclusion(victim, writer, () => f.cluster.dev('partition', String(writer), String(victim), ...how));
@@ -87,7 +87,7 @@ describe.runIf(has('gcc'))('one impaired node of three', () => {
     },
   );
 
-  it('stays out for an operator, also after a restart, and keeps catching up', async () => {
+  it("stays excluded at an operator's request, also after a restart, and keeps catching up", async () => {
     const { leader: victim, followers } = await roles();
     const maintenance = (...words: string[]) =>
       maintenanceCommand(() => undefined).parseAsync([...words, '--config', files(victim).config], { from: 'user' });

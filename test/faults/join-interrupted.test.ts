@@ -14,7 +14,7 @@ const DIRECT = { direct: true };
 const IS_MEMBER = 'is a member, and accepts writes';
 
 /** The donor of a logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
-describe.skipIf(installedBin === undefined)('a cluster that grows while things go wrong', () => {
+describe.skipIf(installedBin === undefined)('a cluster that adds nodes during failures', () => {
   let all: Machine[];
   let one: Machine, two: Machine, three: Machine, four: Machine, spare: Machine;
   let dead: Machine;
@@ -75,7 +75,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
   });
   afterAll(() => Promise.all(all.map((machine) => machine.remove())));
 
-  it('lets in one of two machines that ask at once', async () => {
+  it('admits one of two machines that join at the same time', async () => {
     const answers = await Promise.allSettled([enter(two), enter(three)]);
     expect(answers.map(({ status }) => status).sort()).toEqual(['fulfilled', 'rejected']);
     if (answers[0].status === 'rejected') [two, three] = [three, two];
@@ -100,7 +100,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     rmSync(spare.config);
   });
 
-  it('keeps a node without its data from clients and commits, and writes on when it is killed', async () => {
+  it('keeps clients and commits off a node that has no data yet, and stays writable when it is killed', async () => {
     await midCopy(two, [one]);
     // Nothing has been written yet, so the decision log alone would suggest that the empty database is up to date.
     expect((await askStatus(two.admin)).writable).toBe(false);
@@ -139,7 +139,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     await expectSame([one, two, three], load);
   });
 
-  it('takes another donor when the first is killed, and outlives a leader that dies amid its own writes', async () => {
+  it('switches donors when the first is killed, and survives a leader that dies while it writes', async () => {
     const members = [one, two, three];
     expect(await enter(four, ['join', '--dry-run'])).toMatch(/configuration of node 1, 2, 3\n.*would take a copy/);
     expect([existsSync(four.config), nodesOf(one)]).toEqual([false, [1, 2, 3]]);

@@ -122,7 +122,7 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 120_000 }, ({ postgresBin })
     expect([await count('small'), await count('large')]).toEqual([2, 8000]);
   });
 
-  it('the status shows how far each node has come', async () => {
+  it("the status shows each node's progress", async () => {
     // A lock that was taken directly in PostgreSQL, by a prepared transaction, stops the replay at its last row.
     await direct(`BEGIN; LOCK small; PREPARE TRANSACTION 'obstacle'`);
     const commit = c.on(2, ROWS, `INSERT INTO small VALUES ('a')`);

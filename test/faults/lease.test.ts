@@ -43,7 +43,7 @@ describe('the holder of the write lease', () => {
     ['paused', ['pause', '3'], ['resume', '3']],
     ['left without its PostgreSQL', ['pause', '3', 'postgres'], ['resume', '3', 'postgres']],
     ['cut off', ['partition', '3', '1,2'], ['heal']],
-  ])('is %s with a row locked: the others go on, and /writer does not move back', async (_name, fault, cure) => {
+  ])('is %s with a row locked: the others continue, and /writer does not move back', async (_name, fault, cure) => {
     const [holder, ...others] = await Promise.all([3, 1, 2].map(connect));
     await holder.query('BEGIN; UPDATE counter SET n = -1000');
     await expect.poll(writers).toEqual([3]);

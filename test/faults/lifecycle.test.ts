@@ -104,7 +104,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await waitFor('the write is recorded', hasAlarm);
   });
 
-  it('takes another machine in the place of one that died', async () => {
+  it('replaces a dead machine with a new one', async () => {
     await three.values('INSERT INTO t DEFAULT VALUES');
     await three.stopProxy('SIGKILL');
     await enter(spare, [one, two], 'replace', '--node', '3');
@@ -112,7 +112,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await spare.values('INSERT INTO t DEFAULT VALUES');
   });
 
-  it('takes the newest PostgreSQL in the place of the oldest', async () => {
+  it('replaces the oldest PostgreSQL version with the newest', async () => {
     await spare.stopProxy();
     await spare.install();
     await spare.pgmm('replace');
@@ -127,7 +127,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     expect(await spare.values('SELECT count(*)::int FROM t')).toEqual([load.ids.length + 3]);
   });
 
-  it('goes on without its first node, which becomes an ordinary server', async () => {
+  it('continues without its first node, which becomes an ordinary server', async () => {
     load = new Inserters([two]);
     await load.advance(5);
     const before = readFileSync(two.config, 'utf8');
@@ -148,7 +148,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     expect(await one.values("SELECT nextval('t_id_seq') > max(id) FROM t", DIRECT)).toEqual([true]);
   });
 
-  it('counts the votes of those that stay only', async () => {
+  it('counts only the remaining nodes toward the majority', async () => {
     await two.stopProxy('SIGKILL');
     await spare.pgmm('nodes', 'remove', '2');
     await spare.ready();

@@ -71,7 +71,7 @@ describe('lost state on two nodes and a witness', { timeout: 120_000 }, () => {
     await expect(two.pgmm('force-quorum', '--dry-run')).rejects.toThrow('a node whose log is intact');
   });
 
-  it('remembers a rollback of PostgreSQL that the former identity proves', async () => {
+  it('still detects outdated PostgreSQL data after the log is replaced', async () => {
     const own = identityOf(one);
     await new IdentityFile(one.dataDir).save({ ...own, postgres: { ...own.postgres!, committed: logIndex(1e6) } });
     await replaceLog(one);

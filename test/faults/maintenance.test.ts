@@ -81,7 +81,7 @@ describe('a node in maintenance', () => {
 
   const refused = { code: '57P03', message: 'the database system is not accepting connections' };
 
-  it('lets transactions end and takes no new clients', { timeout: 200_000 }, async () => {
+  it('lets open transactions finish and refuses new clients', { timeout: 200_000 }, async () => {
     const open = await connect(AWAY);
     await open.query('BEGIN');
     await open.query("INSERT INTO t VALUES ('open')");
@@ -106,7 +106,7 @@ describe('a node in maintenance', () => {
   });
 
   it(
-    'goes on replaying what others write, and stays in maintenance when its proxy is started anew',
+    "keeps replaying other nodes' writes, and stays in maintenance after a restart of its proxy",
     { timeout: 200_000 },
     async () => {
       const isMember = async (): Promise<boolean> => {
@@ -136,7 +136,7 @@ describe('a node in maintenance', () => {
   );
 
   it(
-    'takes clients again only when it could take their writes, and nothing is lost',
+    'accepts clients again only once it can accept their writes, and loses nothing',
     { timeout: 200_000 },
     async () => {
       await cluster.dev('kill', String(AWAY), 'postgres');

@@ -37,7 +37,7 @@ async function status(node: number): Promise<ClusterStatus> {
   return (await (await fetch(new URL('/status', cluster.node(node).metrics))).json()) as ClusterStatus;
 }
 
-it('votes without its database, says what is missing, and goes on when it is there', { timeout: 300_000 }, async () => {
+it('votes without its database, reports it missing, and continues once it exists', { timeout: 300_000 }, async () => {
   const knowsLeader = async () => (await status(1)).leader !== null;
   await waitFor('nodes without their database elect a leader', () => knowsLeader().catch(() => false), PATIENCE);
   await waitFor('the status says what to do', async () =>
@@ -113,7 +113,7 @@ it('reconnects to a database when PostgreSQL crashes while a rename is undone', 
 });
 
 it(
-  'goes on without a database that is not named any more, though its writes were the last',
+  'continues after the database with the latest writes is removed from the configuration',
   { timeout: 300_000 },
   async () => {
     const client = new pg.Client({ connectionString: cluster.node(1).uri.replace(/[^/]*$/, 'old') });

@@ -42,7 +42,7 @@ describe(`a cluster under faults, seed ${SEED}`, () => {
   const target = (node: number) => ({ node, uri: () => cluster.node(node).uri });
 
   it(
-    'loses nothing, invents nothing, and ends the same everywhere',
+    'ends with equal nodes, and without any lost or spurious write',
     { timeout: 120_000 + ROUNDS * 150_000 },
     async () => {
       const clients = nodes().flatMap((node) =>

@@ -105,7 +105,7 @@ describe('the outcome of a transaction', () => {
     await client.end();
   });
 
-  it('refuses what is no name of this cluster, or was not given as it is', async () => {
+  it("is refused for an invalid gid, another cluster's gid, or a direct connection", async () => {
     await expect(clients[0].query(`SELECT multimaster.outcome('pgmm:other:1:2:3:4')`)).rejects.toMatchObject({
       code: '22023',
     });
@@ -118,7 +118,7 @@ describe('the outcome of a transaction', () => {
     await direct.end();
   });
 
-  it('is learned after a client was told that it is unknown', { timeout: 180_000 }, async () => {
+  it('can be queried after a client got an unknown outcome', { timeout: 180_000 }, async () => {
     const client = await connect(3);
     const gid = await begin(client, 10);
     await cluster.dev('partition', '3', '1,2');
@@ -151,7 +151,7 @@ describe('the outcome of a transaction', () => {
     await client.end();
   });
 
-  it('outlives the node and its proxy', { timeout: 180_000 }, async () => {
+  it('survives a restart of the node and its proxy', { timeout: 180_000 }, async () => {
     const client = await connect(3);
     const gid = await begin(client, 20);
     await client.query('COMMIT');

@@ -73,7 +73,7 @@ describe('TLS between nodes', () => {
     await isBack(node);
   }
 
-  it('lets a node that was killed come back and fetch what it missed', { timeout: 300_000 }, async () => {
+  it('lets a killed node rejoin and catch up', { timeout: 300_000 }, async () => {
     expect(await links(1)).toEqual(encrypted(2, 3));
     for (const node of NODES) await write(node);
     await cluster.dev('kill', '2');
@@ -108,7 +108,7 @@ describe('TLS between nodes', () => {
     expect(await links(3)).toEqual(encrypted(1, 2));
   });
 
-  it('begins node by node, while the others write', { timeout: 600_000 }, async () => {
+  it('can be enabled node by node, while the others write', { timeout: 600_000 }, async () => {
     for (const node of NODES) {
       await stop(node);
       rmSync(join(folder, `${node}.json`));

@@ -52,7 +52,7 @@ describe('a proxy that is stopped on purpose', () => {
     await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
   }
 
-  it('has itself excluded, and holds up nobody', { timeout: 300_000 }, async () => {
+  it('requests its own exclusion, and delays no commit', { timeout: 300_000 }, async () => {
     const lead = await leader();
     const [stopped, other] = [1, 2, 3].filter((node) => node !== lead);
     await stop(stopped);
@@ -63,7 +63,7 @@ describe('a proxy that is stopped on purpose', () => {
     await write(stopped);
   });
 
-  it('hands over the decision log that it leads', { timeout: 300_000 }, async () => {
+  it('hands over its leadership of the decision log', { timeout: 300_000 }, async () => {
     const stopped = await leader();
     await stop(stopped);
     expect(cluster.log(stopped, 'proxy')).toMatch(/node \d is now the leader of the decision log/);
@@ -100,7 +100,7 @@ describe('a proxy that is stopped on purpose', () => {
     await write(stopped);
   });
 
-  it('does not wait for more than it can have when too few would be left', { timeout: 300_000 }, async () => {
+  it('stops without being excluded if too few members would remain', { timeout: 300_000 }, async () => {
     await stop(3);
     await stop(2);
     expect(cluster.log(2, 'proxy')).toContain('stopping as a member');

@@ -72,7 +72,7 @@ function randomRequest(prng: Prng, term: number, last: Omit<LogPosition, 'term'>
   }
 }
 
-describe.runIf(has('redis-server'))('a Redis that will do', () => {
+describe.runIf(has('redis-server'))('a suitable Redis', () => {
   let redis: TestRedis;
   let connection: RefereeConnection;
   beforeAll(async () => {
@@ -84,7 +84,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
     await redis.stop();
   });
 
-  it('carries out the script as the model does', async () => {
+  it("runs the referee's script with the same results as the model", async () => {
     const verdicts = new Map<string, number>();
     for (let seed = 1; seed <= 60; seed++) {
       const prng = new Prng(seed);
@@ -111,7 +111,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
     for (const verdict of ['yes', 'no', 'moved']) expect(verdicts.get(`lead ${verdict}`)).toBeGreaterThan(10);
   });
 
-  it('has what it answered after a kill', async () => {
+  it('keeps acknowledged state after it is killed', async () => {
     await redis.ask('DEL', KEY);
     const position = { term: 3, lastTerm: 2, lastIndex: logIndex(7) };
     await connection.run(KEY, 'owner', { op: 'create', id: 'a', replaces: null, position });
@@ -129,7 +129,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
     expect((await connection.run(KEY, 'owner', asked)).verdict).toBe('yes');
   });
 
-  it('is given up when it does not answer in time', async () => {
+  it('causes a timeout when it does not answer', async () => {
     const impatient = await RefereeConnection.open(serverOf(redis, { timeout: 200 }));
     redis.pause();
     try {
@@ -161,7 +161,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
     expect(await checkReferee({})).toEqual([]);
   });
 
-  it('is refused once its settings are changed', async () => {
+  it('is refused once its settings become unsafe', async () => {
     await redis.ask('CONFIG', 'SET', 'appendfsync', 'everysec');
     try {
       await expect(connection.validate(true)).rejects.toThrow('appendfsync is everysec: a crash would lose votes');
@@ -172,7 +172,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
   });
 });
 
-describe.runIf(has('redis-server'))('a Redis that will not do', () => {
+describe.runIf(has('redis-server'))('an unsuitable Redis', () => {
   let redis: TestRedis | undefined;
   const others: TestRedis[] = [];
   afterEach(async () => {

@@ -78,7 +78,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     await write(node);
   }
 
-  it('lets either node go on alone', { timeout: 300_000 }, async () => {
+  it('let either node continue alone', { timeout: 300_000 }, async () => {
     for (const node of [1, 2])
       await without(node, async (survivor) => {
         await goesOn(survivor);
@@ -89,7 +89,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
   });
 
   it.each(['killed', 'paused'])(
-    'is not missed while both are there when it is %s, and without it one alone refuses',
+    'keep writing while the referee is %s, but a single node then refuses writes',
     {
       timeout: 300_000,
     },
@@ -115,7 +115,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     },
   );
 
-  it('counts again after it was emptied only when both nodes have set it up', { timeout: 300_000 }, async () => {
+  it('count an emptied referee again only after both nodes have initialized it', { timeout: 300_000 }, async () => {
     await without(2, async (survivor) => {
       await goesOn(survivor);
       await redis.ask('FLUSHALL');
@@ -137,7 +137,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     await expectEqual();
   });
 
-  it('is not used with settings that could lose a vote', { timeout: 300_000 }, async () => {
+  it('do not use a referee whose settings could lose a vote', { timeout: 300_000 }, async () => {
     await redis.ask('CONFIG', 'SET', 'appendfsync', 'everysec');
     const refused = await waitFor(
       'it is refused',
@@ -153,7 +153,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     for (const node of [1, 2]) await votes(node);
   });
 
-  it("still votes after a change of the cluster's secret", { timeout: 300_000 }, async () => {
+  it("keep the referee's vote after a change of the cluster's secret", { timeout: 300_000 }, async () => {
     const lines: string[] = [];
     for (const node of [1, 2]) {
       const { config } = new PlaygroundDirectory(cluster.dir).node(node);
@@ -166,7 +166,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     });
   });
 
-  it('decides which half goes on when the nodes cannot reach each other', { timeout: 300_000 }, async () => {
+  it('let the referee decide which node continues in a partition', { timeout: 300_000 }, async () => {
     await cluster.dev('partition', '1', '2');
     const survivor = await waitFor(
       'one of them goes on',

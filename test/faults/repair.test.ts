@@ -389,7 +389,7 @@ describe('pgmm repair', () => {
     await expectNoAlarm();
   });
 
-  it('repairs the members while a node is away or cannot catch up, and keeps the alarm until it is back', async () => {
+  it('repairs the members while a node is down or cannot catch up, and keeps the alarm until it is back', async () => {
     await create('away');
     await cluster.dev('kill', '3', 'proxy');
     await settle([1, 2]);

@@ -40,7 +40,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
     expect(await one.values('TABLE t ORDER BY n')).toEqual([1, 2]);
   }
 
-  it('go on with their witness', async () => {
+  it('continue with their witness', async () => {
     const witness = await Machine.create();
     onTestFinished(() => witness.remove());
     const all = [...nodes, witness];
@@ -66,7 +66,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
     await expectThirdVote();
   });
 
-  it('go on with their referee', async () => {
+  it('continue with their referee', async () => {
     const redis = await TestRedis.start();
     onTestFinished(() => redis.stop());
     for (const machine of nodes) machine.configure(nodes, { reclone: machine.control, referee: redis.url });

@@ -14,7 +14,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
-describe('a node that is away for longer than others keep what it needs', () => {
+describe('a node that is absent for longer than the retention limit', () => {
   let cluster: TestCluster;
   let client: pg.Client;
 
@@ -64,7 +64,7 @@ describe('a node that is away for longer than others keep what it needs', () => 
   }
 
   it(
-    'holds back no more WAL, and copies another one when it comes back, whoever dies',
+    'no longer has WAL retained for it, and is recloned on its return despite crashes',
     { timeout: 600_000 },
     async () => {
       await cluster.dev('kill', '3', 'both');

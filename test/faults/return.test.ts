@@ -69,7 +69,7 @@ describe.runIf(has('psql'))('a node that dies and returns', () => {
     ['3', 'proxy'],
     ['3', 'postgres'],
     ['2', 'both'],
-  ])('node %s, %s: the others go on, nothing acknowledged is lost, all nodes end equal', async (node, what) => {
+  ])('node %s, %s: the others continue, nothing acknowledged is lost, all nodes end equal', async (node, what) => {
     const writer = new Writer(cluster.node(1).uri);
     await run('psql', ['-qX', '-c', 'TRUNCATE ledger', cluster.node(1).uri]);
     await writer.start(1);

@@ -156,7 +156,7 @@ describe('a router', { timeout: 600_000 }, () => {
     }
   });
 
-  it('offers TLS to clients, and refuses nodes of another authority', async () => {
+  it('offers TLS to clients, and refuses nodes of another certificate authority', async () => {
     const clientTls = new ClientTls({ cert: readFileSync(files.cert), key: readFileSync(files.key) });
     const client = await (await start({ clientTls })).connect({ ssl: { ca: readFileSync(authority.file) } });
     expect(await client.value('SELECT 1')).toBe(1);

@@ -175,7 +175,7 @@ describe.each([
       expect(await Promise.all(ends)).toEqual(['done', 'done', 'done']);
     }));
 
-  it('refuses a schema change that the absent node could not repeat', () =>
+  it('refuses a schema change that the absent node could not replay', () =>
     whileAbsent(async () => {
       const open = await session(1, 'BEGIN', nested(CREATE));
       await session(1, NO_LEASE, HIDE_FUNCTION);

@@ -83,12 +83,12 @@ describe("a change of the cluster's secret", () => {
     for (const { log } of all) expect(log).not.toContain('peer link down');
   });
 
-  it('ends the join tokens of the old secret', async () => {
+  it('invalidates the join tokens of the old secret', async () => {
     await expect(fetchHandover(all[0].admin, joinToken(SECRET))).rejects.toThrow();
     expect(await fetchHandover(all[0].admin, joinToken(secret(1)))).toMatchObject({ secret: secret(1) });
   });
 
-  it('happens twice while a node is away, which catches up once it has the latest secret', async () => {
+  it('happens twice while a node is absent, which catches up once it has the latest secret', async () => {
     const [one, two, three] = all;
     await three.stopProxy();
     const load = new Inserters([one, two]);

@@ -69,7 +69,7 @@ describe('SERIALIZABLE', () => {
   const balances = async (balance: number) =>
     (await connect(1)).query(`SET synchronous_commit = remote_apply; UPDATE accounts SET balance = ${balance}`);
 
-  it('lets one of two commit that would not do so one after the other, on each node', async () => {
+  it('commits only one of two transactions that have no serial order, on each node', async () => {
     for (const node of [1, 2, 3, 1]) {
       await balances(50);
       expect(await skew(node)).toEqual([undefined, '40001']);
@@ -103,7 +103,7 @@ describe('SERIALIZABLE', () => {
     expect((await importer.query(SUM)).rows).toEqual([{ sum: -100 }]);
   });
 
-  it('moves them to a session that has asked for the level in any way', async () => {
+  it("moves the lease to a session's node, however the session sets the isolation level", async () => {
     const SET = 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE';
     await (
       await connect(1)
@@ -133,7 +133,7 @@ describe('SERIALIZABLE', () => {
     }
   });
 
-  it('takes none whose snapshot is from before they came, whatever it sets later', async () => {
+  it("fails a transaction whose snapshot predates its node's lease, whatever it sets later", async () => {
     await balances(50);
     const [early, other, later] = [await connect(1), await connect(2), await connect(1)];
     await early.query(`BEGIN ISOLATION LEVEL SERIALIZABLE; ${SUM}`);
@@ -147,7 +147,7 @@ describe('SERIALIZABLE', () => {
     });
   });
 
-  it('lets no two commit that overlap on different nodes', async () => {
+  it('never commits two overlapping transactions of different nodes', async () => {
     await balances(50);
     const clients = [await connect(1), await connect(2), await connect(3)];
     const ends: (string | undefined)[] = [];
@@ -170,7 +170,7 @@ describe('SERIALIZABLE', () => {
     expect(ends).toEqual(['40001', '40001', undefined]);
   });
 
-  it('runs single statements of all nodes again until they are taken', { timeout: 120_000 }, async () => {
+  it('retries single statements on all nodes until they commit', { timeout: 120_000 }, async () => {
     await balances(0);
     const add = async (node: number) => {
       const client = await connect(node);
@@ -182,7 +182,7 @@ describe('SERIALIZABLE', () => {
     expect(rows).toEqual([{ balance: 60 }]);
   });
 
-  it('goes on at another node when the one that had them dies', { timeout: 300_000 }, async () => {
+  it('continues on another node when the lease holder dies', { timeout: 300_000 }, async () => {
     const notes = async (node: number, id: number) =>
       (await connect(node)).query(`BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO notes VALUES (${id}); COMMIT`);
     await notes(3, 1);

@@ -8,7 +8,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
-describe('a node that is away while PostgreSQL throws away what was kept for it', () => {
+describe('a node that is absent while PostgreSQL removes the WAL retained for it', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
@@ -97,7 +97,7 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
   });
 
   it(
-    'is not promised more than there is by a donor that finds its slot lost when it starts',
+    'is not offered the lost history by a donor that finds its slot missing at startup',
     { timeout: 600_000 },
     async () => {
       await cluster.dev('kill', '3', 'both');

@@ -103,7 +103,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     expect(refused).toBe(0);
   });
 
-  it('is not excluded for what the coordinator itself does not get out of its WAL', { timeout: 300_000 }, async () => {
+  it("is not excluded when the delay is in the origin's own decoding", { timeout: 300_000 }, async () => {
     await othersGoOn();
     const epochs = async () => (await statusOf(1)).nodes.map(({ epoch }) => epoch);
     const before = await epochs();

@@ -88,7 +88,7 @@ describe.skipIf(installedBin === undefined)('a primary with standbys', { timeout
     expect([await two.values(state), await bypasses()]).toEqual([await one.values(state), 0]);
   });
 
-  it('raises the limits of an unprepared standby, and the alarm for a late direct write', async () => {
+  it('raises the limits of an unconfigured standby, and raises the alarm for a late direct write', async () => {
     await expect(joinWith(three, ...credentials)).rejects.toThrow('restart PostgreSQL');
     await restart(three);
     await joinWith(three, ...credentials);
@@ -100,7 +100,7 @@ describe.skipIf(installedBin === undefined)('a primary with standbys', { timeout
     await expect.poll(bypasses).toBe(1);
   });
 
-  it('does not take a promoted node for a copy or a restored server', async () => {
+  it('does not mistake a promoted node for a copy or a restored server', async () => {
     await expect(three.pgmm('leave', '--copy')).rejects.toThrow('slots of a node');
     await expect(three.pgmm('force-quorum', '--point-in-time')).rejects.toThrow(
       'not restored: it is still on timeline 2',

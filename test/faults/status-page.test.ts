@@ -112,7 +112,7 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
     await shows(desk, '#nodes tr:last-child', /member/);
   });
 
-  it('fits a phone, follows dark and light, and needs nothing from elsewhere', async () => {
+  it('fits a phone, follows the color scheme, and loads no external resource', async () => {
     expect(await phone.evaluate('document.documentElement.scrollWidth')).toBe(360);
     const background = 'getComputedStyle(document.body).backgroundColor';
     expect(await phone.evaluate(background)).toBe('rgb(20, 23, 26)');

@@ -13,7 +13,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
-describe('tablespaces, of which each node has its own', () => {
+describe('tablespaces with a different location on each node', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
@@ -52,7 +52,7 @@ describe('tablespaces, of which each node has its own', () => {
       expect(await direct(node, `SELECT spcname FROM pg_tablespace WHERE spcname = 'fast'`)).toEqual([]);
   });
 
-  it('give all their tables to another one, on every node', async () => {
+  it('can have all their tables moved to another tablespace, on every node', async () => {
     const { uri } = cluster.node(1);
     const everywhere = 'SET synchronous_commit = remote_apply';
     const left = async (node: number) =>
@@ -82,7 +82,7 @@ describe('tablespaces, of which each node has its own', () => {
       expect(await direct(node, `SELECT spcname FROM pg_tablespace WHERE spcname = 'moved'`)).toEqual([]);
   });
 
-  it('are copied to where the node has the one of that name', async () => {
+  it("are copied to the location of the node's own tablespace of that name", async () => {
     await on(
       cluster.node(1).uri,
       'CREATE TABLE t (id int PRIMARY KEY, filler text)',

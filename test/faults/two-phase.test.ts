@@ -101,7 +101,7 @@ it('outlives its log entry, a crash of all nodes and a new installation, with it
   await nodes.expectEverywhere('TABLE altered', '1,7');
 });
 
-it('wins against writers of a node that was away at PREPARE, which commits it and stays a member', async () => {
+it('wins against writers of a node that was absent at PREPARE, which commits it and stays a member', async () => {
   await cluster.dev('kill', '3', 'proxy');
   await writes(1);
   await nodes.prepare(1, 'x', add(5));
@@ -122,7 +122,7 @@ it('wins against writers of a node that was away at PREPARE, which commits it an
   expect(await nodes.on(3, epochs)).toBe(before);
 });
 
-it('reaches a holder whose data were replaced by a copy of its origin', async () => {
+it('keeps its locks and commits on a node that was recloned from its origin', async () => {
   await nodes.on(1, 'CREATE SEQUENCE restarted');
   await nodes.prepare(1, 'x', add(7), 'ALTER SEQUENCE restarted RESTART WITH 5');
   const { config } = new PlaygroundDirectory(cluster.dir).node(3);

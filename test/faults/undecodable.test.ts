@@ -65,7 +65,7 @@ it('fails an unprepared transaction', async () => {
   await expectToGoOn();
 });
 
-it('commits others while the transaction is open, and itself once it has rolled the value back', async () => {
+it('commits other transactions meanwhile, and the transaction itself once it has rolled the value back', async () => {
   const [bad, large] = await Promise.all([c.connect(1), c.connect(1)]);
   const before = failures();
   await large.query(`BEGIN; ${MANY}`);

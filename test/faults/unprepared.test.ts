@@ -53,7 +53,7 @@ it.each([
   { point: 'coordinator.origin.lent', what: 'proxy', held: byFunction, rows: 1 },
   { point: 'coordinator.origin.lent', what: 'postgres', held: byProcedure, rows: 1 },
 ] as const)(
-  'an unprepared transaction ends alike on all nodes when its $what dies at $point',
+  'an unprepared transaction has one outcome on all nodes when its $what dies at $point',
   async ({ point, what, held: unprepared, rows }) => {
     const file = join(faults, '1');
     writeFileSync(file, what === 'proxy' ? point : `${point} ${cluster.node(1).pids.postgres}`);
@@ -66,7 +66,7 @@ it.each([
   },
 );
 
-it('a node that was away gets unprepared transactions from the others', async () => {
+it('a node that was absent gets unprepared transactions from the others', async () => {
   await cluster.dev('kill', '3');
   last += 1;
   for (const node of [1, 2])
@@ -75,7 +75,7 @@ it('a node that was away gets unprepared transactions from the others', async ()
   await expectEverywhere(last, 4);
 });
 
-it('a transaction is brought in whose session died with the origin, which PostgreSQL has moved all the same', async () => {
+it('a transaction commits everywhere if its backend dies after it has set up the replication origin', async () => {
   await query(
     cluster.node(1).postgresUri,
     `UPDATE pg_proc SET prosrc = replace(prosrc, 'to_timestamp(at))', 'to_timestamp(at)), pg_terminate_backend(pg_backend_pid()), pg_sleep(60)')

@@ -118,7 +118,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
     await cable.remove();
   });
 
-  it('a client: its transaction is rolled back; a PostgreSQL and a peer: their nodes step out, and come back', async () => {
+  it("a client's transaction is rolled back; for a server or a peer, the node is excluded and rejoins", async () => {
     const args = ['psql', '-Xq', '-h', Cable.HERE, '-p', String(plan.client(1)), '-U', 'postgres', 'postgres'];
     const client = cable.start(['env', 'PGAPPNAME=lost', ...args], 'pipe');
     client.stdin!.write('BEGIN; UPDATE account SET balance = 1 WHERE id = 1;\n');

@@ -40,7 +40,7 @@ describe('two nodes and a witness', () => {
     return (await response.json()) as ClusterStatus;
   };
 
-  it('lets one of two go on alone, and hands the lead to a node that holds data', { timeout: 300_000 }, async () => {
+  it('let one node continue alone, and hand the leadership to a node with data', { timeout: 300_000 }, async () => {
     await waitFor('a node with data leads', async () => [1, 2].includes((await status()).leader ?? 0), PATIENCE);
     for (const node of [2, 1]) {
       const other = node === 1 ? 2 : 1;
@@ -58,7 +58,7 @@ describe('two nodes and a witness', () => {
     expect(reasons[0]).toContain('witness');
   });
 
-  it('is not needed while both are there, and without it one alone refuses', { timeout: 300_000 }, async () => {
+  it('keep writing without the witness, but a single node then refuses writes', { timeout: 300_000 }, async () => {
     await cluster.dev('kill', WITNESS);
     await waitFor('writes go on', () => write(1), PATIENCE);
     await write(2);
@@ -74,7 +74,7 @@ describe('two nodes and a witness', () => {
     expect(report.differences).toEqual([]);
   });
 
-  it('may die while it leads', { timeout: 600_000 }, async () => {
+  it('survive the death of the witness while it is the leader', { timeout: 600_000 }, async () => {
     // Any voter can win an election, and a witness hands over leadership within a second. Force elections until the
     // witness is seen as the leader.
     await waitFor(
@@ -109,7 +109,7 @@ describe('two nodes and a witness', () => {
     expect(report.differences).toEqual([]);
   });
 
-  it('starts a new log when its data_dir is older than its peers recorded', { timeout: 300_000 }, async () => {
+  it('start a new log on a witness whose data_dir is older than its peers recorded', { timeout: 300_000 }, async () => {
     const directory = join(cluster.dir, `node${WITNESS}`, 'pgmm');
     const notes = (of: string) =>
       JSON.parse(readFileSync(join(of, 'identity.json'), 'utf8')) as {
@@ -138,7 +138,7 @@ describe('two nodes and a witness', () => {
   });
 
   it(
-    'does not let a node lead that lacks what a witness with an emptied data_dir helped to decide',
+    'elect no node that lacks entries decided with a witness whose data_dir was then emptied',
     { timeout: 300_000 },
     async () => {
       const directory = join(cluster.dir, `node${WITNESS}`, 'pgmm');

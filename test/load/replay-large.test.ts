@@ -57,7 +57,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
   const count = async (where = 'true'): Promise<number> =>
     Number((await c.rows(`SELECT count(*) FROM large WHERE ${where}`))[0][0]);
 
-  it('copies', { timeout: TIMEOUT }, async () => {
+  it('replays COPY', { timeout: TIMEOUT }, async () => {
     let most = 0;
     const watch = setInterval(() => (most = Math.max(most, spooled().length)), 100);
     await measured('COPY', SIZE, () => c.copyIn(1, 'COPY large FROM STDIN', copyData(ROWS)));
@@ -67,7 +67,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     await c.expectSame(120_000);
   });
 
-  it('inserts what a query gives, where there is no key', { timeout: TIMEOUT }, async () => {
+  it('replays INSERT … SELECT into a table without a key', { timeout: TIMEOUT }, async () => {
     const rows = Math.round(ROWS / 2);
     const sql = `INSERT INTO large_bag SELECT i % 1000, repeat('y', ${ROW_BYTES - 20}) FROM generate_series(1, ${rows}) i`;
     await measured('INSERT … SELECT', SIZE / 2, () => c.on(2, sql));
@@ -130,7 +130,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     await c.expectSame(120_000);
   });
 
-  it('lets large transactions of all nodes pass at once', { timeout: TIMEOUT * 2 }, async () => {
+  it('commits large transactions from all nodes at the same time', { timeout: TIMEOUT * 2 }, async () => {
     const each = Math.round(ROWS / 8);
     await measured('three at once', (SIZE / 8) * 3, () =>
       Promise.all(

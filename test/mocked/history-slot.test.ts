@@ -80,7 +80,7 @@ describe('the state file of a history slot', () => {
     expect(options.log.warn).toHaveBeenCalledTimes(warnings);
   });
 
-  it('moves past what a transaction has written only when that has ended', async () => {
+  it("advances past a transaction's writes only after the transaction has ended", async () => {
     const { done, server, options } = await setUp();
     const slot = await HistorySlot.open(options);
     const advance = () => slot.advance(() => logIndex(8), options.committed, logIndex(9), RETENTION);
@@ -98,7 +98,7 @@ describe('the state file of a history slot', () => {
     { hours: 24, restartsAt: [] },
     { hours: 24, restartsAt: [10, 20] },
   ])(
-    'gives up an absent node after $hours hours, with restarts at $restartsAt',
+    'stops retaining WAL for an absent node after $hours hours, with restarts at $restartsAt',
     async ({ hours, restartsAt }: { hours: number; restartsAt: number[] }) => {
       const { server, options } = await setUp();
       vi.mocked(durable.replaceDurably).mockImplementation((path, text) => writeFile(path, text));
@@ -120,7 +120,7 @@ describe('the state file of a history slot', () => {
     },
   );
 
-  it('rests after a step that took long, unless it keeps more than it may', async () => {
+  it('pauses after a slow advance, unless the retention limit is exceeded', async () => {
     const { done, server, options } = await setUp();
     const slot = await HistorySlot.open(options);
     const movesOn = async (position: string, now: number) => {

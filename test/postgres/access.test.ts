@@ -154,7 +154,7 @@ describe.each(BOTH_VERSIONS)('client access on $name', ({ postgresBin: bin }) =>
     await proxy.postgres.reload();
   });
 
-  it('knows regular expressions, where PostgreSQL does', async () => {
+  it('supports regular expressions, where PostgreSQL does', async () => {
     await rule('local all all scram-sha-256', 'host "/^post(gres)?$" "/^a.n$" all scram-sha-256');
     const [ann] = await same({ user: 'ann', password: 'a' }, { user: 'bob', password: 'b' });
     expect(ann.startsWith('28000')).toBe(proxy.postgres.major < 16);

@@ -42,12 +42,12 @@ describe('an admin port with a certificate', () => {
   });
   afterAll(() => machine.remove());
 
-  it.each(['/', '/status', '/metrics'])('neither asks for the token nor takes it in clear, at %s', async (path) => {
+  it.each(['/', '/status', '/metrics'])('neither requests nor accepts the token without TLS, at %s', async (path) => {
     const asked = [http, https].flatMap((way) => [answer(way, path), answer(way, path, TOKEN)]);
     expect(await Promise.all(asked)).toEqual([403, 403, 401, 200]);
   });
 
-  it('answers health checks and commands both ways', async () => {
+  it('answers health checks and commands with and without TLS', async () => {
     expect([await answer(http, '/readyz'), await answer(https, '/readyz')]).toEqual([200, 200]);
     expect(await askOwnStatus(loadConfig(machine.config))).toMatchObject({ writable: true });
     expect(await fetchInvitation(machine.admin, SECRET)).toMatchObject({ cluster: 'test' });
@@ -56,7 +56,7 @@ describe('an admin port with a certificate', () => {
     expect((await promisify(execFile)(process.execPath, words, { env })).stdout).toContain('"writable":true');
   });
 
-  it('takes a renewed certificate, and keeps it when a file is damaged', async () => {
+  it('loads a renewed certificate, and keeps it when a file is damaged', async () => {
     authority = await TestAuthority.create(machine.dir, 'next');
     await expect(answer(https, '/healthz')).rejects.toThrow('certificate');
     const { key } = await authority.issue(HOST, { file: 'admin' });
@@ -66,7 +66,7 @@ describe('an admin port with a certificate', () => {
     expect(() => loadConfig(machine.config)).toThrow('admin.tls.key_file');
   });
 
-  it('outlives broken handshakes, and stops although clients are silent', async () => {
+  it('survives broken handshakes, and stops although clients are silent', async () => {
     for (const sent of ['', '\x16', '\x16 is no handshake'])
       await once(connect(port, HOST).end(sent).resume(), 'close');
     const silent = [connect(port, HOST), connect(port, HOST)];

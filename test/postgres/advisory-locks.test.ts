@@ -93,7 +93,7 @@ describe.each([
       expect(await tries(b, '7')).toBe(false);
     });
 
-    it('have the key that the server reads in the encoding of the client', async () => {
+    it("compute their key in the client's encoding, as the server does", async () => {
       const [a, b] = [await connect(1), await connect(2)];
       await a.query('SET client_encoding = LATIN1');
       await b.query('SET client_encoding = LATIN1');
@@ -105,7 +105,7 @@ describe.each([
       expect(await tries(b, "hashtext('Ã©')")).toBe(false);
     });
 
-    it('keep the names and types of what a statement answers', async () => {
+    it("keep the names and types of a statement's result columns", async () => {
       const [a, b] = [await connect(1), await connect(2)];
       await a.query("SELECT pg_advisory_lock(hashtext('migration')), pg_advisory_lock(2)");
       for (const parameters of [undefined, []]) {
@@ -143,7 +143,7 @@ describe.each([
       for (const key of [21, 22, 23]) expect(await tries(b, String(key))).toBe(true);
     });
 
-    it('are shared, or not', async () => {
+    it('can be shared or exclusive', async () => {
       const [a, b, c] = [await connect(1), await connect(2), await connect(3)];
       await a.query('SELECT pg_advisory_lock_shared(30)');
       await b.query('SELECT pg_advisory_lock_shared($1)', [30]);
@@ -508,7 +508,7 @@ describe.each([
         expect(await value(a, 'SELECT array[count(*), max(id)]::int[] AS v FROM numbered')).toEqual([30, 30]);
       });
 
-      it('are the locks of the cluster in a deferred trigger too', async () => {
+      it('are cluster-wide in a deferred trigger too', async () => {
         const [a, b] = [await connect(1), await connect(2)];
         await a.query(`CREATE TABLE guarded (id int);
           CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -693,7 +693,7 @@ describe('advisory locks by setting', () => {
     });
   }, 300_000);
 
-  it('are each node’s own where that is the setting', async () => {
+  it('are local to each node if so configured', async () => {
     await withCluster({ advisory_locks: 'local' }, async (connect) => {
       expect(await tries(await connect(1, 'postgres'))).toBe(true);
       expect(await tries(await connect(2, 'postgres'))).toBe(true);

@@ -11,7 +11,7 @@ import { waitFor } from '../support/wait-for.ts';
 const LIMIT = 1024 * 1024;
 const FASTEST = 1024 * 1024 * 1024;
 
-describe('a base backup that takes its time', () => {
+describe('a slow base backup', () => {
   let server: TestPostgres;
   let client: pg.Client;
   let root: string;
@@ -85,7 +85,7 @@ describe('a base backup that takes its time', () => {
     await expect(readAll()).resolves.toBe(true);
   });
 
-  it('leaves no slot when it is given up', async () => {
+  it('leaves no slot when it is aborted', async () => {
     const backup = await begin();
     await backup.take(1);
     expect(await slots()).toHaveLength(1);

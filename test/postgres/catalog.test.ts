@@ -77,7 +77,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect([await identity('t0'), await identity('t1')]).toEqual(['f', 'f']);
     });
 
-    it('is FULL where there is no primary key, in every way a table can come about', async () => {
+    it('is FULL where there is no primary key, however the table was created', async () => {
       await announced('CREATE TABLE a (x int)');
       await announced('CREATE TABLE b (x int PRIMARY KEY)');
       await announced('CREATE TABLE c AS SELECT 1 AS x');
@@ -106,7 +106,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await identity('u')).toBe('f');
     });
 
-    it('is each leaf’s own', async () => {
+    it('is set for each leaf partition separately', async () => {
       await announced('CREATE TABLE p (x int, y int) PARTITION BY RANGE (x)');
       await announced('CREATE TABLE p1 PARTITION OF p FOR VALUES FROM (0) TO (10)');
       await announced('CREATE TABLE p2 (x int, y int)');
@@ -119,7 +119,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       await client.query('INSERT INTO p VALUES (1, 1), (11, 1); UPDATE p SET y = 2; DELETE FROM p WHERE x = 1');
     });
 
-    it('leaves what the user chose, as long as it works', async () => {
+    it("keeps the user's choice as long as it is usable", async () => {
       await announced('CREATE TABLE t (x int NOT NULL, y int PRIMARY KEY)');
       await announced('CREATE UNIQUE INDEX t_x ON t (x)');
       await announced('ALTER TABLE t REPLICA IDENTITY USING INDEX t_x');
@@ -275,7 +275,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await failure(client.query(ddl))).toBe('0A000');
     });
 
-    it('is refused inside a statement that was', async () => {
+    it('is refused inside an announced statement', async () => {
       await announced(
         `CREATE FUNCTION nest() RETURNS int LANGUAGE plpgsql AS $$ BEGIN CREATE TABLE n (x int); RETURN 1; END $$`,
       );
@@ -352,7 +352,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await identity('t')).toBe('f');
     });
 
-    it('leaves statements that commit on their way alone', async () => {
+    it('does not interfere with CREATE INDEX CONCURRENTLY and DROP INDEX CONCURRENTLY', async () => {
       await announced('CREATE TABLE t (x int)');
       const indexes = () => column(`SELECT indisvalid FROM pg_index WHERE indrelid = 't'::regclass`);
       const stack = () => column(`SELECT current_setting('multimaster.ddl_stack')`);
@@ -546,7 +546,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(await column('SELECT pubname FROM pg_publication')).toEqual([]);
   });
 
-  it('has none of its queries of the catalogs compiled', async ({ skip }) => {
+  it('runs its catalog queries without JIT compilation', async ({ skip }) => {
     const [canCompile] = await column('SELECT pg_jit_available()');
     if (canCompile !== true) skip();
     const plans: string[] = [];
@@ -561,7 +561,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(ofLocks.filter((plan) => plan.includes('JIT:'))).toEqual([]);
   });
 
-  it('takes in triggers that are ENABLE ALWAYS, and gives them back as they were', async () => {
+  it('adapts ENABLE ALWAYS triggers, and restores them when it is uninstalled', async () => {
     await uninstallCatalog(client);
     await client.query(`CREATE TABLE audited (a int);
       CREATE FUNCTION object() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
@@ -579,7 +579,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await expect(asReplay()).rejects.toThrow('fired');
   });
 
-  it('gives PostgreSQL its own pg_notify() back, as soon as nothing needs the other one', async () => {
+  it('restores the built-in pg_notify() once nothing depends on its replacement', async () => {
     const own = async () => (await column(`SELECT proname FROM pg_proc WHERE oid = 3036`))[0];
     expect(await own()).toBe('pg_notify_here');
     await announced(`CREATE VIEW told AS SELECT pg_notify('a', 'b') IS NULL AS nothing`);
@@ -688,7 +688,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(await column(read)).toEqual(current);
   });
 
-  it('keeps the password valid that the proxy logs in with, and warns of a new one', async () => {
+  it("keeps the proxy's login password valid, and warns of a new one", async () => {
     const warnings: string[] = [];
     client.on('notice', ({ message = '' }) => warnings.push(message));
     const refusalOf = (change: string) =>
@@ -705,7 +705,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(await refusalOf('PASSWORD NULL')).toBeUndefined();
   });
 
-  it('becomes another node’s when the server is a copy of one', async () => {
+  it("takes the new node's identity on a server that was copied from another node", async () => {
     await announced('CREATE TABLE t (id serial PRIMARY KEY)');
     await client.query('INSERT INTO t VALUES (DEFAULT), (DEFAULT), (100)');
     await installCatalog(client, { nodeId: 5, stride: STRIDE });
@@ -713,7 +713,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await expect(installCatalog(client, { nodeId: 5, stride: 32 })).rejects.toThrow('cannot change sequences.stride');
   });
 
-  it('does nothing on a server that a dump of it was restored on', async () => {
+  it('is inactive on a server that was restored from a dump', async () => {
     await client.query('UPDATE multimaster.installation SET system_identifier = 1');
     await client.query('CREATE TABLE t (id serial)');
     expect(await take('t_id_seq', 2)).toEqual([1, 2]);

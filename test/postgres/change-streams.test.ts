@@ -101,7 +101,7 @@ describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of ch
   afterAll(() => Promise.all([c.stop(), server.stop()]));
 
   it.each(Object.keys(PLUGINS) as Plugin[])(
-    'gets from the SQL functions with %s what one server sends',
+    'gets the same changes as from one server, through the SQL functions with %s',
     async (plugin) => {
       const expected = await bySql(plain, plugin);
       expect(expected.length).toBeGreaterThan(4);
@@ -110,7 +110,7 @@ describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of ch
   );
 
   it.each(['test_decoding', 'wal2json'] as const)(
-    'gets by the protocol with %s what one server sends',
+    'gets the same changes as from one server, through the replication protocol with %s',
     async (plugin) => {
       const expected = await byProtocol(plain, plugin);
       expect(expected.length).toBeGreaterThan(4);
@@ -148,7 +148,7 @@ describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of ch
 });
 
 describe('two subscriptions with origin = none, in opposite directions', () => {
-  it('bring each row once', async () => {
+  it('deliver each row once', async () => {
     const [server, c] = await Promise.all([startPostgres(), ReplayCluster.start({ asSuperuser: true, nodes: 2 })]);
     try {
       const plain = await server.connect();

@@ -52,7 +52,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
   const check = async (text: string): Promise<Map<string, CheckResult>> =>
     byName(await checkPostgres(parseConfig(text, 'f')));
 
-  it('finds nothing wrong with a server that is as it should be', async () => {
+  it('finds no problem on a correctly configured server', async () => {
     const results = await check(configFor(server));
     expect([...results.values()].filter(({ status }) => status !== 'ok')).toEqual([]);
     expect(results.has('max_active_replication_origins')).toBe(server.major >= 18);
@@ -93,7 +93,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     expect(checkDatabaseCount(MEASURED_SIZES.databases + 1)).toMatchObject([{ status: 'warning' }]);
   });
 
-  it('finds that no logical copy can be given, where such copies are wanted', async () => {
+  it('reports that the node cannot supply a logical copy, if such copies are configured', async () => {
     const wanted = configFor(server, 'reclone: { method: logical, tools_directory: /nowhere }');
     expect((await check(wanted)).get('pg_dump')).toMatchObject({
       status: 'warning',
@@ -120,7 +120,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     });
   });
 
-  it('is right that no grant takes the place of a superuser', async () => {
+  it('is right to require a superuser, because grants are not enough', async () => {
     const admin = await server.connect();
     const { rows } = await admin.query<{ roles: string }>(
       "SELECT string_agg(rolname, ', ') AS roles FROM pg_roles WHERE rolname ~ '^pg_' AND rolname <> 'pg_database_owner'",
@@ -146,7 +146,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     expect(role).toMatchObject({ status: 'failed', found: expect.stringContaining('no GRANT can replace') as string });
   });
 
-  it('finds databases that are missing or encoded otherwise', async () => {
+  it('finds databases that are missing or have another encoding', async () => {
     const client = await server.connect();
     await client.query(`CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`);
     const results = await check(configFor(server, '', 'postgres', 'latin, My-App'));
@@ -222,7 +222,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     await client.query(`ROLLBACK PREPARED 'pgmm:dev:1:1:1:1'`);
   });
 
-  it('refuses standbys that the proxy would be taken for', async () => {
+  it('refuses a synchronous_standby_names that matches the proxy', async () => {
     const client = await server.connect();
     await client.query(`ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (other, *)'`);
     await client.query(`SET synchronous_commit = off`);
@@ -277,7 +277,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     await installCatalog(client, { nodeId: nodeId(1), stride: 16 });
   });
 
-  it('finds one that writes where the proxy itself connects', async () => {
+  it('finds a login trigger that writes in the database to which the proxy connects', async () => {
     if (server.major < 17) return;
     const client = await server.connect();
     await client.query(`
@@ -292,7 +292,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     }
   });
 
-  it('says what a connection needs that is not accepted', async () => {
+  it('explains how to fix a refused connection', async () => {
     const nobody = await check(configFor(server, '', 'nobody'));
     expect([...nobody.values()]).toMatchObject([{ name: 'connection', status: 'failed' }]);
     const { port } = peer.address() as AddressInfo;
@@ -301,7 +301,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     expect(nothing.get('connection')?.cure).toContain(`correct postgres.host (127.0.0.1) and postgres.port (${port})`);
   });
 
-  it('is a command with an exit code, for people and for programs', async () => {
+  it('is a command with an exit code, with text or JSON output', async () => {
     const print = vi.fn<(line: string) => void>();
     const run = async (...args: string[]): Promise<string> => {
       print.mockClear();
@@ -321,7 +321,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
   });
 });
 
-describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('pgmm check on $name with default settings', ({ postgresBin: bin }) => {
   it('names each setting and its fix', async () => {
     const settings = {
       wal_level: 'replica',

@@ -69,7 +69,7 @@ describe.each([
     expect(await value('multimaster.from_utf8($1) = $2', Buffer.from(text), text)).toBe(true);
   });
 
-  it('refuses a character that it does not have, and goes on', async () => {
+  it('refuses a character that it does not have, and continues', async () => {
     const refused = { sqlstate: encoding === 'MULE_INTERNAL' ? '0A000' : '22P05' };
     await expect(value('$1::text', '😀')).rejects.toMatchObject(refused);
     await expect(value(`'😀'`)).rejects.toMatchObject(refused);
@@ -81,7 +81,7 @@ describe.each([
     await expect(value('$1::int', text)).rejects.toMatchObject({ sqlstate: '22P02', message });
   });
 
-  it('takes COPY data that is cut within a character', async () => {
+  it('accepts COPY data that is split inside a character', async () => {
     const connection = await ServerConnection.connect(options(encoding));
     const copy = copyIn(connection, 'COPY public.t FROM STDIN');
     await copy.write(Buffer.from(text).subarray(0, 1));

@@ -61,7 +61,7 @@ const entry = (index: number, names: readonly Gid[], time = 1000): DueCommit => 
 const position = async (): Promise<unknown> =>
   (await control.ask(`SELECT pg_replication_origin_progress('${ORIGIN}', true)::text AS position`)).rows[0];
 
-it('a group counts as committed with its last member only, whatever is left of it after a crash', async () => {
+it('a group counts as committed only after its last transaction, whatever a crash leaves of it', async () => {
   const done: number[] = [];
   const single: string[] = [];
   const report = [(index: number) => done.push(index), (gid: string) => single.push(gid)] as const;
@@ -80,7 +80,7 @@ it('a group counts as committed with its last member only, whatever is left of i
   expect(await position()).toEqual({ position: '0/7' });
 });
 
-it('its members are committed by idle apply sessions, all at the time of the decision', async () => {
+it("a group's transactions are committed by idle apply sessions, all at the time of the decision", async () => {
   const unused = () => {
     throw new Error('nothing is replayed');
   };

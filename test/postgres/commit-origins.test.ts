@@ -17,7 +17,7 @@ if (installedBin !== undefined) versions.push(['installed', installedBin]);
 
 const LANES = 3;
 
-describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_name, bin) => {
+describe.each(versions)('the replication origins of new committers, on PostgreSQL %s', (_name, bin) => {
   let postgres: TestPostgres;
   let control: ControlClient;
   let client: pg.Client;
@@ -67,7 +67,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     expect(await areReady()).toBe(true);
   });
 
-  it('have room when those of another number are dropped, which the history need not name any more', async () => {
+  it('get room by dropping those of another committer count, once the history no longer needs them', async () => {
     const other = LANES + 1;
     await areReady(other);
     const use = (lanes: number, lane: number, position: string) =>
@@ -129,7 +129,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     expect(await areReady(LANES + 1)).toBe(true);
   });
 
-  it('are not ready for what began between their creation and its end', async () => {
+  it('are not ready while a transaction is open that began during their interrupted creation', async () => {
     // Imitate an interrupted run that created the origins, but not the marker that follows them.
     await control.ask('SELECT pg_replication_origin_create(name) FROM unnest($1::text[]) name', [
       Array.from({ length: LANES }, (_, lane) => commitOrigin(String(oid), lane, LANES)),

@@ -4,7 +4,7 @@ import type { StatusAnswer } from '../../src/admin/status.ts';
 import { formatStatus } from '../../src/cli/status/format.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
-describe('nodes that check each other', () => {
+describe('nodes that compare their data in the background', () => {
   let c: ReplayCluster;
 
   beforeAll(async () => {

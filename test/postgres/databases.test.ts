@@ -50,7 +50,7 @@ describe('databases', () => {
     expect((await cluster.refusal(2, 'CREATE DATABASE "größe"'))?.code).toBe('42P04');
   });
 
-  it('take DO blocks that make roles or commit, as the first one does', async () => {
+  it('accept DO blocks that create roles or commit, as the first database does', async () => {
     await within(1, 'größe', 'DO $$ BEGIN CREATE ROLE inside; GRANT CONNECT ON DATABASE "größe" TO inside; END $$');
     expect(await cluster.rows(`SELECT to_regrole('inside')`)).toEqual([['inside']]);
     await within(1, 'größe', 'CREATE TABLE steps (n int)', 'DO $$ BEGIN INSERT INTO steps VALUES (1); COMMIT; END $$');
@@ -110,7 +110,7 @@ describe('databases', () => {
     }
   });
 
-  it('cost the others nothing while nobody writes to them, and take writes at once', async () => {
+  it('cost other databases nothing while idle, and accept writes at once', async () => {
     await cluster.on(1, 'CREATE DATABASE quiet');
     const readers = async (node: number) => {
       const direct = new pg.Client({ connectionString: cluster.cluster.node(node).postgresUri });
@@ -147,7 +147,7 @@ describe('databases', () => {
     await cluster.on(1, 'DROP DATABASE IF EXISTS "größe"');
   });
 
-  it('are dropped while a proxy writes about a job in them', async () => {
+  it('can be dropped while a proxy records a job in them', async () => {
     await cluster.on(1, 'CREATE DATABASE busy');
     await within(1, 'busy', 'CREATE TABLE t (id int)');
     const url = new URL(cluster.cluster.node(1).uri);
@@ -201,7 +201,7 @@ describe('databases', () => {
     }
   });
 
-  it('are copied and renamed with all that the cluster has in them', async () => {
+  it("are copied and renamed with the cluster's objects in them", async () => {
     await cluster.on(1, 'CREATE DATABASE model');
     await within(2, 'model', 'CREATE TABLE t (id serial PRIMARY KEY, x int)', 'INSERT INTO t (x) VALUES (1), (2)');
     await cluster.on(3, 'CREATE DATABASE copy TEMPLATE model');
@@ -215,7 +215,7 @@ describe('databases', () => {
     ).toEqual(expect.arrayContaining([['other', '7']]));
   });
 
-  it('come and go while a node is away, which has the same when it is back', async () => {
+  it('are created and dropped while a node is absent, which then catches up', async () => {
     await cluster.on(1, 'CREATE DATABASE old');
     await within(1, 'old', 'CREATE TABLE t (id int PRIMARY KEY)');
     await cluster.cluster.dev('kill', '3');

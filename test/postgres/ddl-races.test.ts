@@ -249,7 +249,7 @@ describe('two schema changes at once', () => {
     ['its role', 'BEGIN; SET LOCAL ROLE race_a; CREATE TABLE race_new (a int)'],
     ['a role that it names', 'BEGIN ISOLATION LEVEL REPEATABLE READ; GRANT SELECT ON race_t TO race_a'],
     ['a role that a function names', 'BEGIN; DO $$ BEGIN ALTER TABLE race_t OWNER TO race_a; END $$'],
-  ])('has a transaction tried again when another role has taken the name of %s', async (_, begun) => {
+  ])('requires a retry when another role has taken the name of %s', async (_, begun) => {
     const [one, other] = [cluster.client(1), cluster.client(2)];
     const roles = ['CREATE ROLE race_a SUPERUSER', 'CREATE ROLE race_b SUPERUSER', 'CREATE ROLE race_unnamed'];
     await runAll(one, [

@@ -120,7 +120,7 @@ describe('DDL under steady writes on all nodes', () => {
     },
   );
 
-  it('in a block, which its application runs again when it lost', async () => {
+  it('in a transaction block, which the application retries after a conflict', async () => {
     const [admin] = admins;
     const block = ['ALTER TABLE load ADD COLUMN a int', 'CREATE INDEX load_a ON load (a)', 'UPDATE load SET a = 1'];
     let tries = 0;

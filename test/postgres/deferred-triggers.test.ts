@@ -40,7 +40,7 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     expect(await c.rows('SELECT enum_range(NULL::state)')).toEqual([['{a}']]);
   });
 
-  it('may count on constraints being put off, for any role', async () => {
+  it('can rely on constraints staying deferred, for any role', async () => {
     await c.run(`CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int REFERENCES parent INITIALLY DEFERRED);
       CREATE ROLE app; GRANT ALL ON later, parent, child TO app`);
     await c.run('SET LOCAL ROLE app', later('INSERT INTO child VALUES (1); INSERT INTO parent VALUES (1)'));
@@ -84,7 +84,7 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     await c.run('DROP TABLE outbox; DROP FUNCTION number');
   });
 
-  it('fails a batch at its Sync, behind the completion of its statement', async () => {
+  it("fails a batch at its Sync, after its statement's CommandComplete", async () => {
     const client = await c.connect(1);
     const received: string[] = [];
     for (const name of ['commandComplete', 'errorMessage']) client.connection.on(name, () => received.push(name));
@@ -93,7 +93,7 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     expect(received).toEqual(['commandComplete', 'errorMessage']);
   });
 
-  it('makes no SERIALIZABLE transactions conflict that have nothing in common', async () => {
+  it('causes no conflict between unrelated SERIALIZABLE transactions', async () => {
     const clients = [c.client(1), await c.connect(1)];
     for (const [i, client] of clients.entries())
       await client.query(`BEGIN ISOLATION LEVEL SERIALIZABLE; ${later(`INSERT INTO parent VALUES (${10 + i})`)}`);

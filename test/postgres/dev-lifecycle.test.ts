@@ -93,7 +93,7 @@ describe('the life of a playground', () => {
     await waitFor('all have ended', () => ![...seen.values()].some(isAlive));
   });
 
-  it('stops what is paused and what is cut off', async () => {
+  it('stops paused and partitioned nodes', async () => {
     const cluster = await (await start({ nodes: 2 })).ready();
     await cluster.dev('pause', '1');
     await cluster.dev('partition', '1', '2');
@@ -130,7 +130,7 @@ describe('the life of a playground', () => {
     expect(cluster.node(1).pids).toEqual({ proxy: null, postgres: null });
   });
 
-  it('refuses to start over what a killed playground left, and `down` ends that', async () => {
+  it('refuses to start beside the processes of a killed playground, which `down` stops', async () => {
     const dir = temp();
     const killed = await (await start({ dir })).ready();
     const left = processes(killed);
@@ -158,7 +158,7 @@ describe('the life of a playground', () => {
     expect(existsSync(socket)).toBe(false);
   });
 
-  it('refuses to partition what has no relays', async () => {
+  it('refuses to partition a playground without relays', async () => {
     const cluster = await (await start({ nodes: 2, relays: false })).ready();
     await expect(cluster.dev('partition', '1', '2')).rejects.toThrow('started with --no-relays');
     const config = readFileSync(new PlaygroundDirectory(cluster.dir).node(1).config, 'utf8');
@@ -193,7 +193,7 @@ describe('the life of a playground', () => {
     );
   });
 
-  it('takes an installed PostgreSQL that works and suits the data, else the one from npm', async () => {
+  it('uses an installed PostgreSQL that works and suits the data, else the one from npm', async () => {
     const [old, seventeen, eighteen] = ['14.9', '17.2', '18.1'].map((version) => {
       const bin = temp();
       for (const name of ['postgres', 'initdb'])

@@ -118,7 +118,7 @@ describe('pgmm dev, with stub proxies', () => {
     expect(cluster.log(2, 'postgres')).toContain('database system was not properly shut down');
   });
 
-  it('kills and starts a whole node, taking what is already dead for done', async () => {
+  it('kills and starts a whole node, ignoring processes that are already dead', async () => {
     await cluster.dev('kill', '3', 'proxy');
     expect(await cluster.dev('kill', '3')).toBe("killed node 3's PostgreSQL");
     expect(cluster.node(3).pids).toEqual({ proxy: null, postgres: null });
@@ -143,7 +143,7 @@ describe('pgmm dev, with stub proxies', () => {
     await expect(cluster.dev('resume', '1')).rejects.toThrow('cannot resume');
   });
 
-  it('kills what is paused', async () => {
+  it('kills a paused node', async () => {
     await cluster.dev('pause', '1', 'postgres');
     await cluster.dev('kill', '1', 'postgres');
     await cluster.dev('start', '1', 'postgres');
@@ -169,7 +169,7 @@ describe('pgmm dev, with stub proxies', () => {
     await waitFor('what was held back arrives', () => across.received() === 'ab' && late.received() === 'c');
   });
 
-  it('partitions one way: what 1 says to 2 is lost, what 2 says to 1 arrives', async () => {
+  it('partitions one way: messages from 1 to 2 are lost, those from 2 to 1 arrive', async () => {
     const link = peerLink(1, 2);
     link.send('a');
     await waitFor('the link works', () => link.received() === 'a');
@@ -212,7 +212,7 @@ describe('pgmm dev, with stub proxies', () => {
     expect(await answers(1)).toBe(true);
   });
 
-  it('says so when a process dies by itself, and keeps the rest', async () => {
+  it('reports a process that dies by itself, and keeps the others running', async () => {
     const { proxy } = cluster.node(3).pids;
     process.kill(proxy!, 'SIGKILL');
     await waitFor('it is told', () => cluster.output.includes("node 3's proxy exited unexpectedly (signal SIGKILL)"));

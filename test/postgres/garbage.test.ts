@@ -84,7 +84,7 @@ it('garbage on any port does not affect other clients', async () => {
     await waitFor(`node ${node} has the row`, async () => (await rowsOn(node, 'SELECT n FROM t')).length === 1);
 });
 
-it('a peer that has proven who it is and then sends nonsense loses its connection only', async () => {
+it('an authenticated peer that sends garbage loses only its connection', async () => {
   await cluster.dev('kill', '3', 'proxy');
   const nonsense: readonly (readonly [LinkKind, unknown])[] = [
     ...[null, 7, { t: 'beat' }, { t: 'raft', m: null }, { t: 'announce', gid: 5 }].map(
@@ -139,7 +139,7 @@ it('a malformed Query is not run', async () => {
 it.each([
   ['identity.json', (bytes: Buffer) => bytes.subarray(0, bytes.length >> 1)],
   ['raft/log-0000000001', (bytes: Buffer) => Buffer.concat([bytes.subarray(0, 200), noise(20), bytes.subarray(220)])],
-])('a node with a damaged %s says which file it is, and takes no part', async (name, damage) => {
+])('a node with a damaged %s names the file, and does not join the cluster', async (name, damage) => {
   const path = join(cluster.dir, 'node2', 'pgmm', name);
   await cluster.dev('kill', '2', 'proxy');
   const sound = readFileSync(path);

@@ -63,7 +63,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await cluster.stop();
   });
 
-  it('refuses every way in which an ordinary role writes to the server itself, and lets it read', async () => {
+  it('refuses every kind of bypassing write by an ordinary role, and allows reads', async () => {
     const app = await direct();
     const statements = [
       "INSERT INTO old VALUES (11, 'y')",
@@ -193,7 +193,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     }
   });
 
-  it('comes to new tables on every node at once, and is no object of theirs', async () => {
+  it('covers new tables on every node, and causes no difference in verify', async () => {
     for (const node of [1, 2])
       await waitFor(`node ${node}`, async () => (await triggers(node)).includes('made'), PATIENCE);
     const app = await direct(2);
@@ -203,7 +203,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     expect(result).toMatchObject({ same: true });
   });
 
-  it('waits for no table that a client holds, and goes without a trace when it is turned off', async () => {
+  it('waits for no table that a client has locked, and leaves nothing when it is turned off', async () => {
     const holder = await connect(cluster.node(1).postgresUri);
     await holder.query('BEGIN; LOCK TABLE old IN ROW EXCLUSIVE MODE');
     await guard('off');

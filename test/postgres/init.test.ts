@@ -63,7 +63,7 @@ describe('pgmm init', () => {
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
-  it('keeps the file that is there, and sets what is missing', async () => {
+  it('keeps an existing file, and adds the missing settings', async () => {
     const text = `${readFileSync(file, 'utf8')}\n# mine\n`;
     writeFileSync(file, text);
     expect(await init('--alter-system')).toContain('already exists, and is not changed');

@@ -69,7 +69,7 @@ describe.each(BOTH_VERSIONS)('what functions hide from the proxy, on $name', ({ 
       ['its query reads', `SELECT declares('SELECT count(*) FROM t')`],
       ['its long query reads', `SELECT declares('SELECT' || repeat(' ', 20000) || '0')`],
       ['the transaction is read-only', `BEGIN READ ONLY; SELECT ${WRITING}; COMMIT`],
-    ])('is held if %s', async (_name, sql) => {
+    ])('stays open if %s', async (_name, sql) => {
       await session.rows(sql);
       expect(await session.rows('FETCH c')).toEqual(['0']);
     });

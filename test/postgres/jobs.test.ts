@@ -26,7 +26,7 @@ describe('statements that run outside a transaction', () => {
       async () => (await cluster.on(1, 'SELECT FROM multimaster.job WHERE NOT ended')).rowCount === 0,
     );
 
-  it('make the same index on every node, and drop it on every node', async () => {
+  it('create the same index on every node, and drop it on every node', async () => {
     await cluster.on(1, 'CREATE INDEX CONCURRENTLY ON job_t (a)');
     expect(await cluster.rows(INDEXES)).toEqual([
       ['job_t_a_idx', 't'],
@@ -88,7 +88,7 @@ describe('statements that run outside a transaction', () => {
     expect(await cluster.rows(DATABASES)).toEqual([]);
   });
 
-  it('leave an invalid index on every node where rows fail its build, for REINDEX or DROP', async () => {
+  it('leave an invalid index on every node if rows make the build fail, for REINDEX or DROP', async () => {
     const code = async (node: number, sql: string) => (await cluster.refusal(node, sql))?.code;
     expect(await code(2, 'CREATE UNIQUE INDEX CONCURRENTLY "job U" ON job_t (a)')).toBe('23505');
     expect(await code(3, 'REINDEX INDEX CONCURRENTLY "job U"')).toBe('23505');
@@ -224,7 +224,7 @@ describe('statements that run outside a transaction', () => {
     await client.end();
   });
 
-  it('let nobody change a table from which only some nodes have detached a partition', async () => {
+  it('refuse changes to a table from which only some nodes have detached a partition', async () => {
     await cluster.each(
       'CREATE TABLE job_parent (a int) PARTITION BY LIST (a)',
       'CREATE TABLE job_part PARTITION OF job_parent FOR VALUES IN (1)',
@@ -272,7 +272,7 @@ describe('statements that run outside a transaction', () => {
     await client.end();
   });
 
-  it('find the rows before them counted, and leave no statistics of an index that is gone', async () => {
+  it('see earlier rows in the statistics, and leave no statistics of a dropped index', async () => {
     await cluster.on(1, 'CREATE TABLE job_counted (a int PRIMARY KEY)');
     for (let rows = 1; rows <= 3; rows++) {
       await cluster.on(1, `INSERT INTO job_counted VALUES (${rows})`);
@@ -315,7 +315,7 @@ describe('statements that run outside a transaction', () => {
     expect(refusal?.code).toBe('25001');
   });
 
-  it('leave the invalid index on a node that was away, too', async () => {
+  it('leave the invalid index on a node that was absent, too', async () => {
     await cluster.cluster.dev('kill', '3', 'proxy');
     expect((await cluster.refusal(1, 'CREATE UNIQUE INDEX CONCURRENTLY job_away ON job_t (a)'))?.code).toBe('23505');
     await cluster.on(1, 'ALTER INDEX job_away RENAME TO job_renamed');

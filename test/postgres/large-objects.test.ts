@@ -63,7 +63,7 @@ describe('large objects', () => {
     await nodes[2].query('SELECT lo_unlink(999)');
   });
 
-  it('have the same number and content on all nodes, whatever wrote them', async () => {
+  it('have the same OID and content on all nodes, whatever wrote them', async () => {
     const created = await nodes[0].query<{ oid: number }>(`SELECT lo_from_bytea(0, 'of a function') AS oid`);
     expect(await content(1, created.rows[0].oid)).toBe('of a function');
     await nodes[1].query(
@@ -120,7 +120,7 @@ describe('large objects', () => {
     await nodes[0].query('DROP ROLE reader, "Own er"');
   });
 
-  it('with the same number, made on two nodes at once: one has to try again', async () => {
+  it('created with the same OID on two nodes at once make one transaction retry', async () => {
     await nodes[0].query('BEGIN; SELECT lo_create(1300)');
     await nodes[1].query('BEGIN; SELECT lo_create(1300)');
     const ends = await Promise.allSettled([nodes[0].query('COMMIT'), nodes[1].query('COMMIT')]);
@@ -129,7 +129,7 @@ describe('large objects', () => {
     await sameOnAll();
   });
 
-  it('that are shortened in REPEATABLE READ while another node writes behind their end are the same on all', async () => {
+  it('stay equal if truncated in REPEATABLE READ while another node writes past their end', async () => {
     await nodes[0].query(`SELECT lo_from_bytea(1350, decode(repeat('ab', 4096), 'hex'))`);
     await sameOnAll();
     await nodes[0].query('BEGIN ISOLATION LEVEL REPEATABLE READ');
@@ -171,7 +171,7 @@ describe('large objects', () => {
     expect(Number(rows[0].bytes)).toBeLessThan(size / 2);
   });
 
-  it('that are new are found wherever there was room for them', async () => {
+  it('are found after their creation, wherever in the catalog their rows were stored', async () => {
     // Hashes make the content incompressible.
     const bytes = `(SELECT string_agg(sha256(i::text::bytea), '') FROM generate_series(1, 200000) i)`;
     await nodes[0].query(`SELECT lo_from_bytea(1450, ${bytes})`);
@@ -204,7 +204,7 @@ describe('large objects', () => {
     expect(await objects(servers[1])).toEqual(await objects(servers[0]));
   });
 
-  it('reach a node that was away', async () => {
+  it('reach a node that was absent', async () => {
     await cluster.dev('kill', '3', 'proxy');
     await nodes[0].query(`SELECT lo_from_bytea(1500, 'while it was away')`);
     await nodes[1].query(`SELECT lo_put(1400, 100, 'more'), lo_unlink(1000)`);

@@ -41,7 +41,7 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
       'f',
     );
 
-  it('takes everything of the proxy out of the server, and leaves the data', async () => {
+  it("removes all of the proxy's objects from the server, and keeps the data", async () => {
     const client = await server.connect();
     await client.query('CREATE TABLE keyless (x int); INSERT INTO keyless VALUES (1)');
     await installCatalog(client, { nodeId: 1, stride: 16 });

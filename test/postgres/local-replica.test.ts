@@ -351,7 +351,7 @@ describe('the local PostgreSQL', () => {
     expect(downs).toBe(0);
   });
 
-  it('goes on after all its connections were ended, before it has those of idle databases again', async () => {
+  it('continues after losing all connections, before it has reconnected to idle databases', async () => {
     const events: string[] = [];
     const client = await postgres.connect();
     onTestFinished(() => client.end());
@@ -392,7 +392,7 @@ describe('the local PostgreSQL', () => {
     expect([events.slice(2), names.every(isThere)]).toEqual([['rolled back', 'up'], true]);
   });
 
-  it('lets all databases know of a change of roles before it reports the commit', async () => {
+  it('notifies all databases of a change of roles before it reports the commit', async () => {
     const client = await postgres.connect();
     onTestFinished(() => client.end());
     await client.query('CREATE DATABASE elsewhere');
@@ -450,7 +450,7 @@ describe('the local PostgreSQL', () => {
     }
   });
 
-  it('is out of use, and says why, while it would wait for the proxy as its standby', async () => {
+  it('is unavailable, with the reason, while it would wait for the proxy as a synchronous standby', async () => {
     const events: string[] = [];
     const replica = await open({ up: () => events.push('up'), down: () => events.push('down') });
     replica.start();

@@ -31,7 +31,7 @@ function describedList({ records }: ListedLocks): string[] {
   return locks.flat();
 }
 
-describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %s', (_name, bin) => {
+describe.each(versions)("the scan for a prepared transaction's locks, on PostgreSQL %s", (_name, bin) => {
   let postgres: TestPostgres;
   let client: pg.Client;
   let other: pg.Client;
@@ -157,7 +157,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     expect(keys).toEqual(['coded KEY SHARE 1|t|x  ', 'coded_bare UPDATE 1|NULL|"x']);
   });
 
-  it('reads on from what the slot keeps where the WAL does not reach back to the beginning', async () => {
+  it("starts at the slot's position if earlier WAL has been removed", async () => {
     await client.query('BEGIN');
     await client.query('SELECT FROM t WHERE a = 3 FOR SHARE');
     for (let i = 0; i < 3; i++) {
@@ -192,7 +192,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     expect(await found(statements)).toEqual(['parent UPDATE 3']);
   });
 
-  it('finds a lock that was taken after changes of the row, where others know it', async () => {
+  it('finds a lock taken after changes to the row, if the row is visible to others', async () => {
     const change = (v: number) => `UPDATE parent SET v = ${v} WHERE id = 3`;
     const lock = (mode: string) => `SELECT FROM parent WHERE id = 3 FOR ${mode}`;
     expect(await found([change(1), lock('UPDATE')])).toEqual(['parent UPDATE 3']);
@@ -205,7 +205,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     expect(await found([wide, wide, 'SELECT FROM bare WHERE x = 2 FOR UPDATE'])).toEqual(['bare UPDATE 2|NULL']);
   });
 
-  it('leaves out what a savepoint took back, and keeps what was locked before it', async () => {
+  it('omits locks that were rolled back to a savepoint, and keeps earlier ones', async () => {
     const statements = [
       ...['SELECT FROM t WHERE a = 3 FOR NO KEY UPDATE', 'SAVEPOINT s', 'UPDATE t SET v = 1 WHERE a = 3'],
       ...['SELECT FROM t WHERE a = 4 FOR UPDATE', 'SAVEPOINT s2', 'SELECT FROM t WHERE a = 5 FOR UPDATE'],
@@ -236,7 +236,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     expect(await found(["INSERT INTO t VALUES (99, 'x')", 'SELECT FROM t WHERE a = 99 FOR UPDATE'])).toEqual([]);
   });
 
-  it('tells its own lock from those of others on the same row', async () => {
+  it('distinguishes its own lock from those of others on the same row', async () => {
     await other.query('BEGIN; SELECT FROM parent WHERE id = 3 FOR NO KEY UPDATE');
     expect(await found(['SELECT FROM parent WHERE id = 3 FOR KEY SHARE'])).toEqual(['parent KEY SHARE 3']);
     await other.query('ROLLBACK; BEGIN; SELECT FROM parent WHERE id = 3 FOR KEY SHARE');
@@ -244,7 +244,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     await other.query('ROLLBACK');
   });
 
-  it('finds a row that somebody else has changed since, all but its key', async () => {
+  it('finds a row whose non-key columns another transaction has since changed', async () => {
     const others = ['UPDATE t SET v = v + 1 WHERE a = 3', 'UPDATE t SET v = v + 1 WHERE a = 3'];
     expect(await found(['SELECT FROM t WHERE a = 3 FOR KEY SHARE'], others)).toEqual(['t KEY SHARE 3|k3']);
     const moves = [...others, 'VACUUM t'];
@@ -306,7 +306,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     ]);
   });
 
-  it('reads over many pages and files, written by others', async () => {
+  it('reads across many WAL pages and files that other transactions wrote', async () => {
     const others = [
       "CREATE TABLE noise AS SELECT i, repeat('x', 500) AS pad FROM generate_series(1, 20000) i",
       'SELECT pg_switch_wal()',
@@ -382,7 +382,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
       await expect(locks).rejects.toMatchObject({ sqlstate: '55P03' });
     });
 
-    it('reads no table that the transaction does not hold', async () => {
+    it('reads no table that the transaction has not locked', async () => {
       const read = "SELECT multimaster.open_locked_rows_by_alias('t', '{a}', '{}', pg_current_xact_id()::xid)";
       await expect(other.query(read)).rejects.toMatchObject({ code: '55P03' });
     });

@@ -155,7 +155,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     return rows.map(({ name }) => name);
   };
 
-  it('that is given up leaves nothing', async () => {
+  it('leaves nothing when it is aborted', async () => {
     const copy = await begin();
     const loader = new CopyLoader(server());
     await loader.push((await copy.take(4096)).bytes);
@@ -207,7 +207,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     expect(rows).toEqual([{ datacl: '{}', lomacl: '{}' }]);
   });
 
-  it('takes the place of what was there, as often as it is tried', async () => {
+  it('replaces the existing data, however often it is repeated', async () => {
     const header = await load();
     expect(header.index).toBe(INDEX);
     await swapDatabases(server(), header, TIME);

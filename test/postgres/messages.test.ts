@@ -69,7 +69,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     },
   );
 
-  it("are refused by the session's function unless they are true or without effect", async () => {
+  it('are accepted by emit_message() only under harmless prefixes', async () => {
     const accepted: string[] = [];
     for (const prefix of new Set(Object.values(prefixes).flat())) {
       const error = await app.query(`SELECT multimaster.emit_message($1, '')`, [prefix]).then(
@@ -100,7 +100,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     expect(await emitted()).toEqual([]);
   });
 
-  it('describe the session by its own role and settings, also behind deferred triggers', async () => {
+  it('describe the session by its own role and settings, also after deferred triggers', async () => {
     const forged = { names: ['Multimaster.quiet'], of_user: true, path: [], role: 'other', sessionRole: 'other' };
     await app.query(`SET app.late = 'INSERT INTO t VALUES (1)'; SET multimaster.quiet = off;
       INSERT INTO late VALUES (4);
@@ -136,7 +136,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     expect((await emitted()).filter(([prefix]) => prefix === 'pgmm:session')).toHaveLength(2);
   });
 
-  it('make a view a write', async () => {
+  it('make a query on a view that emits them count as a write', async () => {
     await locally(`CREATE VIEW emits AS SELECT pg_logical_emit_message(true, 'outbox', 'a')`);
     expect([...(await loadSafety(admin)).taintedRelations]).toEqual(['emits']);
     await locally('DROP VIEW emits');

@@ -133,14 +133,14 @@ describe('schema statements inside others', () => {
     await c.expectSame();
   });
 
-  it('with what an extension brings, and what is dropped again', async () => {
+  it('including the creation and removal of an extension', async () => {
     await c.run(block(`CREATE SCHEMA ext; CREATE EXTENSION hstore SCHEMA ext; CREATE TABLE h (h ext.hstore);`));
     await c.run(`INSERT INTO h VALUES ('a=>1')`);
     await c.run(block('DROP TABLE h; DROP SCHEMA ext CASCADE;'));
     await c.expectSame();
   });
 
-  it('from event triggers, which fire where the client is, and only there', async () => {
+  it('from event triggers, which fire only on the origin', async () => {
     await c.each(
       'CREATE TABLE made_tables (name text)',
       `CREATE FUNCTION protect() RETURNS event_trigger LANGUAGE plpgsql AS $$ DECLARE made record; BEGIN
@@ -184,7 +184,7 @@ describe('schema statements inside others', () => {
     await c.run('DROP FUNCTION fire() CASCADE');
   });
 
-  it('about event triggers themselves, but for those of the proxy', async () => {
+  it("on event triggers themselves, except the proxy's", async () => {
     const create = (name: string): string =>
       `CREATE EVENT TRIGGER ${name} ON sql_drop WHEN TAG IN ('DROP TABLE', 'DROP VIEW') EXECUTE FUNCTION idle();`;
     await c.run(block(`CREATE FUNCTION idle() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; ${create('a')}`));
@@ -216,7 +216,7 @@ describe('schema statements inside others', () => {
     expect(await rows(`SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'stolen'`)).toEqual(['thief']);
   });
 
-  it('reach a node that was away, from any donor', async () => {
+  it('reach a node that was absent, from any donor', async () => {
     await c.cluster.dev('kill', '3');
     await c.on(1, block('CREATE TABLE away (x int); INSERT INTO away VALUES (1);'));
     await c.on(2, block('ALTER TABLE away ADD y int DEFAULT 2;'), 'UPDATE away SET x = 3');

@@ -90,7 +90,7 @@ describe('notifications', () => {
     await client.end();
   });
 
-  it('are there when their COMMIT is answered: for their sender, and for its neighbour’s next statement', async () => {
+  it('reach the sender when COMMIT returns, and another local session by its next statement', async () => {
     const log: string[] = [];
     const client = await listener(cluster.node(1).uri, log);
     const sent = Array.from({ length: 10 }, (_, i) => `jobs ${i}`);
@@ -131,7 +131,7 @@ describe('notifications', () => {
     expect(senders).toEqual([first, first, ['none', 'none', 2, 'none', 'none']]);
   });
 
-  it('of a large transaction are those that its savepoints have left', async () => {
+  it('of a large transaction omit those that were rolled back to a savepoint', async () => {
     await nodes[0].query(
       `BEGIN; SAVEPOINT s; INSERT INTO jobs VALUES (20); ROLLBACK TO s; INSERT INTO jobs VALUES (21)`,
     );
@@ -143,7 +143,7 @@ describe('notifications', () => {
     await all(['jobs 21', 'jobs 23']);
   });
 
-  it('come from NOTIFY in functions and DO blocks as well, written out or put together', async () => {
+  it('come from NOTIFY in functions and DO blocks as well, static or dynamic', async () => {
     await nodes[0].query(String.raw`CREATE TABLE told (v text);
       CREATE FUNCTION in_sql() RETURNS void AS 'NOTIFY "Grüße"' LANGUAGE sql;
       CREATE FUNCTION told() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -262,7 +262,7 @@ describe('notifications', () => {
       if (/^\d/.test(payload)) expect(payload.includes(` ${sender} `)).toBe(payload.startsWith('1'));
   });
 
-  it('reach those who listen on a node that comes back', async () => {
+  it('reach listeners on a node that rejoins', async () => {
     const log: string[] = [];
     const behind = await listener(cluster.node(3).postgresUri, log);
     await cluster.dev('kill', '3', 'proxy');

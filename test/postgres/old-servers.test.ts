@@ -93,12 +93,12 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     await c.expectSame();
   }
 
-  it('a transaction tells its rows from frozen ones that appear to be in the future', async () => {
+  it('a transaction distinguishes its rows from frozen ones that appear to be in the future', async () => {
     await c.on(3, 'BEGIN ISOLATION LEVEL REPEATABLE READ');
     await expectChangesArrive(3);
   });
 
-  it("a transaction tells its rows from frozen ones with another transaction's ID", async () => {
+  it("a transaction distinguishes its rows from frozen ones with another transaction's ID", async () => {
     const other = await connect(2);
     await c.on(2, 'BEGIN');
     const { rows } = await c.on(2, 'SELECT pg_current_xact_id() AS xid');
@@ -108,7 +108,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     await expectChangesArrive(2);
   });
 
-  it('a transaction tells its rows from frozen ones with its own IDs, across 2^32', async () => {
+  it('a transaction distinguishes its rows from frozen ones with its own IDs, across 2^32', async () => {
     await c.on(1, 'BEGIN ISOLATION LEVEL REPEATABLE READ');
     const { rows } = await c.on(1, 'SELECT pg_current_xact_id() AS xid');
     expect(Number(rows[0]['xid'])).toBeLessThan(2 ** 32);

@@ -8,7 +8,7 @@ import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/post
 
 const OPTIONS = { nodeId: 1, stride: 16 };
 
-describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('an object of the proxy, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   /** A direct connection that imitates a superuser's session through the proxy. */
   let client: pg.Client;
@@ -73,7 +73,7 @@ describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresB
     `COMMENT ON EXTENSION plpgsql IS 'PL/pgSQL procedural language'`,
     'CREATE TABLE t (id serial, x int)',
     'GRANT EXECUTE ON FUNCTION now() TO other',
-  ])('%s is not', async (statement) => {
+  ])('%s is allowed', async (statement) => {
     expect(await refusal(statement)).toBeUndefined();
   });
 

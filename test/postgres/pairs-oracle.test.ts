@@ -66,7 +66,7 @@ describe('the comparison with one server', () => {
     ['a row', 'INSERT INTO t VALUES (3, 4)', 'GRANT SELECT ON t TO @r'],
     ['a privilege', 'INSERT INTO t VALUES (3, 3)', 'GRANT UPDATE ON t TO @r'],
     ['a default', 'INSERT INTO t VALUES (3, 3)', 'GRANT SELECT ON t TO @r; ALTER TABLE t ALTER v SET DEFAULT 1'],
-  ])('reports %s that no order gives', async (_what, open, other) => {
+  ])('reports %s that no order produces', async (_what, open, other) => {
     const [{ history }, { contents }] = [await observe(pair), await observe(beside(open, other))];
     expect((await compareWithOneServer(plain, pair, history, contents))?.kind).toBe('contents');
   });

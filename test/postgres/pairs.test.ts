@@ -41,7 +41,7 @@ describe.each([
   'schema statements beside open transactions on $name',
   { timeout: 300_000 + PAIRS * 5000 },
   ({ witness, firstSeed }) => {
-    it('give a result of one server where no lock of PostgreSQL orders them', async () => {
+    it('give a result that one server could give where no lock of PostgreSQL orders them', async () => {
       const testbed = await Testbed.start({ witness, databases: 1 });
       try {
         for (const away of [undefined, 2]) {
@@ -53,7 +53,7 @@ describe.each([
       }
     });
 
-    it(`give a result of one server from seed ${firstSeed} on`, async () => {
+    it(`give a result that one server could give, from seed ${firstSeed} on`, async () => {
       const findings: string[] = [];
       const report = (one: string): number => findings.push(one);
       await searchPairs(

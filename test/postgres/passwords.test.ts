@@ -165,7 +165,7 @@ describe('the password of a role', () => {
     expect((await c.refusal(1, sql))?.message).toContain('could not determine the text');
   });
 
-  it('is a warning of verify while its verifiers differ', async () => {
+  it('causes a warning in verify while its verifiers differ', async () => {
     const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
     await direct.connect();
     await direct.query(`ALTER ROLE ann PASSWORD '${SECRET}'`).finally(() => direct.end());

@@ -115,7 +115,7 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
     await openConnections();
   });
 
-  it('works while a node is away, also without a reload', async () => {
+  it('works while a node is absent, also without a reload', async () => {
     await all[2].stopProxy();
     await configure('four', []);
     await alter('four');

@@ -43,7 +43,7 @@ describe('a publication FOR ALL TABLES, read through a proxy', () => {
     await expectArrived();
   });
 
-  it.each([1, 2])("brings their rows, and none of the cluster's, when node %d writes both", async (node) => {
+  it.each([1, 2])("delivers their rows, and none of the cluster's, when node %d writes both", async (node) => {
     await c.on(node, `CREATE INDEX CONCURRENTLY i${node} ON t (v)`);
     await c.on(node, 'TRUNCATE t');
     const many = (from: number) =>

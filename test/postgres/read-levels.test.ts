@@ -39,7 +39,7 @@ describe('read levels of a cluster', () => {
   const n = (client: pg.Client, id = 1) => value(client, `SELECT n AS v FROM t WHERE id = ${id}`);
   const token = (client: pg.Client) => value(client, 'SELECT multimaster.token() AS v') as Promise<string>;
 
-  it('shows old data at level local, and what it must at the others', async () => {
+  it('may return stale data at level local, and keep the guarantees of the other levels', async () => {
     const [one, two] = clients;
     const old = await token(one);
     const levels = {
@@ -70,7 +70,7 @@ describe('read levels of a cluster', () => {
     for (const client of Object.values(levels)) await client.end();
   });
 
-  it('gives up after a time, and for a cancel request', async () => {
+  it('end a wait at a timeout or a cancel request', async () => {
     const [one] = clients;
     const behind = await connect(2);
     await withoutCommits(cluster, 2, async () => {
@@ -94,7 +94,7 @@ describe('read levels of a cluster', () => {
     await behind.end();
   });
 
-  it(`is never out of date in ${ROUNDS} rounds of writing here and reading there`, async () => {
+  it(`return no stale data in ${ROUNDS} rounds of writing on one node and reading on another`, async () => {
     const options = '-c multimaster.read_level=strict';
     // Use three connections per node, because only concurrent reads share a request to the leader.
     const strict = await Promise.all(
@@ -117,7 +117,7 @@ describe('read levels of a cluster', () => {
     for (const client of [...strict.flat(), ...session]) await client.end();
   });
 
-  it('refuses strict reads in the minority, and nothing else', async () => {
+  it('refuse only strict reads in a minority partition', async () => {
     const strict = await connect(3, { options: '-c multimaster.read_level=strict' });
     await n(strict);
     await cluster.dev('partition', '3', '1,2');
@@ -141,7 +141,7 @@ describe('read levels of a cluster', () => {
     await strict.end();
   });
 
-  it('takes the level of a role that is altered on another node', async () => {
+  it('follow the setting of a role that is altered on another node', async () => {
     await clients[0].query('SET synchronous_commit = remote_apply');
     await clients[0].query('CREATE ROLE reporting LOGIN');
     await clients[0].query('ALTER ROLE reporting SET multimaster.read_level = strict');

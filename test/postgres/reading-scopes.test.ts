@@ -77,7 +77,7 @@ const CASES: [sql: string, ...scopes: Scope[]][] = [
   ].map((sql): [string, Scope] => [sql, WHOLE_DATABASE]),
 ];
 
-it('lets a fill overlap only schema statements and the readers that it blocks', () => {
+it('the scope for filling a relation overlaps only schema statements and the readers that it blocks', () => {
   const all = [WHOLE_DATABASE, VIEW_REPLACE, FILL, VIEW_READ, TABLE_USE, ROWS];
   const overlapping = (scope: Scope): Scope[] => all.filter((other) => overlap(scope, other) !== Overlap.none);
   expect(overlapping(VIEW_REPLACE)).toEqual([WHOLE_DATABASE, VIEW_REPLACE, FILL, VIEW_READ]);
@@ -86,7 +86,7 @@ it('lets a fill overlap only schema statements and the readers that it blocks', 
   expect(all.filter(mayChangeSchema)).toEqual([WHOLE_DATABASE, VIEW_REPLACE, FILL]);
 });
 
-describe.each(BOTH_VERSIONS)('the scopes of fills and dynamic reads, on $name', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('the scopes of relation fills and dynamic reads, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let client: pg.Client;
   let analyzer: ScopeAnalyzer;

@@ -41,7 +41,7 @@ describe.each(methods.filter(([method, bin]) => method === 'physical' || bin !==
       }
     }
 
-    it('go on beyond what it has handed out', async () => {
+    it('continue after the values that the node has already used', async () => {
       const own = cluster.node(2);
       await on(own.uri, 'CREATE SEQUENCE invoice', 'CREATE SEQUENCE "Down" INCREMENT -1', 'CREATE SEQUENCE idle');
       const take = (sequence: string, count: number) =>

@@ -70,7 +70,7 @@ describe('a reloaded configuration', () => {
     await writer.end();
   });
 
-  it('changes nothing where the file is wrong, and says where', async () => {
+  it('changes nothing if the file is invalid, and reports the position', async () => {
     change({ session: { max_connections: 5 }, log: { level: 'loud' } });
     await expect(reload()).rejects.toThrow(/pgmm\.yaml:\d+:\d+: log\.level: expected one of trace/);
     process.kill(cluster.node(1).pids.proxy!, 'SIGHUP');

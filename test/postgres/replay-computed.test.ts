@@ -12,7 +12,7 @@ const FUNCTIONS = [
   `CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE sql AS $$ SELECT current_setting('app.of_function')::int $$`,
 ];
 
-describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgresBin }) => {
+describe.each(BOTH_VERSIONS)('a value that is computed for a row, on $name', ({ postgresBin }) => {
   let c: ReplayCluster;
 
   beforeAll(async () => {
@@ -21,7 +21,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
   });
   afterAll(() => c.stop());
 
-  it('is compared in the transaction that makes the first such table', async () => {
+  it('is compared in the transaction that creates the first such table', async () => {
     const table = 'CREATE TABLE first (n int, g float GENERATED ALWAYS AS (chance(n)) STORED)';
     // Try several times, because right after a schema change a session sends its settings regardless of the tables.
     for (let i = 0; i < 3; i++) expect((await c.refusal(1, table, 'INSERT INTO first VALUES (1)'))?.code).toBe('42P17');
@@ -58,7 +58,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.expectSame();
   });
 
-  it('may ask for settings of the application', async () => {
+  it("may read the application's settings", async () => {
     await c.each(
       `CREATE TABLE rented (id int PRIMARY KEY, tenant int CHECK (tenant = current_setting('app.tenant')::int))`,
       'CREATE TABLE hidden (id int PRIMARY KEY, tenant int CHECK (tenant = tenant()))',
@@ -69,7 +69,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     expect(await c.rows('SELECT * FROM rented, hidden')).toEqual([['1', '7', '1', '8']]);
   });
 
-  it('may ask who the user is', async () => {
+  it('may depend on the current user', async () => {
     await c.each(
       'CREATE ROLE bob',
       'CREATE ROLE carl',
@@ -149,7 +149,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     ]);
   });
 
-  it('leaves a transaction its choice of an isolation level, and the snapshot of its first query', async () => {
+  it('does not prevent SET TRANSACTION ISOLATION LEVEL, or take the snapshot early', async () => {
     await c.run(
       'CREATE TABLE levels (id int PRIMARY KEY, at timestamptz, written text GENERATED ALWAYS AS (as_text(at)) STORED)',
     );
@@ -200,7 +200,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.expectSame();
   });
 
-  it('takes rows that have passed their CHECK at the origin, and would not pass it again', async () => {
+  it('accepts rows that have passed their CHECK at the origin, and would not pass it again', async () => {
     await c.each(
       'CREATE TABLE known (id int PRIMARY KEY)',
       `CREATE FUNCTION is_known(int) RETURNS bool STABLE LANGUAGE sql AS 'SELECT EXISTS (SELECT FROM known WHERE id = $1)'`,
@@ -249,7 +249,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     expect(await c.rows(`SELECT tgisinternal FROM pg_trigger WHERE ${comparing}`)).toEqual([['t']]);
   });
 
-  it('writes once where a CHECK writes, and is refused where anything else does', async () => {
+  it('may write in a CHECK constraint, with one effect, and is refused if it writes elsewhere', async () => {
     await c.each(
       'CREATE TABLE seen (n int)',
       `CREATE FUNCTION see(int) RETURNS bool LANGUAGE sql AS 'INSERT INTO public.seen VALUES ($1) RETURNING true'`,
@@ -270,7 +270,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     expect(await c.rows('SELECT array_agg(n ORDER BY n) FROM seen')).toEqual([['{-3,1,2,3}']]);
   });
 
-  it('lets a node return that meets such rows', { timeout: 180_000 }, async () => {
+  it('does not keep a node from catching up on such rows', { timeout: 180_000 }, async () => {
     await c.run('CREATE TABLE offer (id int CHECK (id > 0), expires timestamptz CHECK (expires >= now()))');
     await c.run(`CREATE DOMAIN future AS timestamptz CHECK (VALUE >= now());
       CREATE TABLE booking (at future PRIMARY KEY, more future[], before future REFERENCES booking)`);

@@ -45,7 +45,7 @@ async function commitAheadOfDecoder(sql: string, beforeDecoding?: (walsender: nu
   return outcome.finally(() => client.end());
 }
 
-it('brings no row that a savepoint takes back later in the WAL', async () => {
+it('replays no row that a later rollback to a savepoint undoes', async () => {
   const sql = [rows(1), 'SAVEPOINT s', rows(100_001), 'ROLLBACK TO s', 'RELEASE s', rows(200_001)].join('; ');
   expect(await commitAheadOfDecoder(sql)).not.toBeInstanceOf(Error);
   await c.expectSame();

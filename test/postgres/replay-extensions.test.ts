@@ -79,7 +79,7 @@ describe('replay of extensions', () => {
   const rows = async (): Promise<(string | null)[][]> =>
     c.rows('SELECT count(*), sum(value) FROM config UNION ALL SELECT id, length(v) FROM keyed ORDER BY 1');
 
-  it('does not add the rows of the script to those that it makes itself', async () => {
+  it("does not duplicate the rows that the extension's script inserts", async () => {
     await c.on(
       1,
       'INSERT INTO own VALUES (1)',

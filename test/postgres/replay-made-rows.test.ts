@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
-describe('rows that schema statements make', () => {
+describe('rows that schema statements produce', () => {
   let c: ReplayCluster;
 
   beforeAll(async () => {
@@ -10,7 +10,7 @@ describe('rows that schema statements make', () => {
   });
   afterAll(() => c.stop());
 
-  it('are the same everywhere where a table is made from a query', async () => {
+  it('are equal on all nodes for a table that is created from a query', async () => {
     await c.each(
       'CREATE TABLE made AS SELECT i AS id, random() AS r FROM generate_series(1, 40) i -- forty',
       'SELECT id, r INTO chosen FROM made WHERE id < 10',
@@ -32,7 +32,7 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
-  it('are the same everywhere in a copy of a catalog, whose types nobody can write', async () => {
+  it('are the same everywhere in a copy of a catalog, whose types accept no input', async () => {
     await c.each(
       'CREATE TABLE catalog_parts (a int) PARTITION BY LIST (a)',
       'CREATE TABLE catalog_part PARTITION OF catalog_parts FOR VALUES IN (1)',
@@ -118,7 +118,7 @@ describe('rows that schema statements make', () => {
     for (const node of [1, 2, 3]) expect((await c.refusal(node, 'INSERT INTO lax VALUES (NULL)'))?.code).toBe('23502');
   });
 
-  it('are the same everywhere where ALTER TABLE computes them', async () => {
+  it('are equal on all nodes if ALTER TABLE computes them', async () => {
     await c.each(
       'CREATE TABLE parent (id int PRIMARY KEY)',
       'INSERT INTO parent SELECT generate_series(1, 20)',
@@ -134,7 +134,7 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
-  it('have the moment that the origin read in a default', async () => {
+  it("use the origin's time for a default of 'now'", async () => {
     await c.each(
       `CREATE TABLE moments (id int, at timestamptz DEFAULT 'now', day date DEFAULT 'today')`,
       `CREATE DOMAIN moment AS timestamptz DEFAULT 'now'`,
@@ -145,7 +145,7 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
-  it('are in unlogged tables too, which are logged ones here', async () => {
+  it('are replicated for unlogged tables too, which become logged', async () => {
     await c.each(
       'CREATE UNLOGGED TABLE cache (id serial, v text)',
       `INSERT INTO cache (v) VALUES ('a'), ('b')`,
@@ -162,7 +162,7 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
-  it('are the same where functions are not as immutable as they say, or numbers are each node’s own', async () => {
+  it('are equal despite functions that are wrongly marked IMMUTABLE, and OIDs that differ between nodes', async () => {
     await c.each(
       `CREATE FUNCTION lucky() RETURNS float IMMUTABLE LANGUAGE sql AS 'SELECT random()'`,
       'CREATE TABLE drawn (a int, b int); INSERT INTO drawn VALUES (1, 1)',
@@ -207,7 +207,7 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
-  it('are refused where a catalog is written inside something else', async () => {
+  it('are refused where a catalog is written inside another statement', async () => {
     const write = `UPDATE pg_enum SET enumlabel = 'y' WHERE enumlabel = 'z'`;
     await c.each(
       `CREATE FUNCTION relabel() RETURNS void LANGUAGE sql AS $$ ${write} $$`,
@@ -229,7 +229,7 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
-  it(`are each node's own where they are statistics, set with a parameter or through a view`, async () => {
+  it(`stay local if they are statistics, set with a parameter or through a view`, async () => {
     await c.run('CREATE TABLE estimated (); CREATE VIEW classes AS SELECT oid, relname, reltuples FROM pg_class');
     const client = c.client(1);
     const estimate = async (): Promise<unknown> =>
@@ -298,7 +298,7 @@ describe('rows that schema statements make', () => {
     expect(await c.refusal(1, wrong)).toMatchObject({ code: '42883', position, where: undefined });
   });
 
-  it('are refused where the other nodes would come to something else', async () => {
+  it('are refused if the other nodes would compute another result', async () => {
     await c.each(
       `CREATE TABLE dated (at timestamptz, due text CHECK (due <> 'today' OR at > '2001-01-01')); INSERT INTO dated VALUES (now())`,
       'CREATE TABLE ticket (n serial)',
@@ -316,7 +316,7 @@ describe('rows that schema statements make', () => {
       expect([sql, (await c.refusal(2, sql))?.code]).toEqual([sql, '0A000']);
   });
 
-  it('empties tables that others refer to together', async () => {
+  it('are truncated together in tables that foreign keys connect', async () => {
     await c.each(
       'CREATE TABLE p (id int PRIMARY KEY)',
       'CREATE TABLE parts (id int REFERENCES p) PARTITION BY RANGE (id)',

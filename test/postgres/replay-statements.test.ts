@@ -150,7 +150,7 @@ describe('replay of statements', () => {
     expect(await rows('SELECT id FROM chi ORDER BY id')).toEqual(['2', '3']);
   });
 
-  it('knows nothing of savepoints that were rolled back', async () => {
+  it('omits changes that were rolled back to a savepoint', async () => {
     await c.run('CREATE TABLE sp (id int PRIMARY KEY, v text)');
     await c.run(
       `INSERT INTO sp VALUES (1, 'a')`,
@@ -248,7 +248,7 @@ describe('replay of statements', () => {
     expect(await rows('SELECT count(*), count(b), sum(b) FROM gc')).toEqual(['2905|3|22']);
   });
 
-  it('checks deferrable keys when they were checked, and exclusion constraints', async () => {
+  it('replays changes under deferrable keys and exclusion constraints', async () => {
     await c.each(
       'CREATE TABLE later (id int PRIMARY KEY DEFERRABLE INITIALLY IMMEDIATE, u int, UNIQUE (u) DEFERRABLE)',
       'CREATE TABLE booked (room int, during int4range, EXCLUDE USING gist (during WITH &&) DEFERRABLE)',

@@ -16,7 +16,7 @@ const TABLE_LOCKS = `SELECT DISTINCT c.relname FROM pg_locks l JOIN pg_class c O
   WHERE l.pid IS NULL AND c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p') ORDER BY 1`;
 
 /** The origin is a plain server, so a concurrent session's result there is the expected result on the target. */
-describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('a replay, as other sessions see it, on $name', ({ postgresBin: bin }) => {
   let pair: ReplicationPair;
   /** One session on the origin and one on the target. */
   let others: pg.Client[];
@@ -83,7 +83,7 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
     return target.free;
   }
 
-  describe('of a renewed identity column', () => {
+  describe('of a regenerated identity column', () => {
     const RENEW = 'UPDATE t SET version = DEFAULT WHERE id = 1';
     const ROWS = 'INSERT INTO t (id, n) VALUES (1, 0), (2, 0)';
     const TABLE = `CREATE TABLE t (id int PRIMARY KEY, version ${IDENTITY}, n int)`;
@@ -122,14 +122,14 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
       await expectSame();
     });
 
-    it('does not go by a table whose creation was rolled back', async () => {
+    it('does not use the definition of a table whose creation was rolled back', async () => {
       await create(`${TABLE}; ${ROWS}`);
       const announce = `SELECT pg_logical_emit_message(true, '${DDL_PREFIX}', 'DROP TABLE t;;${TABLE}')`;
       await pair.rollback(await prepared(`${announce}; DROP TABLE t; ${TABLE}; ${ROWS}`));
       expect(await waiterOf(RENEW)).toEqual([1, 1]);
     });
 
-    it('is also made by a node that catches up', async () => {
+    it('also works on a node that catches up', async () => {
       await create(`${TABLE}; ${ROWS}`);
       const gid = await pair.prepare([RENEW]);
       await pair.session.apply(gid, { ...(await pair.decoded(gid)), isDecided: true });

@@ -66,7 +66,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         INSERT INTO p VALUES (1), (2), (3); INSERT INTO p2 VALUES (1, 'x', 1), (2, 'y', 2); INSERT INTO pp VALUES (1), (150)`),
     );
 
-    it('lets children in whose parents are there, or come later in the transaction', async () => {
+    it('accepts child rows whose parents exist, or come later in the transaction', async () => {
       await pair.run(`INSERT INTO c VALUES (1, 1, 1, 'x'), (2, NULL, NULL, 'nobody'), (3, 3, 2, 'y')`);
       await pair.run('SET CONSTRAINTS ALL DEFERRED', 'INSERT INTO c VALUES (4, 40)', 'INSERT INTO p VALUES (40)');
       await pair.run('INSERT INTO self VALUES (1, 1), (2, 3), (3, 2)', 'UPDATE self SET up = 1 WHERE id = 3');
@@ -75,7 +75,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       for (const table of ['c', 'self', 'pc']) await expectSame(table);
     });
 
-    it('asks for no parent of a row that the transaction removed again', async () => {
+    it('requires no parent of a row that the transaction removed again', async () => {
       await pair.run(
         'INSERT INTO p VALUES (50)',
         'INSERT INTO c VALUES (50, 50)',
@@ -133,7 +133,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       expect(await deletion).toBe('23503');
     });
 
-    it('waits for a parent that a prepared transaction deletes: a conflict that is seen', async () => {
+    it('waits for a parent that a prepared transaction deletes: the conflict is detected', async () => {
       await pair.b.query(`BEGIN; DELETE FROM p WHERE a = 3; PREPARE TRANSACTION 'deletes'`);
       const gid = await pair.prepare(['INSERT INTO c VALUES (70, 3)']);
       const replay = pair.session.apply(gid, await pair.decoded(gid));
@@ -181,7 +181,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     );
   });
 
-  it('refuses to skip a row that is not there', async () => {
+  it('refuses to skip a missing row', async () => {
     await pair.both(
       'CREATE TABLE d (id int PRIMARY KEY, v text); CREATE TABLE df (id int, v text); ALTER TABLE df REPLICA IDENTITY FULL',
     );
@@ -201,7 +201,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     expect((await pair.tables('d'))[1]).toEqual(['(1,a)']);
   });
 
-  it('refuses to change several rows in the place of one', async () => {
+  it('refuses to change several rows instead of one', async () => {
     await pair.a.query('CREATE TABLE m (id int PRIMARY KEY, v text)');
     await pair.b.query(`CREATE TABLE m (id int, v text); INSERT INTO m VALUES (1, 'b')`);
     await pair.run(`INSERT INTO m VALUES (1, 'a'), (2, 'b')`);
@@ -251,7 +251,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     expect(await expectSame('base')).toEqual(['(1,b)', '(1,c)', '(2,b)']);
   });
 
-  it('fails with the server’s own error, and the session goes on', async () => {
+  it('fails with the server’s own error, and the session continues', async () => {
     await pair.both('CREATE TABLE u (id int PRIMARY KEY, v int UNIQUE CHECK (v < 100))');
     await pair.b.query('INSERT INTO u VALUES (1, 1)');
     await expect(pair.run('INSERT INTO u VALUES (2, 1)')).rejects.toMatchObject({
@@ -318,7 +318,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     await pair.commit(gid);
   });
 
-  it('reports tables that were written to without a two-phase commit, and nobody else’s messages', async () => {
+  it('reports tables that were written to without a two-phase commit, and ignores foreign messages', async () => {
     await pair.both('CREATE TABLE by_a (id int PRIMARY KEY); CREATE TABLE by_b (id int PRIMARY KEY)');
     pair.bypasses.length = 0;
     await pair.a.query('BEGIN; INSERT INTO by_a VALUES (1); INSERT INTO by_b VALUES (1); COMMIT');
@@ -335,7 +335,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     expect(pair.bypasses.slice(1)).toEqual([['public.by_a']]);
   });
 
-  it('sends a transaction again that was not finished, and only that, after a restart', async () => {
+  it('resends only unfinished transactions after a restart', async () => {
     await pair.both('CREATE TABLE again (id int PRIMARY KEY)');
     await pair.run('INSERT INTO again VALUES (1)');
     const open = await pair.prepare(['INSERT INTO again VALUES (2)']);
@@ -391,7 +391,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
 
     const result = (gid: Gid) => expect.poll(() => results.get(gid)?.type, { interval: 5, timeout: 20_000 });
 
-    it('cancels what waits, and nothing that comes after it', async () => {
+    it('cancels a waiting replay, but no later one', async () => {
       await pair.b.query(`BEGIN; UPDATE pool SET v = 1 WHERE id = 1; PREPARE TRANSACTION 'holder'`);
       for (let round = 0; round < 30; round++) {
         const blocked = await pair.prepare([`UPDATE pool SET v = v WHERE id = 1`]);

@@ -70,7 +70,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   });
 
   // This test would take hours if replay searched for all missing parents after each row.
-  it('takes children that come before their parents, and that a TRUNCATE removes', { timeout: 90_000 }, async () => {
+  it('accepts children that come before their parents, and that a TRUNCATE removes', { timeout: 90_000 }, async () => {
     await pair.both(`CREATE TABLE late (id int PRIMARY KEY);
       CREATE TABLE early (id int PRIMARY KEY REFERENCES late DEFERRABLE INITIALLY DEFERRED)`);
     const fill = (table: string) => `INSERT INTO ${table} SELECT generate_series(1, 15000)`;
@@ -87,7 +87,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     expect(await expectSame('orphan')).toBe(20_000);
   });
 
-  it('takes rows without a parent from a function that switches the checks off', async () => {
+  it('accepts rows without a parent from a function that switches the checks off', async () => {
     await pair.both(`CREATE FUNCTION unchecked() RETURNS void LANGUAGE sql SET session_replication_role = replica
       AS 'INSERT INTO child VALUES (-1, -1)'`);
     await measure('unchecked', 'SELECT unchecked()');
@@ -95,7 +95,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     await expectSame('child');
   });
 
-  it('takes back what a savepoint did to a large transaction that was being decoded already', async () => {
+  it('undoes a rolled-back subtransaction of a large transaction that is already being decoded', async () => {
     const change = (from: number, text: string) =>
       `INSERT INTO big SELECT g, 0, repeat('${text}', 500) FROM generate_series(${from}, ${from + 39_999}) g`;
     await measure(
@@ -115,7 +115,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   });
 
   // This test would take minutes if replay searched for the rows one by one.
-  it('changes rows without a key in a time that grows with their number', { timeout: 90_000 }, async () => {
+  it('changes rows without a key in time proportional to their number', { timeout: 90_000 }, async () => {
     await pair.both(`CREATE TABLE loose (id int, p point, j json, f float8, t text); ALTER TABLE loose REPLICA IDENTITY FULL;
       CREATE TABLE indexed (id int, p point); CREATE INDEX ON indexed (id); ALTER TABLE indexed REPLICA IDENTITY FULL`);
     await measure(
@@ -166,7 +166,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
 
   // This test would take minutes if replay kept the plan that was made for the small table.
   it(
-    'finds rows by their key though the table was small when it first looked for some',
+    'finds rows by their key even though the table was still small at the first lookup',
     { timeout: 90_000 },
     async () => {
       await pair.both('CREATE TABLE grown (id int PRIMARY KEY, n int); INSERT INTO grown VALUES (1, 0), (2, 0)');
@@ -179,7 +179,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   );
 
   // This test would take many minutes with a plan that compares every row with every change.
-  it('finds rows where a VACUUM beside their load has called the table empty', { timeout: 90_000 }, async () => {
+  it('finds rows after a VACUUM during their load has recorded the table as empty', { timeout: 90_000 }, async () => {
     const tables = ['vacuumed', 'vacuumed_keyless'];
     await pair.both(`CREATE TABLE vacuumed (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = off);
       CREATE TABLE vacuumed_keyless (id int, n int) WITH (autovacuum_enabled = off);
@@ -210,7 +210,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     }
   });
 
-  it('changes keys that wander from row to row, and rows that change twice', async () => {
+  it('changes keys that move from row to row, and rows that change twice', async () => {
     await pair.both('CREATE TABLE wander (id int PRIMARY KEY, u int UNIQUE, v text, tags text[])');
     await measure(
       'fill',

@@ -131,7 +131,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     }
   });
 
-  it('takes values as the origin meant them, whatever the settings of its databases and roles', async () => {
+  it('preserves values, whatever the settings of the databases and roles', async () => {
     await pair.both(
       'CREATE TABLE settings (id int PRIMARY KEY, d date, t timestamptz, i interval, f float8, m money, b bytea, r regclass)',
     );
@@ -164,7 +164,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     await Promise.all([pair.a, pair.b].map((client) => client.query('ALTER ROLE postgres RESET ALL')));
   });
 
-  it('tells NULL, empty and missing apart, and rows that are equal from each other', async () => {
+  it('distinguishes NULL, empty and missing values, and duplicate rows', async () => {
     await pair.both(
       'CREATE TABLE bag (a int, b text, c json, d point, e numeric); ALTER TABLE bag REPLICA IDENTITY FULL',
     );
@@ -185,7 +185,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     await expectSame('bag');
   });
 
-  it('leaves generated columns to the server that has the row', async () => {
+  it('lets each server compute generated columns', async () => {
     const virtual = pair.origin.major >= 18 && pair.target.major >= 18;
     await pair.both(
       'CREATE TABLE generated (id int PRIMARY KEY, a int, s int GENERATED ALWAYS AS (a * 2) STORED, z text)',
@@ -207,7 +207,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     expect(await expectSame('generated_full')).toEqual(['(1,2)', '(5,10)']);
   });
 
-  it('writes columns that only the server may generate', async () => {
+  it('writes GENERATED ALWAYS identity columns', async () => {
     await pair.both(`CREATE TABLE always_key (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v text);
       CREATE TABLE always_value (k int PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, v text, big text);
       CREATE TABLE always_only (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY)`);
@@ -284,7 +284,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     expect(rows).toEqual([{ n: '1' }]);
   });
 
-  it('knows nothing of savepoints that were rolled back', async () => {
+  it('omits changes that were rolled back to a savepoint', async () => {
     await pair.both('CREATE TABLE sp (id int PRIMARY KEY, v text)');
     await pair.run(
       `INSERT INTO sp VALUES (1, 'a')`,
@@ -302,7 +302,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     expect(await expectSame('sp')).toEqual(['(1,a)', '(2,b)', '(3,c)']);
   });
 
-  it('takes names as they are', async () => {
+  it('preserves unusual identifiers', async () => {
     await pair.both(
       `CREATE SCHEMA "S ""x"""; CREATE TABLE "S ""x"""."tä ble" ("select" int PRIMARY KEY, "a""b" text, "ö\\n" int)`,
     );
@@ -311,7 +311,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     expect(await expectSame('"S ""x"""."tä ble"')).toEqual(['(1,y,)']);
   });
 
-  it('compares keys of types that live elsewhere by their own operators', async () => {
+  it('compares keys of types from extensions by their own operators', async () => {
     const has = async (extension: string) =>
       (await pair.a.query('SELECT FROM pg_available_extensions WHERE name = $1', [extension])).rowCount === 1;
     if (!(await has('citext')) || !(await has('hstore'))) return;
@@ -332,7 +332,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     for (const table of ['ci', 'ci_child', 'hs']) await expectSame(table);
   });
 
-  it('replays what users write into the WAL themselves, and a transaction of nothing else', async () => {
+  it("replays users' logical messages, also in a transaction without other changes", async () => {
     expect(await pair.run()).toBe(0);
     expect(await pair.run(`SELECT pg_logical_emit_message(true, 'app', 'hello')`)).toBe(0);
   });

@@ -19,7 +19,7 @@ describe.each(versions)('an error of the walsender while it streams, on PostgreS
   });
   afterAll(() => postgres.stop());
 
-  it('ends the stream, once, and lets go of the slot', async () => {
+  it('ends the stream, once, and releases the slot', async () => {
     const client = await postgres.connect();
     await client.query('CREATE PUBLICATION pgmm FOR ALL TABLES');
     await client.query(`SELECT pg_create_logical_replication_slot('live', 'pgoutput', false, true)`);
@@ -59,7 +59,7 @@ describe('a node whose decoder is cancelled', () => {
   });
   afterAll(() => c.stop());
 
-  it('connects again, and goes on taking writes', async () => {
+  it('reconnects, and keeps accepting writes', async () => {
     const before = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
     await before.connect();
     const { rowCount } = await before.query(

@@ -158,7 +158,7 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
       return (await sent('statement')) - before;
     }
 
-    it('meets no function that reads a backslash in its body by standard_conforming_strings', async () => {
+    it('finds no function whose body depends on standard_conforming_strings', async () => {
       const { rows } = await admin.query<{ name: string; body: string }>(
         `SELECT proname AS name, prosrc AS body FROM pg_proc WHERE oid >= 16384
            AND (proconfig @> '{standard_conforming_strings=on}') IS NOT TRUE`,

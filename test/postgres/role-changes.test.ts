@@ -50,7 +50,7 @@ describe.each(BOTH_VERSIONS)('a role that is changed from another database, on $
     expect(await pair.run('INSERT INTO book VALUES (2)')).toBe(1);
   });
 
-  it('is not taken for the role that gets its name', async () => {
+  it('is not mistaken for the role that gets its name', async () => {
     await create('former', '');
     await elsewhere.query('ALTER ROLE former RENAME TO latter; CREATE ROLE former SUPERUSER');
     expect(await nextWriter('former')).toBe('latter');

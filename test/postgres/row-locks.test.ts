@@ -161,7 +161,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     expect(await c.rows('SELECT count(*) FROM note')).toEqual([['2']]);
   });
 
-  it('sees a lock in a savepoint that is kept and had written long before', async () => {
+  it('sees a lock in a surviving subtransaction whose first write was much earlier', async () => {
     const [a, b, other] = [await c.connect(1), await c.connect(2), await c.connect(1)];
     for (const sql of ['BEGIN', 'SAVEPOINT s', 'INSERT INTO bare VALUES (3)']) await a.query(sql);
     await other.query(`INSERT INTO note SELECT repeat('x', 100) FROM generate_series(1, 1000)`);
@@ -199,7 +199,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     await c.run('DROP TRIGGER on_note ON note', 'DROP FUNCTION on_note, touch', 'DROP VIEW locked');
   });
 
-  it('takes schema changes along where every transaction may have locked something', async () => {
+  it('replicates schema changes when every transaction is scanned for locks', async () => {
     await c.run(
       `CREATE FUNCTION touch() RETURNS void LANGUAGE sql AS 'SELECT FROM t WHERE id = 1 FOR SHARE'`,
       'CREATE SCHEMA app CREATE TABLE inside (id int PRIMARY KEY, v int) CREATE TABLE other (id int PRIMARY KEY)',
@@ -277,7 +277,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     }
   });
 
-  it('takes ten thousand locked rows along', async () => {
+  it('replicates the locks of ten thousand rows', async () => {
     await c.run('INSERT INTO t SELECT i FROM generate_series(1000, 10999) i');
     expect(await race(['SELECT FROM t WHERE id >= 1000 FOR SHARE'], ['UPDATE t SET v = 1 WHERE id = 10999'])).toEqual([
       '40001',
@@ -288,7 +288,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   it.each([
     ['the proxy', ''],
     ['its owner', ', CHECK (current_user IS NOT NULL)'],
-  ])('takes many rows with a key of several columns along, and no others, as %s', async (_who, check) => {
+  ])('replicates exactly the locks of many rows with a composite key, as %s', async (_who, check) => {
     await c.run(
       `CREATE TABLE pairs (v0 char(8), "B" int, v int, PRIMARY KEY ("B", v0)${check})`,
       `INSERT INTO pairs SELECT '"{,' || a, b FROM generate_series(1, 20) a, generate_series(1, 20) b`,
@@ -319,7 +319,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     expect((await c.on(2, 'TABLE audit')).rowCount).toBe(1);
   });
 
-  it('takes exactly its rows along while a migration waits for it', async () => {
+  it('replicates exactly its row locks while a migration waits for it', async () => {
     await c.client(1).query(`BEGIN; ${row('SHARE')}`);
     await c.client(2).query(`BEGIN; ${VALUED}`);
     await c.client(3).query('BEGIN; UPDATE t SET v = 1 WHERE id = 2');
@@ -335,7 +335,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   });
 
   // This test would take many minutes if the table were scanned once for each locked row.
-  it('takes many locked rows without a key along, and no others', async () => {
+  it('replicates exactly the locks of many rows without a key', async () => {
     await c.run(`INSERT INTO bare SELECT i, nullif(repeat('"{,', i % 3), '') FROM generate_series(3, 60000) i`);
     const change = (x: number): Session => [`UPDATE bare SET y = 'b' WHERE x = ${x}`];
     expect(await race(['SELECT FROM bare WHERE x > 9 FOR SHARE'], change(59_999))).toEqual(['40001']);
@@ -345,5 +345,5 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     expect(await race(['SELECT FROM bare WHERE x < 99 FOR SHARE'], change(96))).toEqual(['40001']);
   });
 
-  it('leaves all nodes alike', () => c.expectSame());
+  it('leaves all nodes equal', () => c.expectSame());
 });

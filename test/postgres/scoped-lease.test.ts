@@ -138,7 +138,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(metrics).not.toMatch(/scope="database",reason="(?:no_privilege|unknown_rows)"/);
   });
 
-  it('tells by a lookup whether a name and an ID mean the same row', async () => {
+  it('determines by a lookup whether a name and an ID mean the same row', async () => {
     const lock = (condition: string): string => `SELECT FROM token WHERE ${condition} FOR UPDATE`;
     await c.on(1, `INSERT INTO token VALUES ('é', 1), ('b', 2)`);
     const [first, queued, late] = [await begun(1, lock(`name = 'é'`)), await begun(1), await begun(3)];
@@ -161,7 +161,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect((await waiting).rowCount).toBe(0);
   });
 
-  it('ends that wait by a timeout or a signal, and goes on from a savepoint', async () => {
+  it('ends that wait by a timeout or a signal, and continues from a savepoint', async () => {
     const first = await begun(1, insert('a'));
     const second = await begun(2, increment(1), 'SAVEPOINT s');
     for (const [setting, sqlstate] of [
@@ -221,7 +221,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(await c.rows('SELECT name FROM token')).toEqual([['a']]);
   });
 
-  it('asks again for the rows that FETCH and a deferred constraint lock', async () => {
+  it('requests scopes again for the rows that FETCH and a deferred constraint lock', async () => {
     const TAKE = 'SELECT id FROM account ORDER BY id FOR UPDATE';
     const first = await begun(1, `DECLARE c CURSOR FOR ${TAKE}`, 'FETCH c', 'INSERT INTO payment VALUES (9)');
     const second = await begun(2, 'SELECT FROM account WHERE id = 9 FOR UPDATE');
@@ -232,7 +232,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect([await endOf(second.query('COMMIT')), await commit]).toEqual(['ok', 'ok']);
   });
 
-  it('asks again for the rows of a deferred constraint at PREPARE TRANSACTION', async () => {
+  it('requests scopes again for the rows of a deferred constraint at PREPARE TRANSACTION', async () => {
     const first = await begun(1, 'INSERT INTO payment VALUES (9)');
     const second = await begun(2, 'SELECT FROM account WHERE id = 9 FOR UPDATE');
     const prepare = endOf(first.query(`PREPARE TRANSACTION 'payment'`));
@@ -245,7 +245,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(ends).toEqual(['ok', 'ok']);
   });
 
-  it('asks before a single statement once the session has had a result too large for a retry', async () => {
+  it('requests scopes before a single statement once the session has had a result too large for a retry', async () => {
     const client = await begun(2, 'COMMIT');
     const large = `UPDATE token SET id = 1 WHERE name = 'a' RETURNING repeat('x', 300000)`;
     await c.on(1, insert('a'));

@@ -125,18 +125,18 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     expect(analyzer.scopesOf({ text: Buffer.from(sql) }, UTF8, new Set(['staged', 't'])).map(shown)).toEqual([scope]);
   });
 
-  it('takes the database for a Bind message that is cut off', () => {
+  it('uses the database scope for a truncated Bind message', () => {
     const [text, bind] = [Buffer.from('DELETE FROM t WHERE id = $1'), bindOf('12')];
     for (let end = 0; end < bind.length - 2; end++)
       expect(analyzer.scopesOf({ text, bind: bind.subarray(0, end) }, UTF8).map(shown)).toEqual(['any']);
   });
 
-  it('takes the database if a long array is used many times', () => {
+  it('uses the database scope if a long array is used many times', () => {
     const text = Buffer.from(`DELETE FROM t WHERE id = 0${' OR id = ANY ($1)'.repeat(900)}`);
     expect(analyzer.scopesOf({ text, bind: bindOf(`{0${',1'.repeat(199)}}`) }, UTF8).map(shown)).toEqual(['any']);
   });
 
-  it('keeps to the tables if a long list goes through foreign keys', () => {
+  it('uses table scopes if a long list goes through foreign keys', () => {
     const scopes = scopesOf(`UPDATE users SET id = 0, email = '' WHERE id IN (0${',1'.repeat(3400)})`);
     expect(new Set(scopes.map(({ table }) => table))).toEqual(new Set(['users', 'posts']));
   });
@@ -145,7 +145,7 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     expect(new Classifier(() => NOTHING_KNOWN).classify(Buffer.from(MULTIPLIED)).type).toBe('later');
   });
 
-  it('does not take a long text for the one that was in its memory before', () => {
+  it('does not confuse a long text with an earlier one in the same buffer', () => {
     const text = Buffer.from('SELECT FROM t'.padEnd(20_000));
     expect(analyzer.scopesOf({ text }, UTF8)).toEqual([]);
     text.write('DELETE');
@@ -156,7 +156,7 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     const deleting = (user: string, table: string, id: number): readonly Scope[] =>
       analyzer.privileges.limit(scopesOf(`DELETE FROM ${table} WHERE id = ${id}`), user);
 
-    it.each(['app', 'postgres'])('does not tell another role which key %s locks', (holder) => {
+    it.each(['app', 'postgres'])('does not reveal to another role which key %s locks', (holder) => {
       for (const held of ['secret', 'one.secret'].map((table) => deleting(holder, table, 1))) {
         for (const table of ['secret', 'one.secret', 'two.secret']) {
           const [hit, miss] = [1, 2].map((id) => overlapOfAll(deleting('guest', table, id), held));
@@ -182,7 +182,7 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     expect(scopes).toEqual(expect.arrayContaining(['users update id=1', 't update id=2']));
   });
 
-  it('tells long values apart by a hash', () => {
+  it('distinguishes long values by a hash', () => {
     const [a, b] = ['a', 'b'].map((last) => scopesOf(`DELETE FROM t WHERE s = '${'x'.repeat(999)}${last}'`));
     expect([overlapOfAll(a, a), overlapOfAll(a, b)]).toEqual([Overlap.certain, Overlap.none]);
     expect(shown(a[0]).length).toBeLessThan(99);

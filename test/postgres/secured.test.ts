@@ -117,7 +117,7 @@ describe('a node with TLS on both sides of its proxy', () => {
     removeTempDir(folder);
   });
 
-  it('encrypts the way to PostgreSQL, however the client comes', async () => {
+  it('encrypts the connection to PostgreSQL, whether or not the client uses TLS', async () => {
     // pg_hba.conf has only a hostssl line for bob.
     for (const caller of [{}, { ssl }, { ssl, user: 'bob' }, { ssl, enableChannelBinding: true }]) {
       const client = await connect(caller);
@@ -168,7 +168,7 @@ describe('a node with TLS on both sides of its proxy', () => {
     expect((await earlier.query(ENCRYPTED)).rowCount).toBe(1);
   });
 
-  it('refuses a server of another authority or name, and one without TLS', async () => {
+  it('refuses a server of another certificate authority or name, and one without TLS', async () => {
     const tryConnect = async (host: string, port: number, ca: string, verifies: boolean): Promise<void> => {
       const context = createSecureContext({ ca: readFileSync(ca) });
       (await connectToServer({ host, port, tls: { verifies, context: () => context } })).destroy();
@@ -231,7 +231,7 @@ describe('a node with TLS on both sides of its proxy', () => {
     };
   }
 
-  it('limits the connections of each role, and gives places back', async () => {
+  it('limits the connections of each role, and frees them on disconnect', async () => {
     const access = [{ users: ['bob'], action: 'allow', max_connections_per_user: 3 }, { action: 'allow' }];
     await reload({ access, session: { max_connections_per_user: 2 } });
     expect(await rush({})).toEqual({ admitted: 2, refusals: new Set(['53300 too many connections for role "ann"']) });
@@ -241,7 +241,7 @@ describe('a node with TLS on both sides of its proxy', () => {
     expect(await rush({})).toMatchObject({ admitted: 2 });
   });
 
-  it('keeps to session.max_connections when clients come at once', async () => {
+  it('enforces session.max_connections when clients connect at the same time', async () => {
     await reload({ session: { max_connections: 2 } });
     expect(await rush({})).toEqual({
       admitted: 2,

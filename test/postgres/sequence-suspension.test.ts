@@ -9,7 +9,7 @@ const RESUME = `multimaster.resume_run('s')`;
 const CLAIM = `multimaster.claim('s', false, '{1,2}')`;
 const NEXT = `nextval('s')::int`;
 
-describe.each(BOTH_VERSIONS)('a suspended run on $name', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('a suspended sequence block on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let client: pg.Client;
   let writer: pg.Client;

@@ -51,7 +51,7 @@ describe('sequences', () => {
     expect(await value(1, 'SELECT count(DISTINCT id) FROM t')).toBe(50_033);
   });
 
-  it('go on everywhere from where they are put, by setval or a restart', async () => {
+  it('continue on all nodes from the position set by setval() or RESTART', async () => {
     await Promise.all([ids(1), ids(2)]);
     await nodes[1].query(`SELECT pg_catalog.setval('public.t_id_seq', 100000, true)`);
     expect(await ids(2)).toEqual([100_001]);
@@ -63,7 +63,7 @@ describe('sequences', () => {
     expect(await ids(1)).toEqual([500]);
   });
 
-  it('of few values can be used up whole, and count downwards and in steps', async () => {
+  it('with a small range can be used up completely, also descending and with larger increments', async () => {
     await nodes[0].query('CREATE SEQUENCE s AS smallint');
     expect(await value(1, `SELECT max(nextval('s')) FROM generate_series(1, 32767)`)).toBe(32_767);
     await expect(value(1, `SELECT nextval('s')`)).rejects.toMatchObject({ code: '2200H' });
@@ -73,7 +73,7 @@ describe('sequences', () => {
     expect((await value(3, `SELECT nextval('s')`)) % 5).toBe(-0);
   });
 
-  it('take new bounds that nodes which have used no value are far beyond, and share what is left', async () => {
+  it('accept new bounds that exclude the unused blocks of other nodes, and share the remaining values', async () => {
     await nodes[0].query('DROP TABLE t; CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v int)');
     expect(await ids(1)).toEqual([1]);
     // Node 2, which runs the ALTER TABLE, has itself used no value.

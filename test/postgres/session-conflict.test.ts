@@ -85,7 +85,7 @@ describe('a client whose transaction conflicts with another node', () => {
     });
   });
 
-  it('finds the error at its next statement, then a failed transaction', async () => {
+  it('gets the error at its next statement, then a failed transaction', async () => {
     const { client, lose } = await connect();
     await client.query('BEGIN');
     await client.query('SAVEPOINT s');
@@ -103,7 +103,7 @@ describe('a client whose transaction conflicts with another node', () => {
 
   // On one server, ROLLBACK TO keeps the work before the savepoint. A conflict aborts the whole transaction, so a
   // client that continues must not be led to believe that it succeeded.
-  it.each(['SELECT 1', 'COMMIT'])('finds the error again when it goes on after ROLLBACK TO, by %s', async (next) => {
+  it.each(['SELECT 1', 'COMMIT'])('gets the error again when it continues after ROLLBACK TO, by %s', async (next) => {
     const { client, lose } = await connect();
     await client.query('BEGIN');
     await client.query('UPDATE t SET b = 1 WHERE a = 1');
@@ -200,7 +200,7 @@ describe('a client whose transaction conflicts with another node', () => {
     holder.end('other');
   });
 
-  it('finds it at COMMIT, in both protocols', async () => {
+  it('gets the error at COMMIT, in both protocols', async () => {
     const { client, lose } = await connect();
     for (const commit of ['COMMIT', extended('COMMIT')]) {
       await client.query('BEGIN');
@@ -274,7 +274,7 @@ describe('a client whose transaction conflicts with another node', () => {
     raw.destroy();
   });
 
-  it('can still prepare a statement that waits for the lease, and finds the error when it runs that', async () => {
+  it('can still prepare a statement that waits for the lease, and gets the error when it runs it', async () => {
     const { lease } = proxy.commits;
     const original = { ...lease };
     onTestFinished(() => void Object.assign(lease, original));
@@ -317,7 +317,7 @@ describe('a client whose transaction conflicts with another node', () => {
     raw.destroy();
   });
 
-  it('is left alone from PREPARE on, and when it is idle', async () => {
+  it('is not interrupted from PREPARE on, and when it is idle', async () => {
     const { client, lose } = await connect();
     lose();
     await client.query('SELECT 1');
@@ -331,7 +331,7 @@ describe('a client whose transaction conflicts with another node', () => {
     expect((await admin.query('SELECT b FROM t WHERE a = 1')).rows).toEqual([{ b: 5 }]);
   });
 
-  it('is ended when it does not read what the server sends', async () => {
+  it('is disconnected when it does not read what the server sends', async () => {
     const raw = await RawClient.connect(proxy.port);
     raw.send(send.query('BEGIN'), send.query('UPDATE t SET b = 1 WHERE a = 1'));
     await raw.ready(2);
@@ -387,7 +387,7 @@ describe('a client whose transaction conflicts with another node', () => {
     raw.destroy();
   });
 
-  it('may leave while its commit is decided', async () => {
+  it('may disconnect while its commit is decided', async () => {
     // The proxy runs in this process, so the test can watch the proxy's end of the connection.
     let accepted: Socket | undefined;
     const onAccept = (message: unknown) => void (accepted ??= (message as { socket: Socket }).socket);
@@ -409,7 +409,7 @@ describe('a client whose transaction conflicts with another node', () => {
     await waitFor('the end of the session', () => !proxy.victims.has(raw.backendPid));
   });
 
-  it('leaves nothing behind when it goes away in a transaction', async () => {
+  it('leaves nothing behind when it disconnects in a transaction', async () => {
     const raw = await RawClient.connect(proxy.port);
     raw.send(send.query('BEGIN'), send.query('UPDATE t SET b = 6 WHERE a = 1'));
     await raw.ready(2);

@@ -66,7 +66,7 @@ it.each(ENCODED)(
   },
 );
 
-it('announces who runs a schema statement, and where, whatever the encoding', async () => {
+it('announces the role and search path of a schema statement in any encoding', async () => {
   const admin = await proxy.postgres.connect();
   await admin.query(`CREATE ROLE "rôle" SUPERUSER LOGIN; CREATE SCHEMA "schéma"`);
   await admin.end();

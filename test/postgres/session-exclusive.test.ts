@@ -53,7 +53,7 @@ describe('a statement that locks whole tables and conflicts with another node', 
 
   const repeats = () => proxy.events.filter((event) => event === 'repeated').length;
 
-  it.each(['ALTER TABLE t ADD COLUMN c int', 'TRUNCATE t'])('is run again without its client: %s', async (sql) => {
+  it.each(['ALTER TABLE t ADD COLUMN c int', 'TRUNCATE t'])('is retried transparently: %s', async (sql) => {
     const { client, victim } = await connect();
     const other = await proxy.postgres.connect();
     await other.query('BEGIN; INSERT INTO t VALUES (1, 1)');
@@ -73,7 +73,7 @@ describe('a statement that locks whole tables and conflicts with another node', 
     expect(proxy.commits.seniors.get(proxy.commits.prepared[0])).toBeDefined();
   });
 
-  it('is run again when it loses while it is decided, but not for ever', async () => {
+  it('is retried a limited number of times if it loses during its commit', async () => {
     const { client } = await connect();
     let losses = 3;
     proxy.commits.decide = () => Promise.resolve(losses-- > 0 ? ABORTED : undefined);
@@ -111,7 +111,7 @@ describe('a statement that locks whole tables and conflicts with another node', 
     expect(proxy.commits.prepared).toHaveLength(0);
   });
 
-  it('loses its block as any other statement does', async () => {
+  it('fails its transaction block as any other statement does', async () => {
     const { client, victim } = await connect();
     await client.query('BEGIN');
     await client.query('ALTER TABLE t ADD COLUMN g int');
@@ -121,7 +121,7 @@ describe('a statement that locks whole tables and conflicts with another node', 
   });
 
   it.each([undefined, []])(
-    'stands against others from its beginning to the end of its transaction: %s',
+    'has conflict priority from its beginning to the end of its transaction: %s',
     async (values) => {
       const { client, victim } = await connect();
       const run = (text: string) => client.query({ text, ...(values && { values }) });

@@ -52,7 +52,7 @@ describe('read levels of a session', () => {
   }
   const n = async (): Promise<number> => (await client.query<{ n: number }>('SELECT n FROM t')).rows[0].n;
 
-  it('waits for nothing unless it is told to', async () => {
+  it('does not wait at level local', async () => {
     await client.query('SELECT 1');
     await client.query('BEGIN; SELECT n FROM t; COMMIT');
     await client.query('SET search_path = public');
@@ -62,7 +62,7 @@ describe('read levels of a session', () => {
     expect(waits()).toBe(0);
   });
 
-  it('waits before each read, and not for SET, COMMIT and their like', async () => {
+  it('waits before each read, and not for SET, COMMIT and similar statements', async () => {
     await client.query('SET multimaster.read_level = strict');
     expect(waits()).toBe(0);
     expect(await whileWaiting(n)).toBe(1);
@@ -196,7 +196,7 @@ describe('read levels of a session', () => {
         send.sync(),
       ]),
     ],
-  ])('reads at the new level behind SET in %s', async (_name, bytes) => {
+  ])('reads at the new level after SET in %s', async (_name, bytes) => {
     const answers = await whileWaiting(async () => {
       raw.send(bytes);
       return lines(await raw.until((messages) => lines(messages).some((line) => /^D .*\|[01]$|^E/.test(line))));
@@ -205,7 +205,7 @@ describe('read levels of a session', () => {
     expect(answers.filter((line) => /^D .*\|[01]$/.test(line)).map((line) => line.at(-1))).toEqual(['1']);
   });
 
-  it('takes a batch in pieces', async () => {
+  it('handles a batch that arrives in pieces', async () => {
     raw.send(send.query(SET));
     await raw.ready();
     const answers = await whileWaiting(async () => {
@@ -233,7 +233,7 @@ describe('read levels of a session', () => {
     expect(await n()).toBe(0);
   });
 
-  it('takes them from the role, the database and the options of the connection', async () => {
+  it('takes the level from the role, the database and the options of the connection', async () => {
     await admin.query('CREATE ROLE strict LOGIN; GRANT SELECT ON t TO strict');
     await admin.query('ALTER ROLE strict SET multimaster.read_level = strict');
     const strict = await proxy.connect({ user: 'strict' });

@@ -64,7 +64,7 @@ describe('roles, databases and other objects of the whole server', () => {
     expect((await admin.query('SELECT a FROM t')).rows).toEqual([{ a: 2 }]);
   });
 
-  it('are not changed by what was taken back', async () => {
+  it('are not changed by rolled-back statements', async () => {
     await client.query('BEGIN');
     await client.query('SAVEPOINT s');
     await client.query(hidden('CREATE ROLE app'));
@@ -75,7 +75,7 @@ describe('roles, databases and other objects of the whole server', () => {
     expect(proxy.commits.prepared).toHaveLength(1);
   });
 
-  it('can be changed by statements of their own, with anything around them', async () => {
+  it('can be changed by top-level statements, among any other statements', async () => {
     await client.query('CREATE ROLE announced');
     await client.query('INSERT INTO t VALUES (1)');
     await client.query('BEGIN');
@@ -89,7 +89,7 @@ describe('roles, databases and other objects of the whole server', () => {
     expect(proxy.commits.prepared).toHaveLength(4);
   });
 
-  it('cannot be changed in a hidden place behind a statement of its own, nor before one', async () => {
+  it('cannot be changed by a hidden statement before or after a top-level one', async () => {
     const before = await state();
     await client.query('BEGIN');
     await client.query('CREATE ROLE announced');

@@ -110,7 +110,7 @@ describe('bytes of a session', () => {
     raw.destroy();
   });
 
-  it('takes a parameter and a query of 20 MB', async () => {
+  it('accepts a parameter and a query of 20 MB', async () => {
     const client = await proxy.connect();
     const big = 'y'.repeat(20 * MEGABYTE);
     await client.query('INSERT INTO t VALUES (2, $1)', [big]);
@@ -129,7 +129,7 @@ describe('bytes of a session', () => {
     await limited.stop();
   });
 
-  it('lets transactions end when it stops', async () => {
+  it('lets open transactions finish at shutdown', async () => {
     const other = await startProxyFor(proxy.postgres);
     const busy = await other.connect();
     const idle = await other.connect();
@@ -144,7 +144,7 @@ describe('bytes of a session', () => {
     await other.commits.end();
   });
 
-  it('completes no message of a server that goes away in the middle of it', async () => {
+  it('completes no message of a server that disconnects in the middle of it', async () => {
     const head = Buffer.from('D\0\0\0\x40\0\x01\0\0\0\x36half of it', 'latin1');
     const server = createServer((socket) => {
       const fake = new FakeServer();
@@ -180,7 +180,7 @@ describe('bytes of a session', () => {
     raw.destroy();
   });
 
-  it('cancels with the longer key of protocol 3.2 and negotiates what is newer', async () => {
+  it('cancels with the longer key of protocol 3.2 and negotiates newer versions down', async () => {
     if (proxy.postgres.major < 18) return;
     const raw = await RawClient.connect(proxy.port, {}, 196610);
     expect(raw.backendKey.length).toBeGreaterThan(4);
@@ -235,7 +235,7 @@ describe('authentication and encryption', () => {
     }
   });
 
-  it('ends TLS in good order after a cancel request, as libpq demands', async () => {
+  it('shuts TLS down cleanly after a cancel request, as libpq demands', async () => {
     const plain = tcpConnect(proxy.port, '127.0.0.1');
     const tap = new Duplex({ read: () => undefined, write: (chunk: Buffer, _, done) => void plain.write(chunk, done) });
     let received = Buffer.alloc(0);
@@ -259,7 +259,7 @@ describe('authentication and encryption', () => {
     expect(types.at(-1)).toBe(TLS_ALERT);
   });
 
-  it('takes TLS from the first byte on', async () => {
+  it('accepts direct TLS negotiation', async () => {
     const socket = tlsConnect({
       port: proxy.port,
       host: '127.0.0.1',

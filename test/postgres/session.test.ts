@@ -18,7 +18,7 @@ const PG_NOTIFY = 3036;
 const VALUE = expect.stringMatching(/^V /) as string;
 
 describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefined))(
-  'sessions before the PostgreSQL of %s',
+  'sessions in front of the PostgreSQL of %s',
   (_name, bin) => {
     let proxy: SessionProxy;
 
@@ -107,7 +107,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect((await client.query('SELECT count(*)::int AS n FROM t')).rows).toEqual([{ n: 1 }]);
     });
 
-    it('refuses writes that cannot be coordinated before they run, and reads never', async () => {
+    it('refuses writes that cannot be coordinated before they run, but never reads', async () => {
       const client = await proxy.connect();
       proxy.commits.refusing = new PgError('57P03', 'no majority');
       await expect(client.query('INSERT INTO t VALUES (1)')).rejects.toMatchObject({ code: '57P03' });
@@ -127,7 +127,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect((await client.query('SELECT * FROM t')).rows).toEqual([]);
     });
 
-    it('repeats what looked like a read and wrote', async () => {
+    it('runs an apparent read again if it turns out to write', async () => {
       const client = await proxy.connect();
       expect((await client.query('SELECT hidden_write(7) AS h')).rows).toEqual([{ h: 7 }]);
       expect((await client.query('SELECT hidden_write(7) AS h')).rows).toEqual([{ h: 7 }]);
@@ -142,7 +142,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(proxy.commits.prepared).toHaveLength(4);
     });
 
-    it('knows from the catalog what writes', async () => {
+    it('uses the catalog to find the statements that write', async () => {
       proxy.names.current = {
         volatileNames: new Set(['hidden_write']),
         taintedRelations: new Set(['v']),
@@ -153,7 +153,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(proxy.commits.prepared).toHaveLength(1);
     });
 
-    it('explains a hidden write behind rows that were sent already', async () => {
+    it('explains a hidden write after rows that were sent already', async () => {
       const raw = await RawClient.connect(proxy.port);
       raw.send(send.query('SELECT 1; SELECT hidden_write(1)'));
       const [error] = (await raw.ready()).filter(({ type }) => type === 'E').map(({ body }) => errorFields(body));
@@ -219,7 +219,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
     it.each([
       ['in one Query', [send.query('SET TRANSACTION READ WRITE; INSERT INTO t VALUES (1)')]],
       ['in one batch', [send.run('SET TRANSACTION READ WRITE'), send.run('INSERT INTO t VALUES (1)'), send.sync()]],
-    ])('coordinates what a client writes %s that is read-only unless it says otherwise', async (_how, say) => {
+    ])('coordinates what a client writes %s that is read-only by default', async (_how, say) => {
       const raw = await RawClient.connect(proxy.port, { default_transaction_read_only: 'on' });
       raw.send(...say);
       expect(lines(await raw.ready())).toContain('C INSERT 0 1');
@@ -227,7 +227,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       raw.destroy();
     });
 
-    it('lets nothing out of the transaction of a client that is read-only unless it says otherwise', async () => {
+    it('refuses COMMIT in a DO block of a client that is read-only by default', async () => {
       const client = await proxy.connect({ options: '-c default_transaction_read_only=on' });
       const leaving = 'DO $$ BEGIN COMMIT; SET TRANSACTION READ WRITE; INSERT INTO t VALUES (1); END $$';
       await expect(client.query(leaving)).rejects.toMatchObject({ code: '2D000' });
@@ -235,7 +235,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect((await client.query('SELECT a FROM t')).rows).toEqual([]);
     });
 
-    it('announces the schema statements of a client that is read-only unless it says otherwise', async () => {
+    it('announces the schema statements of a client that is read-only by default', async () => {
       const client = await proxy.connect({ options: '-c default_transaction_read_only=on' });
       proxy.announced.length = 0;
       const refused = { code: '25006' };
@@ -254,7 +254,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(done).toHaveLength(2);
     });
 
-    it('reports the client its own value at startup', async () => {
+    it("reports the client's own default_transaction_read_only at startup", async () => {
       const seen: string[] = [];
       const ways: Record<string, string>[] = [
         {},
@@ -313,7 +313,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect((await client.query('COMMIT')).command).toBe('ROLLBACK');
     });
 
-    it('forwards what PREPARE TRANSACTION refuses, with a hint', async () => {
+    it('forwards an error of PREPARE TRANSACTION, with a hint', async () => {
       const client = await proxy.connect();
       await client.query('BEGIN');
       await client.query('INSERT INTO t VALUES (1)');
@@ -354,7 +354,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       }
     });
 
-    it('keeps roles and databases read-only that are set so', async () => {
+    it('respects the read-only default of a role or database', async () => {
       const admin = await proxy.postgres.connect();
       await admin.query(`CREATE ROLE reader LOGIN; CREATE ROLE writer LOGIN; GRANT ALL ON t TO reader, writer;
         ALTER ROLE reader SET default_transaction_read_only = on;
@@ -405,7 +405,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect((await client.query('SELECT count(*)::int AS n FROM t')).rows).toEqual([{ n: 10 }]);
     });
 
-    it('runs local maintenance and session commands straight', async () => {
+    it('runs local maintenance and session commands directly', async () => {
       const client = await proxy.connect();
       for (const sql of [
         'VACUUM t',
@@ -436,7 +436,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(proxy.commits.prepared).toHaveLength(2);
     });
 
-    it.each(['COMMIT', 'ROLLBACK'])('keeps them through failures where %s AND CHAIN follows', async (end) => {
+    it.each(['COMMIT', 'ROLLBACK'])('keeps the modes after a failure if %s AND CHAIN follows', async (end) => {
       const client = await proxy.connect();
       const isolation = async (): Promise<unknown> =>
         (await client.query<{ is: string }>(`SELECT current_setting('transaction_isolation') AS is`)).rows[0].is;
@@ -506,7 +506,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       raw.destroy();
     });
 
-    it('wraps a function call', async () => {
+    it('coordinates the writes of a FunctionCall message', async () => {
       const admin = await proxy.postgres.connect();
       const { rows } = await admin.query<{ oid: number }>("SELECT 'hidden_write'::regproc::oid::int AS oid");
       const raw = await RawClient.connect(proxy.port);
@@ -522,7 +522,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       await expect(proxy.connect({ database: 'template1' })).rejects.toMatchObject({ code: '0A000' });
     });
 
-    it('says why when the server goes away', async () => {
+    it('reports the reason when the server disconnects', async () => {
       const client = await proxy.connect();
       const { rows } = await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid');
       const ended = new Promise<Error>((resolve) => client.once('error', resolve));

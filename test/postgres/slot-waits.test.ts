@@ -5,7 +5,7 @@ import { ControlClient } from '../../src/postgres/control-client.ts';
 import { SlotCreator, type SlotWaits } from '../../src/replication/slots/slots.ts';
 import { startPostgres } from '../support/postgres.ts';
 
-test("a new slot tells the proxy's own transactions from others that it waits for", async () => {
+test("a new slot distinguishes the proxy's own transactions from others that it waits for", async () => {
   const server = await startPostgres({ settings: { wal_level: 'logical' } });
   onTestFinished(() => server.stop());
   const { host, port } = server;

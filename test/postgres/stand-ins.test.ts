@@ -122,7 +122,7 @@ describe('stand-ins', () => {
     expect([burst.filter(({ isClosed }) => isClosed).length, used.size]).toEqual([0, 8]);
   });
 
-  it.each(['job', 'owned'])('change places with the apply session, across schema changes of %s', async (table) => {
+  it.each(['job', 'owned'])("become the replay's transaction, across schema changes of %s", async (table) => {
     const seen = new Set<number>();
     for (let round = 0; round < 4; round++) {
       if (round === 2) {

@@ -46,7 +46,7 @@ const STAY: Readonly<Record<string, string>> = {
 };
 
 it.each(BOTH_VERSIONS)(
-  'every setting of $name travels with schema statements or has a reason not to',
+  'every setting of $name is sent with schema statements or has a reason not to be',
   async ({ postgresBin: bin }) => {
     const server = await startPostgres({ bin });
     try {

@@ -103,12 +103,12 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await c.expectSame();
   });
 
-  it('sets an identity column that the publisher has renewed', async () => {
+  it('sets an identity column that the publisher has regenerated', async () => {
     await publisher.query('INSERT INTO account (n) VALUES (-1); UPDATE account SET id = DEFAULT WHERE n = -1');
     await expectArrived('account');
   });
 
-  it('takes in another publication, with its filter and columns, and fills its own columns', async () => {
+  it('adds another publication, with its filter and columns, and fills its own columns', async () => {
     await publisher.query(`INSERT INTO some_of VALUES (1, 'a', 'x'), (2, 'b', 'x');
       CREATE PUBLICATION filtered FOR TABLE some_of (id, shown) WHERE (id % 2 = 0)`);
     await c.on(3, 'ALTER TABLE some_of ADD own serial');
@@ -142,7 +142,7 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await expectArrived('(SELECT id FROM some_of WHERE id > 4)');
   });
 
-  it('stops at a row whose generated column is another on each node', async () => {
+  it('stops at a row whose generated column differs between nodes', async () => {
     await c.each(
       `CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN ($1 - 1) * random(); END'`,
       'ALTER TABLE later ADD g float GENERATED ALWAYS AS (chance(n)) STORED',
@@ -153,7 +153,7 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await expectArrived('later');
   });
 
-  it('brings each row once though its node dies, and comes back', { timeout: 180_000 }, async () => {
+  it('applies each row once although its node dies and restarts', { timeout: 180_000 }, async () => {
     await c.client(1).end();
     await whileWritten(async () => {
       await getsOn();
@@ -165,14 +165,14 @@ describe('a cluster that subscribes to an ordinary server', () => {
     });
   });
 
-  it('drops its slot with it', async () => {
+  it('drops the slot with the subscription', async () => {
     await c.on(3, 'DROP SUBSCRIPTION moved');
     await c.on(3, 'DROP SUBSCRIPTION IF EXISTS moved');
     expect([await slots(), await enabled()]).toEqual([[], []]);
     await c.expectSame();
   });
 
-  it('starts one in a transaction block, and pg_subscription says so', async () => {
+  it('enables a subscription in a transaction block, as pg_subscription shows', async () => {
     await publisher.query('CREATE TABLE late (n int); CREATE PUBLICATION late FOR TABLE late');
     await publisher.query(`SELECT pg_create_logical_replication_slot('late', 'pgoutput')`);
     await c.run('CREATE TABLE late (n int)');

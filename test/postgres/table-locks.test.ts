@@ -110,7 +110,7 @@ it.each([
   'TRUNCATE t CASCADE',
   'DO $$ BEGIN PERFORM FROM child; IF true THEN CREATE INDEX ON t (n); END IF; TRUNCATE loose; END $$',
   `DO $$ BEGIN EXECUTE format('ALTER TABLE %I ADD c int', 'loose'); END $$`,
-])('foresees the locks that PostgreSQL takes for %s', async (sql) => {
+])('predicts the locks that PostgreSQL takes for %s', async (sql) => {
   expect(await foreseen(sql)).toEqual(await taken(sql));
 });
 

@@ -103,7 +103,7 @@ it('does not keep others from a sequence whose first value it has taken', async 
   await nodes.expectEverywhere('SELECT count(*) FROM counted', '4');
 });
 
-it('takes schema statements, beside those of others', async () => {
+it('may contain schema statements, concurrently with those of other transactions', async () => {
   await nodes.prepare(
     1,
     'x',
@@ -116,7 +116,7 @@ it('takes schema statements, beside those of others', async () => {
   await nodes.expectEverywhere('SELECT made.id, m FROM made, t LIMIT 1', '1,');
 });
 
-it('refuses what a node that joins meanwhile could not follow', async () => {
+it('refuses advisory locks and schema renames, which a joining node could not reproduce', async () => {
   const rename = 'ALTER SCHEMA public RENAME TO other';
   expect(await nodes.on(1, 'BEGIN', 'SELECT pg_advisory_xact_lock(2)', PREPARE)).toBe('0A000');
   expect(await nodes.on(1, 'BEGIN', rename, PREPARE)).toBe('0A000');

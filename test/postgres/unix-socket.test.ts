@@ -55,7 +55,7 @@ describe("a proxy's Unix-domain socket", () => {
     removeTempDir(folder);
   });
 
-  it.each([0, 1])('takes clients by the local lines of pg_hba.conf, with %d workers', async (workers) => {
+  it.each([0, 1])('authenticates clients by the local lines of pg_hba.conf, with %d workers', async (workers) => {
     await restart(workers);
     const write = `CREATE TABLE t${workers} AS SELECT 1`;
     await expect(ask(write, { user: 'ann', password: 'wrong' })).rejects.toMatchObject({ code: '28P01' });
@@ -65,7 +65,7 @@ describe("a proxy's Unix-domain socket", () => {
     await expect(ask('SELECT', { user: 'bob' })).rejects.toThrow('peer authentication does not work');
   });
 
-  it('is not taken from a process that listens at it', async () => {
+  it('is not taken over from a process that listens on it', async () => {
     const other = new ClientPort((socket) => socket.destroy());
     const address = { host: '127.0.0.2', port: cluster.firstPort, socketDirectory: folder };
     await expect(other.open(address)).rejects.toThrow(/^listen.socket_directory: cannot listen at .*EADDRINUSE/);

@@ -26,7 +26,7 @@ BEGIN
 END $$;
 CREATE ROLE ordinary; GRANT ALL ON t TO ordinary`;
 
-describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ postgresBin }) => {
+describe.each(BOTH_VERSIONS)('transactions that PostgreSQL cannot prepare, on $name', ({ postgresBin }) => {
   let cluster: ReplayCluster;
   let client: pg.Client;
 
@@ -50,7 +50,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
   const ids = async (): Promise<number[]> => (await cluster.rows('SELECT id FROM t ORDER BY id')).map(Number);
   const fails = (sql: string, code: string): Promise<void> => expect(run(sql)).rejects.toMatchObject({ code });
 
-  describe('temporary tables that functions make', () => {
+  describe('temporary tables that functions create', () => {
     it('fill permanent ones on all nodes, for any role', async () => {
       await run('SET ROLE ordinary', 'SELECT staged(1, 2)');
       await client.query('SELECT staged($1, $2)', [3, 4]);
@@ -73,7 +73,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
       expect(await ids()).toEqual([1]);
     });
 
-    it('are not cut short by a message that a client makes up', async () => {
+    it('are not cut short by a message that a client forges', async () => {
       await run('BEGIN', 'INSERT INTO t VALUES (1)', `SELECT multimaster.hold('x pgmm:dev:1;')`);
       await run('INSERT INTO t VALUES (2)', 'COMMIT');
       expect(await ids()).toEqual([1, 2]);
@@ -262,7 +262,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
     });
   });
 
-  it('a savepoint takes back schema statements that were decoded while their transaction ran', async () => {
+  it('ROLLBACK TO undoes schema statements that were decoded while their transaction ran', async () => {
     const sent = `SELECT bool_and(sent_lsn >= $1) AS all FROM pg_stat_replication`;
     await run(
       'CREATE TABLE precious (a int)',

@@ -87,7 +87,7 @@ describe('pgmm verify', () => {
   const differing = async (): Promise<string[]> =>
     (await run()).differences.map(({ kind, object }) => `${kind}: ${object}`);
 
-  it('finds two nodes the same, of whatever version, in whatever order their rows are', async () => {
+  it('finds two nodes equal, whatever their versions and row order', async () => {
     await b.query(
       'CREATE TABLE copy AS SELECT * FROM ONLY nokey; TRUNCATE ONLY nokey; INSERT INTO nokey SELECT * FROM copy ORDER BY x DESC; DROP TABLE copy',
     );
@@ -176,7 +176,7 @@ describe('pgmm verify', () => {
     expect(JSON.stringify(differences).length).toBeLessThan(200_000);
   });
 
-  it('does not take a table for empty that is rewritten after the snapshot', async () => {
+  it('does not treat a table as empty that is rewritten after the snapshot', async () => {
     await a.query('DELETE FROM t WHERE p = 7');
     const holder = await first.connect({ database: `d${count}` });
     await holder.query('BEGIN; LOCK empty IN EXCLUSIVE MODE');
@@ -187,7 +187,7 @@ describe('pgmm verify', () => {
     expect(await found).toEqual(['data: table public.t']);
   });
 
-  it('reads a large table in parts to find them', async () => {
+  it('reads a large table in parts to find the differing rows', async () => {
     for (const client of [a, b])
       await client.query(`CREATE TABLE big AS SELECT i, md5(i::text) FROM generate_series(1, 50000) i`);
     await b.query('DELETE FROM big WHERE i = 777');

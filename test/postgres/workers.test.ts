@@ -123,7 +123,7 @@ test('reads continue while the core is paused', async () => {
   await settledIds();
 });
 
-test('a function that was made through one worker is known in the other', async () => {
+test('a function that was created through one worker is known in the other', async () => {
   const [maker, caller] = await twoClients();
   await caller.query('SELECT 1');
   await maker.query(
@@ -162,7 +162,7 @@ test("another node's transaction aborts a conflicting one in a worker", async ()
   await expect(client.query('COMMIT')).rejects.toMatchObject({ code: '40001' });
 });
 
-test('a worker that is killed under writes takes only its own clients, and their locks', async () => {
+test('a worker that is killed under writes loses only its own clients and their locks', async () => {
   const pairs = [await twoClients(), await twoClients(), await twoClients()];
   const [holder] = pairs[0];
   const doomed = workerOf(proxy(), holder);
@@ -195,7 +195,7 @@ test('a worker that is killed under writes takes only its own clients, and their
   expect(workersOf(proxy())).not.toContain(doomed);
 });
 
-test('what PostgreSQL prepares after its worker was killed is rolled back', async () => {
+test('a transaction that PostgreSQL prepares after its worker was killed is rolled back', async () => {
   const [client, id] = [await connect(), ++lastId];
   await client.query(`CREATE FUNCTION waits() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
       WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'go on') LOOP

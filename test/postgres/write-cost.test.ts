@@ -138,7 +138,7 @@ describe('what a write costs', () => {
     },
   );
 
-  it('is one more message from each peer than a local commit, where the client would wait for a heartbeat', async () => {
+  it('is one more message from each peer than with synchronous_commit = local', async () => {
     const reports = async (): Promise<number> => (await metric(2, 'pgmm_peer_messages_total{type="committed"}')) || 0;
     await on(1, 'SET synchronous_commit = remote_apply', updates(1)[0]);
     const before = await reports();

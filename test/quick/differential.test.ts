@@ -29,7 +29,7 @@ describe('a cluster and one server', () => {
   });
   afterAll(() => Promise.all([plain.stop(), cluster.stop()]));
 
-  it('are told apart by the tester, which finds the statement', async () => {
+  it('are distinguished by the tester, which finds the statement', async () => {
     const port = 'SELECT inet_server_port()';
     const program = inSession(['TABLE t', 'DELETE FROM t', port, 'TABLE t']);
     const difference = await compare(targets, program);

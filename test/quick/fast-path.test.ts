@@ -130,7 +130,7 @@ describe('fast-path transactions', () => {
     expect(await objectsOnPeer()).toBe(before - 1);
   });
 
-  it('go on from one block of a sequence to the next, on two nodes', async () => {
+  it('continue from one block of a sequence to the next, on two nodes', async () => {
     await waitForFastPath(2);
     const rows = 200;
     const insert = async (): Promise<void> => {

@@ -123,7 +123,7 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
     expect(await count('searched')).toBe(1);
   });
 
-  it('and accepts a deferrable key that is there twice for a moment', async () => {
+  it('and accepts a deferrable key that is temporarily duplicated', async () => {
     await run('CREATE TABLE ranked (a checked PRIMARY KEY, place int UNIQUE DEFERRABLE)');
     await run('INSERT INTO ranked VALUES (1, 1), (2, 2)', 'UPDATE ranked SET place = 3 - place');
     expect(await count('ranked')).toBe(2);
@@ -137,7 +137,7 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
     await expect(owner.query('INSERT INTO drawn VALUES (1)')).rejects.toMatchObject({ code: '42P17' });
   });
 
-  it('when a function has added them to a table behind the back of the proxy', async () => {
+  it("when a function has added them to a table without the proxy's knowledge", async () => {
     await run('CREATE TABLE changed (a int PRIMARY KEY)', ...[1, 2, 3].map((a) => `INSERT INTO changed VALUES (${a})`));
     for (const node of [1, 2, 3]) {
       const direct = new pg.Client({ connectionString: c.cluster.node(node).postgresUri });

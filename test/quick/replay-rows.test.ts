@@ -22,7 +22,7 @@ describe('replay of rows', () => {
 
   const rows = async (sql: string): Promise<string[]> => (await c.rows(sql)).map((row) => row.join('|'));
 
-  it('tells NULL, empty and equal rows apart where there is no key', async () => {
+  it('distinguishes NULL, empty values and duplicate rows in a table without a key', async () => {
     await c.run('CREATE TABLE bag (a int, b text, j json, p point)');
     await c.run(
       `INSERT INTO bag SELECT 1, 'x', '{"a": 1}', '(1,2)' FROM generate_series(1, 1000)`,
@@ -63,7 +63,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT * FROM arrays ORDER BY a')).toEqual(['{2,5}|1', '{3,5}|']);
   });
 
-  it('uses the index that the user chose as identity', async () => {
+  it('uses the index that the user chose as replica identity', async () => {
     await c.run(
       'CREATE TABLE chosen (a int NOT NULL, b text NOT NULL, v text, PRIMARY KEY (a))',
       'CREATE UNIQUE INDEX chosen_b ON chosen (b, a)',
@@ -167,7 +167,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT * FROM parted')).toEqual(['9|2|after']);
   });
 
-  it('keeps a table apart from those that inherit of it', async () => {
+  it('distinguishes a table from those that inherit from it', async () => {
     await c.each(
       'CREATE TABLE ancestor (id int PRIMARY KEY, v text)',
       'CREATE TABLE heir (w text, PRIMARY KEY (id)) INHERITS (ancestor)',
@@ -234,7 +234,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*) FROM toast UNION ALL SELECT count(*) FROM toast_key')).toEqual(['1', '1']);
   });
 
-  it('leaves generated columns to the server that has the row', async () => {
+  it('lets each server compute generated columns', async () => {
     await c.each(
       'CREATE TABLE generated (id int PRIMARY KEY, s int GENERATED ALWAYS AS (a * 2) STORED, a int, z text)',
       'CREATE TABLE generated_bag (s text GENERATED ALWAYS AS (a::text || b) STORED, a int, b text)',
@@ -283,7 +283,7 @@ describe('replay of rows', () => {
     ]);
   });
 
-  it('writes identity columns, those that only the server may generate too', async () => {
+  it('writes identity columns, including GENERATED ALWAYS', async () => {
     await c.each(
       'CREATE TABLE always_key (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v text)',
       'CREATE TABLE always_value (k int PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, v text, big text)',
@@ -344,7 +344,7 @@ describe('replay of rows', () => {
     await c.expectSame();
   });
 
-  it('fills new tables while other nodes make theirs', async () => {
+  it('fills new tables while other nodes create theirs', async () => {
     const made = c.clients.map(async (_, node) => {
       for (let i = 0; i < 6; i++) {
         const name = `made_${node}_${i}`;
@@ -356,7 +356,7 @@ describe('replay of rows', () => {
     await c.expectSame();
   });
 
-  it('takes rows that broke no rule where they were written', async () => {
+  it('accepts rows whose foreign keys were not enforced on the origin', async () => {
     await c.each(
       'CREATE TABLE parents (id int PRIMARY KEY)',
       'CREATE TABLE children (id int PRIMARY KEY, parent int REFERENCES parents)',
@@ -378,7 +378,7 @@ describe('replay of rows', () => {
     expect((await c.refusal(1, 'INSERT INTO children VALUES (3, 3)'))?.code).toBe('23503');
   });
 
-  it('takes rows whose tables the same transaction renames and drops', async () => {
+  it('accepts rows whose tables the same transaction renames and drops', async () => {
     await c.run(
       'INSERT INTO parents VALUES (4)',
       'INSERT INTO children VALUES (4, 4)',
@@ -388,7 +388,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT id FROM ancestors ORDER BY id')).toEqual(['4', '6']);
   });
 
-  it('leaves values as they are that are older than a constraint of their domain', async () => {
+  it('accepts values that predate a constraint of their domain', async () => {
     await c.each(
       'CREATE DOMAIN grown AS int',
       'CREATE TABLE with_key (id int PRIMARY KEY, a int, g grown)',
@@ -427,7 +427,7 @@ describe('replay of rows', () => {
     await c.expectSame();
   });
 
-  it('takes rows without a parent where a DO block has switched the checks off and on', async () => {
+  it('accepts rows without a parent where a DO block has switched the checks off and on', async () => {
     const block = `DO $$ BEGIN SET LOCAL session_replication_role = replica; INSERT INTO keeps VALUES (10);
       SET LOCAL session_replication_role = origin; END $$`;
     await c.on(1, block);
@@ -437,7 +437,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*) FROM keeps WHERE id = 10')).toEqual(['4']);
   });
 
-  it('takes rows without a parent however the setting is written', async () => {
+  it('accepts rows without a parent however the setting is written', async () => {
     const orphan = 'INSERT INTO keeps VALUES (12)';
     const between = (set: (value: string) => string): string => `${set('replica')}; ${orphan}; ${set('origin')};`;
     const block = `DO $$ BEGIN ${between((value) => `SET LOCAL Session_Replication_Role = ${value}`)} END $$`;
@@ -455,7 +455,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*) FROM keeps WHERE id = 12')).toEqual(['4']);
   });
 
-  it('takes rows without a parent where the checks are switched off and on within one batch', async () => {
+  it('accepts rows without a parent where the checks are switched off and on within one batch', async () => {
     const off = 'SET LOCAL session_replication_role = replica';
     const on = 'SET LOCAL session_replication_role = origin';
     const orphan = 'INSERT INTO keeps VALUES (11)';
@@ -475,7 +475,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*) FROM keeps WHERE id = 11')).toEqual(['9']);
   });
 
-  it('takes names as they are', async () => {
+  it('preserves unusual identifiers', async () => {
     const table = `"S ""x"""."tä ble, "";--"`;
     await c.each(
       `CREATE SCHEMA "S ""x"""`,

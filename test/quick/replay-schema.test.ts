@@ -44,7 +44,7 @@ describe('replay of schema changes', () => {
     expect(await rows('SELECT x FROM place')).toEqual(['new']);
   });
 
-  it('alters tables that other transactions go on to write', async () => {
+  it('alters tables that other transactions then write', async () => {
     await c.run('CREATE TABLE altered (id int PRIMARY KEY, v text, w text)');
     await c.each(
       `INSERT INTO altered SELECT i, 'v', 'w' FROM generate_series(1, 30) i`,
@@ -71,7 +71,7 @@ describe('replay of schema changes', () => {
     expect((await c.refusal(2, `INSERT INTO altered VALUES (0, '', '')`))?.code).toBe('23514');
   });
 
-  it('makes and drops objects of every kind', async () => {
+  it('creates and drops objects of every kind', async () => {
     await c.each(
       'CREATE SCHEMA app CREATE TABLE inside (id serial PRIMARY KEY, v text) CREATE VIEW inside_view AS SELECT v FROM inside',
       `CREATE TYPE app.color AS ENUM ('red', 'blue')`,
@@ -136,7 +136,7 @@ describe('replay of schema changes', () => {
     await c.expectSame();
   });
 
-  it('gives what is made the same owner and rights on every node', async () => {
+  it('gives new objects the same owner and privileges on every node', async () => {
     await c.each(
       'CREATE ROLE "the Owner" NOLOGIN',
       'CREATE ROLE reader LOGIN IN ROLE "the Owner"',
@@ -183,7 +183,7 @@ describe('replay of schema changes', () => {
     await c.expectSame();
   });
 
-  it('means what the session meant, whatever it has set', async () => {
+  it("interprets statements with the settings of the client's session", async () => {
     const client = c.client(3);
     await client.query(`SET DateStyle = 'SQL, DMY'; SET IntervalStyle = 'sql_standard';
       SET TimeZone = 'Asia/Kolkata'; SET check_function_bodies = off; SET client_encoding = 'LATIN1'`);
@@ -200,7 +200,7 @@ describe('replay of schema changes', () => {
     ]);
   });
 
-  it('reads an expression, and makes a role, by the settings of an ordinary session', async (test) => {
+  it('parses an expression, and creates a role, with the settings of an ordinary session', async (test) => {
     // createrole_self_grant is new in PostgreSQL 16.
     if (Number((await rows('SHOW server_version_num'))[0]) < 160_000) test.skip();
     await c.run('CREATE ROLE setter CREATEROLE; CREATE SCHEMA setter AUTHORIZATION setter');
@@ -222,7 +222,7 @@ describe('replay of schema changes', () => {
     expect((await c.on(1, 'SELECT pg_backend_pid() AS pid')).rows).toEqual([{ pid }]);
   });
 
-  it('installs extensions and uses what they bring', async () => {
+  it('installs extensions and uses their objects', async () => {
     await c.each(
       'CREATE EXTENSION hstore',
       'CREATE EXTENSION citext SCHEMA public',
@@ -243,7 +243,7 @@ describe('replay of schema changes', () => {
     await c.expectSame();
   });
 
-  it('makes partitions, attaches and detaches them', async () => {
+  it('creates partitions, attaches and detaches them', async () => {
     await c.run(
       'CREATE TABLE measured (id bigserial, at date NOT NULL, v int) PARTITION BY RANGE (at)',
       `CREATE TABLE measured_1 PARTITION OF measured FOR VALUES FROM ('2024-01-01') TO ('2024-02-01')`,

@@ -178,7 +178,7 @@ describe('replay of every type', () => {
   const most = (): number => Math.max(...types.map((one) => one.values.length));
   const columns = (): string => types.map((_, i) => `c${i}`).join(', ');
 
-  it('knows a value of every type that the server has', () => {
+  it('has a sample value of every type that the server has', () => {
     expect(types.length).toBeGreaterThan(150);
   });
 
@@ -197,7 +197,7 @@ describe('replay of every type', () => {
     expect(await c.rows(`SELECT FROM ${table}`)).toEqual([]);
   });
 
-  it('carries rows of every type in one large transaction, which takes the way of COPY', async () => {
+  it('carries rows of every type in one large transaction, which is replayed with COPY', async () => {
     const rows = Array.from({ length: 60 }, (_, n) => `(${n}, ${values(n)})`);
     await c.run(`INSERT INTO types_key VALUES ${rows.join(', ')}`, `INSERT INTO types_full SELECT * FROM types_key`);
     await c.run('UPDATE types_key SET id = id + 1000');

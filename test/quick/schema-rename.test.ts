@@ -29,7 +29,7 @@ describe('tables whose schema is renamed', () => {
     await c.expectSame();
   });
 
-  it('are not taken for those of a schema that has got the name', async () => {
+  it('are not mistaken for those of another schema that takes the old name', async () => {
     await c.on(
       2,
       `INSERT INTO c.t VALUES (20, 'c.t')`,

@@ -133,7 +133,7 @@ describe('the order of sequence values', () => {
   });
 
   it.each(['READ COMMITTED', 'REPEATABLE READ'])(
-    'counts on while %s transactions stay open everywhere',
+    'keeps counting while %s transactions stay open everywhere',
     async (level) => {
       for (const client of nodes) await client.query(`BEGIN ISOLATION LEVEL ${level}`);
       expect([...(await inTurn()), ...(await inTurn())], TIMING).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);

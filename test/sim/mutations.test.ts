@@ -60,7 +60,7 @@ test('the text that each mutation replaces occurs exactly once in the source', (
   expect(lost).toEqual([]);
 });
 
-test.for(SAMPLE)('%s: noticed as %s', { timeout: 300_000 }, async ([name, rule, firstSeed]) => {
+test.for(SAMPLE)('%s: detected as %s', { timeout: 300_000 }, async ([name, rule, firstSeed]) => {
   const mutation = MUTATIONS.find((one) => one.name === name);
   if (mutation === undefined) throw new Error(`no mutation is named "${name}"`);
   const wanted = new RegExp(`^(?:${rule})$`);

@@ -4,4 +4,4 @@ import { runShare, SEEDS } from './share.ts';
 
 const FIRST = Math.floor(SEEDS / 2) + 1;
 
-test(`the runs from ${FIRST} to ${SEEDS} break no rule`, { timeout: 3_600_000 }, () => runShare(FIRST, SEEDS));
+test(`the runs from ${FIRST} to ${SEEDS} violate no invariant`, { timeout: 3_600_000 }, () => runShare(FIRST, SEEDS));

@@ -209,7 +209,7 @@ export function describeRelease(release: Release): void {
     });
     afterAll(() => removeTempDir(dir));
 
-    it('has data that open, also with a prepared transaction and an added database', () => opensData(main, release));
+    it('leaves readable data, also with a prepared transaction and an added database', () => opensData(main, release));
     it('is upgraded node by node under writes, and its backup is restored', () => upgradesAndRestores(main, release));
   });
 }

@@ -39,7 +39,7 @@ describe('advice', () => {
     expect(advice[1]).toContain('node 2 (10.0.0.2:6432) or node 3 (10.0.0.3:6432)');
   });
 
-  it('warns before the last node that may fail is stopped', () => {
+  it('warns when the cluster can tolerate no further failure', () => {
     const [first, second] = advise({ ...HEALTHY, nodes: [node(1), node(2), node(3, away)] });
     expect(first).toContain('Start pgmm on node 3');
     expect(second).toContain('if one more fails, all writes stop');

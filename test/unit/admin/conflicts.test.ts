@@ -4,7 +4,7 @@ import { lostConflict, tableOf } from '../../../src/commit/core/reports.ts';
 import { formatGid, parseGid } from '../../../src/commit/gid.ts';
 import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 
-it('counts them by table, most first, and forgets the quietest', () => {
+it('counts conflicts by table in descending order, and evicts the tables with the fewest', () => {
   let now = 0;
   const log = new ConflictLog(String, () => now);
   for (const table of ['a', 'b', 'b']) log.add('app', table);
@@ -20,7 +20,7 @@ it('counts them by table, most first, and forgets the quietest', () => {
   expect(log.list.some(({ table }) => table === 'a')).toBe(false);
 });
 
-it('counts the tables of each database apart, until it is dropped', () => {
+it('counts the tables of each database separately, until it is dropped', () => {
   const log = new ConflictLog((key) => `name of ${key}`);
   for (const database of ['a', 'b', 'b']) log.add(database, 't');
   expect(log.list).toMatchObject([

@@ -6,7 +6,7 @@ const DAY = 24 * 3600 * 1000;
 const token = joinToken('the secret', NOW);
 const query = handoverQuery(token);
 
-test('a token is proven for a day, to its own cluster only, and does not travel', () => {
+test('a token is valid for a day and for its own cluster only, and is never transmitted', () => {
   expect(query).not.toContain(token.split('.')[1]);
   expect(verifyHandoverQuery('the secret', query, NOW + DAY - 1)).toBe(token);
   expect(verifyHandoverQuery('the secret', query, NOW + DAY)).toBeUndefined();
@@ -22,7 +22,7 @@ test.each([
   expect(verifyHandoverQuery('the secret', wrong, NOW)).toBeUndefined();
 });
 
-test('the answer opens with that token only, and only unchanged', () => {
+test('the answer can be decrypted only with that token, and only if it is unmodified', () => {
   const handover = { secret: 'the secret', settings: [], hostLines: ['host all all samenet scram-sha-256'] };
   const sealed = seal(token, handover);
   expect(Buffer.from(sealed.content, 'hex').toString()).not.toContain('secret');

@@ -47,7 +47,7 @@ describe('the admin server', () => {
   });
   afterEach(() => server.stop());
 
-  it('is ready while writes are accepted, and says why not', async () => {
+  it('is ready while writes are accepted, and otherwise reports the reason', async () => {
     expect((await fetch(`${base}/readyz`)).status).toBe(200);
     status = { ...STATUS, writable: false, reasons: ['No majority: nodes 2 and 3 are not reachable.'] };
     const response = await fetch(`${base}/readyz?verbose`);
@@ -56,7 +56,7 @@ describe('the admin server', () => {
     expect((await fetch(`${base}/healthz`)).status).toBe(200);
   });
 
-  it('gives the status as JSON and as a page that needs nothing from elsewhere', async () => {
+  it('serves the status as JSON and as a page without external resources', async () => {
     events.leader(1);
     metrics.transactions.aborted.inc(2);
     const answer = (await (await fetch(`${base}/status`)).json()) as StatusAnswer;
@@ -75,7 +75,7 @@ describe('the admin server', () => {
     }
   });
 
-  it('says whether PostgreSQL is near enough to what is decided', async () => {
+  it('reports whether the lag is within a limit', async () => {
     lag = { node: 1, lag: 7, reason: null };
     expect((await fetch(`${base}/lag?max=7`)).status).toBe(200);
     const behind = await fetch(`${base}/lag?max=6`);
@@ -106,13 +106,13 @@ describe('the admin server', () => {
     expect(full.inDoubt).toEqual(status.inDoubt);
   });
 
-  it('gives metrics', async () => {
+  it('serves metrics', async () => {
     metrics.transactions.committed.inc();
     const response = await fetch(`${base}/metrics`);
     expect(await response.text()).toContain('pgmm_transactions_total{outcome="committed"} 1');
   });
 
-  it('refuses the rest', async () => {
+  it('refuses other requests', async () => {
     expect((await fetch(`${base}/nowhere`)).status).toBe(404);
     expect((await fetch(`${base}/status`, { method: 'POST' })).status).toBe(405);
     expect((await fetch(`${base}/status`, { method: 'HEAD' })).status).toBe(200);

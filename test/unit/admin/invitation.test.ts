@@ -21,7 +21,7 @@ function member(join: string): {
   return { invitations, added, admin: config.admin, secret, challenge };
 }
 
-it('adds the very entry that was signed with the secret, once', async () => {
+it('adds exactly the entry that was signed with the secret, once', async () => {
   const { invitations, added, secret, challenge = '' } = member('join: automatic');
   const signed = addNodeQuery(secret, challenge, ENTRY);
   const wrong = ['', addNodeQuery('another secret', challenge, ENTRY), signed.replace('four', 'five')];
@@ -30,11 +30,11 @@ it('adds the very entry that was signed with the secret, once', async () => {
   expect(added).toEqual([ENTRY]);
 });
 
-it('offers no challenge unless admin.join says so', () => {
+it('offers no challenge unless admin.join allows it', () => {
   expect(member('').challenge).toBeUndefined();
 });
 
-it('refuses a rightly signed entry while a reload has made admin.join manual', async () => {
+it('refuses a correctly signed entry while a reload has made admin.join manual', async () => {
   const { invitations, added, admin, secret, challenge = '' } = member('join: automatic');
   const signed = addNodeQuery(secret, challenge, ENTRY);
   admin.join = 'manual';

@@ -26,13 +26,13 @@ const queries = [
 ];
 
 describe('dashboard and alerts', () => {
-  it.each(queries)('%s asks for metrics that there are', (_title, expr) => {
+  it.each(queries)('%s uses only existing metrics', (_title, expr) => {
     const names = expr.match(/\bpgmm_\w+/g) ?? [];
     expect(names.filter((name) => !series.has(name))).toEqual([]);
     if (names.length === 0) expect(expr).toMatch(/^up\{/);
   });
 
-  it.each(queries)('%s asks for labels and values that there are', async (_title, expr) => {
+  it.each(queries)('%s uses only existing labels and values', async (_title, expr) => {
     const { registry } = new Metrics();
     const own = (expr.match(/\bpgmm_\w+/g) ?? []).flatMap((name) => {
       const metric = registry.getSingleMetric(name.replace(/_(bucket|sum|count)$/, ''));

@@ -2,7 +2,7 @@ import { Histogram, Registry } from 'prom-client';
 import { expect, it } from 'vitest';
 import { registerTallies, Tally } from '../../../src/admin/tally.ts';
 
-it("tallies make the same page as prom-client's histogram", async () => {
+it("tallies produce the same output as prom-client's histogram", async () => {
   const [name, help, buckets] = ['seconds', 'Time.', [0.001, 0.5, 10]];
   const [ours, theirs] = [new Registry(), new Registry()];
   const tallies = { used: new Tally(buckets), unused: new Tally(buckets) };

@@ -27,7 +27,7 @@ describe('the plan of a recovery', () => {
     expect(planRecovery(events, BACKUP, 11)).toEqual({ index: 11, target: 300n, toCommit: [], lastEntry: events[1] });
   });
 
-  it('leaves out a group whose end the WAL lacks, unless all is asked for', () => {
+  it('leaves out a group whose end the WAL lacks, unless a full recovery is requested', () => {
     const events = [CONSISTENT, entry(10, 200), end(300)];
     expect(planRecovery(events, BACKUP, 10).target).toBe(300n);
     expect(planRecovery(events, BACKUP, undefined)).toEqual({
@@ -38,7 +38,7 @@ describe('the plan of a recovery', () => {
     });
   });
 
-  it('commits afterwards what a later entry has overtaken', () => {
+  it('commits a transaction after recovery if a later entry was committed before it', () => {
     const events = [CONSISTENT, entry(12, 300), entry(10, 200, 310), entry(11, 320), end()];
     expect(planRecovery(events, BACKUP, 10)).toEqual({
       index: 10,
@@ -48,7 +48,7 @@ describe('the plan of a recovery', () => {
     });
   });
 
-  it('is refused where what was overtaken was never prepared', () => {
+  it('is refused if such an overtaken transaction was never prepared', () => {
     const unprepared = { ...entry(10), commits: [{ gid: 'g', previous: lsn(310n), isUnprepared: true }] };
     expect(() => planRecovery([CONSISTENT, entry(11, 300), unprepared, end()], BACKUP, 10)).toThrow(
       'an unprepared transaction',
@@ -64,7 +64,7 @@ describe('the plan of a recovery', () => {
 });
 
 describe('the entry at a time', () => {
-  it('is the last one where only a restore point is later, and unknown where nothing is', () => {
+  it('is the last entry if only a restore point follows, and unknown if nothing follows', () => {
     const events: WalEvent[] = [entry(11, 200), { kind: 'point', name: 'p', index: 10, time: new Date(9) }, end()];
     expect(indexAtTime(events, new Date(5))).toBe(11);
     expect(() => indexAtTime(events, new Date(10))).toThrow('nothing later');

@@ -11,7 +11,7 @@ describe('transaction times', () => {
     expect(readTimes(log)).toEqual([1.5, 0.5]);
   });
 
-  it('are summed up by the nearest rank', () => {
+  it('are summarized as nearest-rank percentiles', () => {
     const times = Array.from({ length: 200 }, (_, index) => 200 - index);
     expect(latency(times)).toEqual({ p50: 100, p95: 190, p99: 198, max: 200 });
     expect(latency([7])).toEqual({ p50: 7, p95: 7, p99: 7, max: 7 });
@@ -46,7 +46,7 @@ tps = 88.856726 (without initial connection time)
     });
   });
 
-  it('names what clients gave up for, once', () => {
+  it('lists each reason for aborted clients once', () => {
     const lines = [3, 5].map(
       (client) => `pgbench: error: client ${client} script 0 aborted in command 2 query 0: ERROR:  no`,
     );
@@ -61,7 +61,7 @@ describe('processor time', () => {
     expect(parseStat(stat)).toEqual({ parent: 7, own: 2, ended: 0.5 });
   });
 
-  it('of a family has that of its living and its ended members', () => {
+  it('of a process tree includes its running and its exited processes', () => {
     const snapshot = new CpuSnapshot(
       new Map([
         [12, { parent: 11, own: 1, ended: 0 }],
@@ -98,7 +98,7 @@ pgmm_lag_entries{node="2"} 3
 pgmm_writable 1
 `;
 
-  it('are of what was observed in between, by all nodes', () => {
+  it('cover the observations of all nodes between two readings', () => {
     const before = [page(1, 10), page(0, 0)].map(readSums);
     const after = [page(1.2, 20), page(0.6, 10)].map(readSums);
     expect(means(before, after)).toEqual({ decode: expect.closeTo(40, 6) as number });

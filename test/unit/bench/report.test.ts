@@ -39,7 +39,7 @@ const RESULT: Result = {
 };
 
 describe('the report', () => {
-  it('compares what ran side by side', () => {
+  it('compares the series that ran side by side', () => {
     expect(ratioToPlain(RESULT, 'one')).toBeCloseTo(0.3);
     expect(ratioToPlain(RESULT, 'plain')).toBeUndefined();
     expect(ratioToPlain(RESULT, 'spread')).toBeUndefined();
@@ -51,7 +51,7 @@ describe('the report', () => {
     expect(one.slice(0, 10)).toEqual(['update', '8', 'one node', '200', '0.30', '5.00', '9.00', '12.3', '0', '3']);
   });
 
-  it('shows phases of what has some', () => {
+  it('shows phases only for the series that have them', () => {
     expect(phaseRows([RESULT])).toEqual([
       ['workload', 'clients', 'on', 'decode', 'total'],
       ['update', '8', 'one node', '2.00', '5.00'],
@@ -73,7 +73,7 @@ describe('the report', () => {
     ).toEqual(['on    tps', 'a       5', 'bcd  1234']);
   });
 
-  it('goes between the marks of a document', () => {
+  it('is inserted between the markers of a document', () => {
     const text = 'before\n<!-- bench:begin -->\nold\n<!-- bench:end -->\nafter\n';
     const once = replaceBetweenMarks(text, 'new');
     expect(once).toBe('before\n<!-- bench:begin -->\n\nnew\n\n<!-- bench:end -->\nafter\n');
@@ -113,7 +113,7 @@ describe('a profile', () => {
     expect(busyTime(spots)).toBe(40);
   });
 
-  it('is summed up by what the code belongs to', () => {
+  it('is summarized by component', () => {
     const spots = [
       { name: 'a', where: 'src/wire/x.ts:3', self: 5, total: 5 },
       { name: 'b', where: 'src/wire/y.ts:4', self: 4, total: 4 },

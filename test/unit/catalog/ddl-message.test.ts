@@ -11,7 +11,7 @@ const ddl = {
 const gid = 'pgmm:dev:1:2:3:abc';
 
 describe('the message of a schema statement', () => {
-  it('holds for its own place in its own transaction', () => {
+  it('is valid only at its own position in its own transaction', () => {
     const content = Buffer.from(messages.encode(gid, 4, ddl));
     expect(messages.decode(content, gid, 4)).toMatchObject(ddl);
     expect(messages.decode(content, gid, 5)).toBeUndefined();
@@ -19,7 +19,7 @@ describe('the message of a schema statement', () => {
     expect(new DdlMessages('another secret ..').decode(content, gid, 4)).toBeUndefined();
   });
 
-  it('is worth nothing once a byte of it differs', () => {
+  it('is invalid if any byte is changed', () => {
     const content = Buffer.from(messages.encode(gid, 0, ddl));
     for (let at = 0; at < content.length; at++) {
       const changed = Buffer.from(content);
@@ -29,7 +29,7 @@ describe('the message of a schema statement', () => {
     for (const text of ['', ' ', '{}', 'x {}']) expect(messages.decode(Buffer.from(text), gid, 0)).toBeUndefined();
   });
 
-  it('says its ordinal, and nothing in it can say another', () => {
+  it('has an ordinal that its content cannot forge', () => {
     expect(unverifiedOrdinal(Buffer.from(messages.encode(gid, 12, ddl)))).toBe(12);
     for (const text of ['', 'CREATE TABLE t ()', 'x {"ordinal":3}'])
       expect(unverifiedOrdinal(Buffer.from(text))).toBeUndefined();
@@ -37,7 +37,7 @@ describe('the message of a schema statement', () => {
 });
 
 describe('replay of a schema statement', () => {
-  it('runs it as its role with its settings, and leaves nothing of either', () => {
+  it('runs it as its role with its settings, and then resets both', () => {
     expect(
       replayStatements({
         statement: 'DROP TABLE t',

@@ -22,11 +22,11 @@ describe('a schema statement inside a function', () => {
     );
   });
 
-  it('is never another one than what ran: a name may look like the end of the text', () => {
+  it('is never confused with another, even if a name resembles the end of the text', () => {
     expect(() => read(within(`DROP TABLE "a""\n${BLOCK}"`))).toThrow('could not determine the text');
   });
 
-  it('is one of several in a text, by how many have run', () => {
+  it('is chosen among several in a text by the number that have run', () => {
     const text =
       'CREATE TABLE é (a int); INSERT INTO é VALUES (1); SELECT 1 AS x INTO b; CREATE ROLE r; DROP TABLE é, b ;';
     const of = (number: number) => read({ ...within(text), number }).trim();
@@ -43,13 +43,13 @@ describe('a schema statement inside a function', () => {
     expect(read(within(`${first}; DROP TABLE b`))).toBe(first);
   });
 
-  it('is a numbered one of an SQL function', () => {
+  it('is found by its number in an SQL function', () => {
     const source = 'SELECT 1; CREATE TABLE a (b int)';
     expect(read({ stack: `SQL function "f" statement 2\n${BLOCK}`, source }).trim()).toBe('CREATE TABLE a (b int)');
     expect(() => read({ stack: `SQL function "f" statement 3`, source })).toThrow('could not determine the text');
   });
 
-  it('names the user of the session, whom its role need not know', () => {
+  it("has SESSION_USER replaced by the user's name", () => {
     expect(read(within(`ALTER TABLE "é" OWNER TO SESSION_USER`))).toBe(`ALTER TABLE "é" OWNER TO "a ""b"""`);
     expect(read(within('GRANT SELECT ON t TO x, session_user, current_user'))).toBe(
       'GRANT SELECT ON t TO x, "a ""b""", current_user',

@@ -29,7 +29,7 @@ describe("a playground's directory", () => {
     expect(() => directory.decideSettings({ nodes: 5, port: undefined })).toThrow('contains a playground of 3 nodes');
   });
 
-  it('keeps the third vote, of which there is one', () => {
+  it('remembers the referee, and refuses a witness in addition', () => {
     const directory = new PlaygroundDirectory(temp);
     const asked = { nodes: 2, port: undefined };
     const first = directory.decideSettings({ ...asked, referee: 'redis://h' });
@@ -45,7 +45,7 @@ describe("a playground's directory", () => {
     expect(() => directory.settings()).toThrow(/could not read .*playground\.json/);
   });
 
-  it('replaces a file as a whole', () => {
+  it('replaces a file atomically', () => {
     const file = join(temp, 'file');
     replaceFile(file, 'long old content');
     replaceFile(file, 'new');
@@ -68,7 +68,7 @@ describe("a playground's directory", () => {
     expect(defaultDirectory(user, closed).elsewhere).toBe(false);
   });
 
-  it.runIf(isRoot)("names the user and the cure when --dir can't be reached", () => {
+  it.runIf(isRoot)("names the user and the fix when --dir can't be reached", () => {
     const closed = join(temp, 'closed');
     mkdirSync(closed, { mode: 0o700 });
     const user = runUser()!;

@@ -25,7 +25,7 @@ describe('the port plan', () => {
     expect(plan.relay(3, 2, 'postgres')).toBe(6401 + 17);
   });
 
-  it('refuses what does not fit', () => {
+  it('refuses a node count or port that is out of range', () => {
     expect(() => new PortPlan(6001, 0)).toThrow('--nodes must be 1 to 9');
     expect(() => new PortPlan(6001, 10)).toThrow('--nodes must be 1 to 9');
     expect(() => new PortPlan(65_500, 3)).toThrow('--port must be 1 to 65117');

@@ -174,7 +174,7 @@ describe('a relay', () => {
     expect(passedTo?.destroyed).toBe(true);
   });
 
-  it('keeps no timer for what is delayed when it is closed', async () => {
+  it('leaves no timer for delayed data when it is closed', async () => {
     const [client] = await dialThrough();
     relay.set({ ...OPEN, delay: 3_600_000 });
     const [set, clear] = [vi.spyOn(globalThis, 'setTimeout'), vi.spyOn(globalThis, 'clearTimeout')];
@@ -186,13 +186,13 @@ describe('a relay', () => {
     await waitFor('the timer is gone', () => clear.mock.calls.some(([cleared]) => cleared === timer()));
   });
 
-  it('resets a connection whose target is not there', async () => {
+  it('resets a connection whose target is not listening', async () => {
     target.close();
     const client = await dial();
     await waitFor('the reset arrives', () => client.closed === 'reset');
   });
 
-  it('holds the sender back rather than the bytes in memory', async () => {
+  it('applies backpressure instead of buffering', async () => {
     const [client, server] = await dialThrough();
     relay.set(FROZEN);
     const size = 64 * 1024 * 1024;

@@ -18,7 +18,7 @@ describe('the user that PostgreSQL runs as', () => {
   const NOBODY = 'nobody:x:65534:65533::/nonexistent:/usr/sbin/nologin';
   const POSTGRES = 'postgres:x:101:104:,,,:/var/lib/postgresql:/bin/bash';
 
-  it('is who we are, unless we are root', () => {
+  it('is the current user, unless that is root', () => {
     expect(runUser(1000, '/nonexistent')).toBeUndefined();
   });
 
@@ -33,7 +33,7 @@ describe('the user that PostgreSQL runs as', () => {
     expect(canAccess(undefined, join(temp, 'not', 'there'))).toBe(true);
   });
 
-  it.runIf(process.getuid?.() === 0)('does not reach what is closed to it', () => {
+  it.runIf(process.getuid?.() === 0)('does not reach a directory without permission', () => {
     mkdirSync(join(temp, 'closed'), { mode: 0o700 });
     expect(canAccess(runUser(), join(temp, 'closed', 'below'))).toBe(false);
   });

@@ -10,14 +10,14 @@ const STATUS: ClusterStatus = {
   postgres: { state: 'up', version: null, address: '/run:5432' },
 };
 
-it('says whether a witness can be reached, which is no member and so not in the table', () => {
+it('shows whether a witness is reachable, outside the table of members', () => {
   const lines = (reachable: boolean) => formatStatus({ ...STATUS, witnesses: [{ id: 3, reachable }] });
   expect(lines(true)).toContain('  witness        node 3, reachable');
   expect(lines(false)).toContain('  witness        node 3, unreachable');
   expect(formatStatus(STATUS).join('\n')).not.toContain('witness');
 });
 
-it('says which links are encrypted, and whose certificate would not do', () => {
+it('says which links are encrypted, and whose certificate would be refused', () => {
   const problem = 'the certificate of node 3 has expired';
   const links = [
     { id: 2, encrypted: false, problem: null },
@@ -28,7 +28,7 @@ it('says which links are encrypted, and whose certificate would not do', () => {
   expect(lines).toContain(`  links          ${problem}`);
 });
 
-it('does not call the PostgreSQL down that a witness does not have', () => {
+it('does not report PostgreSQL as down on a witness', () => {
   expect(formatStatus(STATUS)).toContain('  PostgreSQL     up (/run:5432), 3 clients');
   const none = { ...STATUS, postgres: { state: 'down', version: null, address: 'none' } } as const;
   expect(formatStatus(none)).toContain('  PostgreSQL     none');

@@ -23,7 +23,7 @@ nodes:
   return file;
 }
 
-it('reaches the own server as the proxy does, and the others where the configuration says', () => {
+it('reaches the local server as the proxy does, and the others where the configuration says', () => {
   const { targets, databases } = targetsOfConfig(configWith(', postgres: { host: b, port: 5433 }'));
   expect(databases).toEqual(['app', 'other']);
   expect(targets.map((target) => [target.name, target.connection('app')])).toMatchObject([

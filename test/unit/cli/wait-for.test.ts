@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { waitFor } from '../../support/wait-for.ts';
 
 describe('waitFor', () => {
-  it('returns what the probe returned at last', async () => {
+  it("returns the probe's final result", async () => {
     let asked = 0;
     await expect(waitFor('three', () => (++asked === 3 ? 'yes' : undefined), { everyMs: 1 })).resolves.toBe('yes');
   });

@@ -4,14 +4,14 @@ import { Admission } from '../../../src/cluster/core/admission.ts';
 const VOTE_TIMEOUT = 10_000;
 const RESEND = 500;
 
-describe('when a node may ask for admission', () => {
+describe("a node's request for admission", () => {
   let admission: Admission;
 
   beforeEach(() => {
     admission = new Admission({ voteTimeout: VOTE_TIMEOUT, resendAfter: RESEND });
   });
 
-  it('is at intervals, and at once of another leader', () => {
+  it('is repeated at intervals, and at once after a change of leader', () => {
     expect(admission.tryRequest(0, 0)).toBe(true);
     expect(admission.tryRequest(499, 0)).toBe(false);
     expect(admission.tryRequest(500, 0)).toBe(true);
@@ -19,7 +19,7 @@ describe('when a node may ask for admission', () => {
     expect(admission.tryRequest(501, 0)).toBe(true);
   });
 
-  it('is not while it is far behind, nor while nothing of what is left comes', () => {
+  it('is not sent while the node is far behind, or its catch-up has stalled', () => {
     admission.committed(1000);
     expect(admission.tryRequest(1000, 33)).toBe(false);
     expect(admission.tryRequest(1000, 18)).toBe(true);
@@ -27,11 +27,11 @@ describe('when a node may ask for admission', () => {
     expect(admission.tryRequest(3001, 0)).toBe(true);
   });
 
-  it('is not before anything was committed, if something is left', () => {
+  it('is not sent by a lagging node before its first commit', () => {
     expect(admission.tryRequest(0, 1)).toBe(false);
   });
 
-  it('comes later and later when its votes fail to come', () => {
+  it('is delayed longer after each exclusion for missing votes', () => {
     const waits: number[] = [];
     let now = 0;
     for (let i = 0; i < 12; i++) {
@@ -50,7 +50,7 @@ describe('when a node may ask for admission', () => {
     expect(admission.backoff(now)).toBe(0);
   });
 
-  it('does not come later for silence: that is noticed soon', () => {
+  it('is not delayed after an exclusion for missing heartbeats', () => {
     for (let i = 0; i < 5; i++) admission.excluded(i, false);
     expect(admission.tryRequest(10, 0)).toBe(true);
   });

@@ -20,7 +20,7 @@ beforeEach(() => {
   own.send(a, 0);
 });
 
-test('what comes while something waits for its decision goes together when that is decided', () => {
+test('transactions that arrive during a pending decision are sent as a group after it', () => {
   decode(b);
   decode(c);
   expect(own.next(anyone, 0)).toBeUndefined();
@@ -43,7 +43,7 @@ test.each([
   expect(own.next(anyone, 1001, idle)).toEqual(expected);
 });
 
-test('a decision that takes long holds up nobody', () => {
+test('a slow decision does not block later transactions', () => {
   decode(b);
   expect(own.next(anyone, 49)).toBeUndefined();
   expect(own.next(anyone, 50)).toEqual([b]);
@@ -74,7 +74,7 @@ function commitFirst(): void {
   expect([own.next(anyone, 10), own.waitsUntil]).toEqual([undefined, 30]);
 }
 
-test('a group waits for the client of the one before, and goes when that is back', () => {
+test("a group waits for the next transaction of the previous group's client, and is then sent", () => {
   commitFirst();
   decode(c);
   expect([own.next(anyone, 12), own.waitsUntil]).toEqual([[b, c], undefined]);
@@ -110,13 +110,13 @@ test('an ungroupable transaction is sent at once, and one of another database se
   expect(own.next(anyone, 0)).toEqual([d]);
 });
 
-test('nothing waits where a node knows no groups', () => {
+test('no transaction waits if a node does not support groups', () => {
   decode(b);
   decode(c);
   expect([own.next(undefined, 0), own.next(undefined, 0), own.next(undefined, 0)]).toEqual([[b], [c], undefined]);
 });
 
-test('nothing waits while conflicts are frequent, and groups come back when they are over', () => {
+test('grouping stops while conflicts are frequent, and resumes afterwards', () => {
   for (const gid of [b, c, d]) decode(gid);
   own.lostConflict();
   expect(own.next(anyone, 0)).toBeUndefined();
@@ -128,7 +128,7 @@ test('nothing waits while conflicts are frequent, and groups come back when they
   expect(own.next(anyone, 0)).toEqual([c, d]);
 });
 
-test('the fewer clients write, the fewer conflicts end the waiting', () => {
+test('with fewer clients, fewer conflicts suffice to stop grouping', () => {
   for (let i = 0; i < 3; i++) own.lostConflict();
   const others = Array.from({ length: 6 }, (_, i) => `other ${i}` as Gid);
   for (const gid of others) own.begin(gid, logIndex(3));

@@ -94,7 +94,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.takeEffects()).toEqual([`1 granted until ${LEASE}`]);
   });
 
-  it('renews the lease by what it knew when it asked, once the log is read up to the answer', () => {
+  it('renews the lease from the time of its request, once the log is read up to the answer', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.acquire(1, 'x');
@@ -210,7 +210,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.takeEffects()).toEqual(['3 denied']);
   });
 
-  it('takes back what is withdrawn, in the log or not', () => {
+  it('cancels a withdrawn request, whether or not it is in the log', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.acquire(1, 'x');
@@ -235,7 +235,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.takeEffects()).toEqual([]);
   });
 
-  it('fails what the log does not take, and everything when the node is out', () => {
+  it('fails a request that does not reach the log, and all requests when the node is excluded', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.acquire(1, 'x');

@@ -78,7 +78,7 @@ const gid = (node: number, at: number, sequence = 1): Gid =>
   formatGid({ cluster: 'test', node: nodeId(node), epoch: epoch(at), sequence, clock: 1 });
 const types = (effects: readonly NodeEffect[]) => effects.map(({ type }) => type);
 
-test('an admission that was in the log before the run began is not taken for its own', () => {
+test('an admission from before the process started is not mistaken for the current one', () => {
   expect(new Story().join().core.state).toBe('member');
   const restarted = new Story(1).join();
   expect(restarted.core.state).toBe('joining');
@@ -103,7 +103,7 @@ test('a decision that comes while PostgreSQL is down outlives the end of the epo
   });
 });
 
-test('what the log has committed is not dropped because its origin has finished with it', () => {
+test('a decided transaction is committed even if its origin reports it as no longer active', () => {
   const story = new Story().join();
   story.admit(2);
   const theirs = gid(2, 2);
@@ -119,7 +119,7 @@ test('what the log has committed is not dropped because its origin has finished 
   expect(types(story.postgresUp(0, [theirs]))).toContain('commit');
 });
 
-test('what other nodes committed before an admission is caught up first, and only then are writes taken', () => {
+test('a node accepts writes only after it has caught up on the commits before its admission', () => {
   const story = new Story();
   story.postgresUp();
   story.admit(2);
@@ -174,7 +174,7 @@ test("a member's silence begins when its heartbeat arrives, not at the leader's 
   expect([300, 300, 300, 300, 100].map(excludes)).toEqual([false, false, false, false, true]);
 });
 
-test('a leader whose entry Raft refused takes proposals again', () => {
+test('a leader whose entry Raft refused accepts proposals again', () => {
   const story = new Story().join();
   story.step({ type: 'leadership', leader: one, term: 2, ready: true });
   const propose = (): readonly NodeEffect[] => {
@@ -209,7 +209,7 @@ test('an answer from an origin is deferred until the commits that a snapshot hid
   expect(types(story.step(filled))).toContain('commit');
 });
 
-test('a PREPARE that is carried out when its epoch has ended is nobody’s', () => {
+test('a transaction that is prepared after its epoch has ended counts as abandoned', () => {
   const story = new Story().join();
   const named = (node: number, number: number, run: number) =>
     formatGid({ cluster: 'c', node: nodeId(node), epoch: epoch(run), sequence: number, clock: 1 });
@@ -224,7 +224,7 @@ test('a PREPARE that is carried out when its epoch has ended is nobody’s', () 
   expect(story.core.isAbandoned(future)).toBe(false);
 });
 
-test('what the log commits is not abandoned, although nothing but the queue knows of it any more', () => {
+test('a decided transaction is not abandoned, even if only the commit queue still has it', () => {
   const story = new Story(1);
   const gid = formatGid({ cluster: 'c', node: one, epoch: epoch(1), sequence: 1, clock: 1 });
   story.postgresUp();
@@ -317,7 +317,7 @@ test('a node that learns only after its admission that it cannot catch up asks t
   expect(messages.filter(({ t }) => t === 'suspect')).toMatchObject([{ node: 1 }]);
 });
 
-test('a node whose writes would reach nobody takes none, and is a member that votes', () => {
+test('a node that cannot replicate its writes refuses them, but remains a voting member', () => {
   const story = new Story();
   const problem = 'its slots are being made anew';
   story.step({ type: 'readiness', problem });
@@ -365,7 +365,7 @@ test('a leader that is no working member of its own cluster is excluded as any o
   expect(excluded(member)).toMatchObject([{ command: { node: two, epoch: 2 } }]);
 });
 
-test('what a new leader is asked for before it is ready is not lost', () => {
+test('requests that reach a new leader before it is ready are not lost', () => {
   const story = new Story().join();
   story.step({ type: 'leadership', leader: one, term: 2, ready: false });
   const command: LogCommand = { type: 'admit', node: three, previous: epoch(0), time: 0 };

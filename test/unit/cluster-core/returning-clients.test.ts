@@ -16,11 +16,11 @@ function round(clients: ReturningClients, comesBack: boolean): boolean {
 const rounds = (clients: ReturningClients, count: number, comesBack: boolean): number[] =>
   Array.from({ length: count }, (_, i) => i).filter(() => round(clients, comesBack));
 
-test('clients that never come back are awaited ever more seldom, down to one group in 129', () => {
+test('clients that never write again are awaited less and less often, down to one group in 129', () => {
   expect(rounds(new ReturningClients(100), 600, false)).toEqual([0, 2, 6, 14, 30, 62, 126, 254, 383, 512]);
 });
 
-test('clients that come back are awaited by every group, from the end of a rest on', () => {
+test('clients that write again are awaited by every group once the backoff has ended', () => {
   const clients = new ReturningClients(100);
   rounds(clients, 3, false);
   expect(rounds(clients, 6, true)).toEqual([3, 4, 5]);
@@ -49,7 +49,7 @@ test.each([
   expect([clients.waitUntil(enough - 1, 6), clients.waitUntil(enough, 7)]).toEqual([105, undefined]);
 });
 
-test('nobody is awaited for longer than the limit, whether the commit is slow or does not come', () => {
+test('no client is awaited for longer than the limit, whether the commit is slow or does not come', () => {
   const clients = new ReturningClients(100);
   clients.decided(2, 0, 400);
   expect(clients.waitUntil(1, 400)).toBe(500);

@@ -6,7 +6,7 @@ const NOBODY = new Set<never>();
 const TWO = new Set([nodeId(2)]);
 const BOTH = new Set([nodeId(2), nodeId(3)]);
 
-describe('why a node gets on no further with catching up', () => {
+describe('the record of catch-up problems', () => {
   function setUp() {
     const clock = { now: 10 };
     const changes: boolean[] = [];
@@ -28,7 +28,7 @@ describe('why a node gets on no further with catching up', () => {
     expect(changes).toEqual([true, false]);
   });
 
-  it('counts from when the first donor said so, also while another database is read all the time', () => {
+  it("dates lost history from the first donor's report, even while another database makes progress", () => {
     const { clock, troubles, changes } = setUp();
     troubles.failed('a', 'it is gone', TWO);
     for (clock.now = 20; clock.now < 50; clock.now += 10) {

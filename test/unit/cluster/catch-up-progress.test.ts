@@ -26,14 +26,14 @@ describe('the progress of catching up', () => {
     });
   });
 
-  it('knows no end while others are as quick', () => {
+  it('gives no estimate while the lag does not shrink', () => {
     const progress = new CatchUpProgress();
     progress.sample(at(0, 1000, 100));
     progress.sample(at(1, 1200, 300));
     expect(progress.progress?.secondsLeft).toBeNull();
   });
 
-  it('forgets rates of long ago, and ends with membership', () => {
+  it('forgets old rates, and ends at admission', () => {
     const progress = new CatchUpProgress();
     progress.sample(at(0, 1000, 0));
     progress.sample(at(60, 1000, 600));

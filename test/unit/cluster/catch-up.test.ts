@@ -54,7 +54,7 @@ function readFrom(history: readonly Committed[], { after, handlers }: HistoryRea
   return { start, resume, stop: () => void (isStopped = true) };
 }
 
-describe('a node that comes back', () => {
+describe('a node that catches up', () => {
   let directory: string;
   const stops: (() => void)[] = [];
   beforeEach(() => {
@@ -175,13 +175,13 @@ describe('a node that comes back', () => {
       transaction(104, 20 * PART),
     ];
 
-    it.each([0, 1, 2, 3])('the one with the number %d, gets every byte all the same', async (lost) => {
+    it.each([0, 1, 2, 3])('still receives every byte if it is answer %d', async (lost) => {
       const proxy = await startReader(startDonor({ a: history }), inOne(history), { isLost: (n) => n === lost });
       await waitFor('everything is replayed', proxy.isDone);
       expect(proxy.hasAll()).toBe(true);
     });
 
-    it.each([0, 1, 2, 3])('the one with the number %d, of a donor of an earlier version', async (lost) => {
+    it.each([0, 1, 2, 3])('recovers if it is answer %d from a donor of an earlier version', async (lost) => {
       const proxy = await startReader(startDonor({ a: history }), inOne(history), {
         isOld: true,
         isLost: (n) => n === lost,
@@ -200,7 +200,7 @@ describe('a node that comes back', () => {
     });
   });
 
-  it('reads what comes next in one database, however much of another one is read ahead', async () => {
+  it('reads the next transaction of one database, however much of another one is read ahead', async () => {
     const a = Array.from({ length: 1500 }, (_, i) => transaction(i === 0 ? 101 : 102 + i, 16));
     const b = [transaction(102, 16)];
     const log = [['a', a[0]] as const, ['b', b[0]] as const, ...inOne(a.slice(1))];
@@ -213,7 +213,7 @@ describe('a node that comes back', () => {
     expect(proxy.hasAll()).toBe(true);
   });
 
-  it.each([true, false])('replays nothing beside what comes before it while there is a job: %s', async (inOrder) => {
+  it.each([true, false])('replays strictly in order while there is a job: %s', async (inOrder) => {
     const history = [transaction(101, 16), transaction(102, 16)];
     let release = (): void => undefined;
     const isReleased = new Promise<void>((resolve) => (release = resolve));
@@ -243,7 +243,7 @@ describe('a node that comes back', () => {
     expect(proxy.hasAll()).toBe(true);
   });
 
-  it('reads again what the disk did not take', async () => {
+  it('fetches changes again after a failed write to disk', async () => {
     const history = [transaction(101, 10 * PART)];
     const spool = `${directory}/spool`;
     const isLost = (n: number) => {
@@ -272,7 +272,7 @@ describe('a node that comes back', () => {
     ]);
   });
 
-  it('receives again what the donor knows to be lost', async () => {
+  it('receives a piece again if the donor knows that it was lost', async () => {
     const server = startDonor({ a: [transaction(101, 3 * PART)] });
     const request = { database: 'a', after: START, limit: PART, headersOnly: false };
     const offset = async () => (await server.read(reader, request)).pieces.at(0)?.offset;
@@ -281,7 +281,7 @@ describe('a node that comes back', () => {
     expect([await offset(), await offset()]).toEqual([0, PART]);
   });
 
-  it('in a new process does not go on in the middle of what its last one has read', async () => {
+  it('does not resume in the middle of a transaction after a restart', async () => {
     const history = [transaction(101, 60 * PART)];
     const server = startDonor({ a: history });
     const first = await startReader(server, inOne(history), { isLost: (n) => n > 0 });

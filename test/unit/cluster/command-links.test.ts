@@ -80,7 +80,7 @@ async function start(tls?: LinkTlsOptions, version = COMMANDS_SINCE) {
   return { dial, closed, nodes, address: addresses[0] };
 }
 
-it.each([false, true])('runs operations on the own node and on a peer (TLS: %s)', async (hasTls) => {
+it.each([false, true])('runs operations on the local node and on a peer (TLS: %s)', async (hasTls) => {
   const { dial } = await start(hasTls ? required : undefined);
   for (const node of [1, 2]) {
     const service = await dial(node);

@@ -12,7 +12,7 @@ const NOW = Date.UTC(2027, 0) * 1024;
 const named = (clock: number) => ({ cluster: 'c', node, epoch: epoch(1), sequence: 1, clock });
 const commit = (clock: number) => ({ type: 'commit', gid: formatGid(named(clock)) }) as LogCommand;
 
-it('never excludes a compacted commit, whatever the clocks were, also after a restart', () => {
+it('never rules out a compacted commit, whatever the clocks were, also after a restart', () => {
   const clock = fc.oneof(fc.integer({ min: 0, max: NOW }), fc.integer({ min: NOW - 9, max: NOW }));
   fc.assert(
     fc.property(fc.array(clock, { minLength: 1, size: 'medium' }), fc.integer({ min: 1, max: 80 }), (clocks, step) => {
@@ -28,7 +28,7 @@ it('never excludes a compacted commit, whatever the clocks were, also after a re
   );
 });
 
-it('excludes nothing after the snapshot of an earlier proxy', () => {
+it('rules out nothing after the snapshot of an earlier proxy', () => {
   const commits = new CompactedCommits({ ...new LogState().snapshot(), index: logIndex(9) }, 1);
   commits.apply({ index: logIndex(10), command: commit(1) });
   expect(commits.excludes(named(NOW), logIndex(11))).toBe(false);

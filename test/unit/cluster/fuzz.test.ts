@@ -79,12 +79,12 @@ const frame = (body: Buffer): Buffer => {
 };
 
 describe('messages of peers', () => {
-  it.each(KINDS)('of each kind are let through on a %s connection', (kind, messages) => {
+  it.each(KINDS)('of each kind are accepted on a %s connection', (kind, messages) => {
     const [packr, unpackr] = [new Packr({ sequential: true }), new Packr({ sequential: true })];
     for (const message of messages) assertReadable(kind, unpackr.unpack(packr.pack(message)));
   });
 
-  it('of later versions are let through, and what these add to others', () => {
+  it('of later versions are accepted, including additional fields', () => {
     assertReadable('control', { t: 'something new' });
     assertReadable('control', { t: 'committed', index, more: {} });
     assertReadable('control', { t: 'constructor' });
@@ -99,7 +99,7 @@ describe('messages of peers', () => {
     expect(() => assertReadable('control', message)).toThrow(path);
   });
 
-  it.each(KINDS)('lack nothing that the program relies on, on a %s connection', (kind, messages) => {
+  it.each(KINDS)('are refused if a required field is invalid, on a %s connection', (kind, messages) => {
     const required = ['gid', 'term', 'command', 'index', 'm', 'epoch', 'votes', 'known', 'memory', 'bytes', 'pieces'];
     for (const message of messages) {
       const fields = Object.keys(message).filter((field) => required.includes(field));
@@ -112,7 +112,7 @@ describe('messages of peers', () => {
       expect(() => assertReadable(kind, none)).toThrow('could not read a message');
   });
 
-  it('come in frames however they are cut', async () => {
+  it('are reassembled from frames however the bytes are split', async () => {
     const read = (pieces: readonly Buffer[]): string[] => {
       const found: string[] = [];
       const reader = new FrameReader((body) => found.push(body.toString('hex')));
@@ -132,7 +132,7 @@ describe('messages of peers', () => {
     });
   });
 
-  it('are refused in plain words where they are damaged', async () => {
+  it('are refused with a clear error if they are damaged', async () => {
     const packed = fc.constantFrom(...CONTROL).map((message) => Buffer.from(new Packr().pack(message)));
     await holds(damaged(packed), (bytes) => {
       let message: unknown;
@@ -171,7 +171,7 @@ describe('a handshake', () => {
     fc.constant(`${JSON.stringify(hello)}\nnull`),
   );
 
-  it('that is none ends with the reason', async () => {
+  it('fails with the reason if it is malformed', async () => {
     await holds(damaged(lines.map((line) => Buffer.from(`${line}\n`))), async (bytes) => {
       const [dialler, acceptor] = await pair();
       dialler.end(bytes);
@@ -186,7 +186,7 @@ describe('a handshake', () => {
     });
   });
 
-  it('is given up by who dials when the answer is none', async () => {
+  it('is aborted by the connecting node if the answer is malformed', async () => {
     await holds(damaged(fc.json().map((line) => Buffer.from(`${line}\n`))), async (bytes) => {
       const [dialler, acceptor] = await pair();
       acceptor.end(bytes);

@@ -33,7 +33,7 @@ test.each([
   ['what is no JSON', 'nonsense\n', 'JSON'],
   ['what is not proven', '{"refused":"you","had":9,"proof":"0"}\n', 'unexpected handshake message'],
   ['what never ends', 'x'.repeat(5000), 'too long'],
-])('a link ends when the acceptor says %s after the handshake', async (_what, bytes, reason) => {
+])('a link ends when the acceptor sends %s after the handshake', async (_what, bytes, reason) => {
   const { dialler, acceptor, greeting } = await greeted();
   const answer = readObjection(dialler, SECRET, greeting);
   acceptor.write(bytes);

@@ -13,7 +13,7 @@ it('reports a skew that persists, until the clocks agree', () => {
   expect(times.silenceOf(PEER, 3000)).toBe(750);
 });
 
-it('does not take the heartbeats that were queued during a stall for skew', () => {
+it('does not mistake the heartbeats that were queued during a stall for skew', () => {
   const times = new HeartbeatTimes();
   times.record(PEER, 0, 0);
   for (const late of [9000, 6000, 3000]) times.record(PEER, 10_000, -late);

@@ -23,14 +23,14 @@ const validate = (identity: Identity, isNew: boolean, change: Partial<FoundPostg
   validatePostgres(identity, isNew, found(change), logIndex(130))?.code;
 
 describe('the log that belongs to a node', () => {
-  it('has everything that was ever decided here', () => {
+  it('must contain every entry that the node knew to be decided', () => {
     expect(validateLog(own, logIndex(120), false)).toBeUndefined();
     expect(validateLog(own, logIndex(119), false)?.code).toBe('log-lost');
     expect(validateLog(own, logIndex(0), true)?.code).toBe('log-lost');
     expect(validateLog(undefined, logIndex(0), true)).toBeUndefined();
   });
 
-  it('is missed even before anything was decided, once the node has its voting right', () => {
+  it('is reported as lost even before anything was decided, once the node has its voting right', () => {
     const fresh = newIdentity('dev', nodeId(2));
     expect(validateLog(fresh, logIndex(0), true)).toBeUndefined();
     const counting = { ...fresh, voice: { counts: true, founders: null } };
@@ -38,7 +38,7 @@ describe('the log that belongs to a node', () => {
     expect(validateLog(counting, logIndex(0), true)?.code).toBe('log-lost');
   });
 
-  it('counts from the first start of this version on, if an earlier one has used it', () => {
+  it('has the voting right at once if an earlier version has used it', () => {
     const { voice, ...legacy } = newIdentity('dev', nodeId(2));
     expect(voice?.counts).toBe(false);
     expect(voterStateOf(legacy, EMPTY)).toEqual({ name: legacy.log, counts: false, founders: null });
@@ -49,12 +49,12 @@ describe('the log that belongs to a node', () => {
 });
 
 describe('the PostgreSQL that belongs to a node', () => {
-  it('goes on from where it was', () => {
+  it('is accepted if it continues from its recorded position', () => {
     expect(validate(own, false)).toBeUndefined();
     expect(validate(own, false, { committed: logIndex(110), flushed: lsn(6000n) })).toBeUndefined();
   });
 
-  it('is any that was never part of a cluster, the first time', () => {
+  it('may be any server that was never in a cluster, at the first start', () => {
     const fresh = newIdentity('dev', nodeId(2));
     expect(validate(fresh, true, { mark: undefined, committed: logIndex(0) })).toBeUndefined();
     expect(validate(fresh, true, { mark: undefined })).toBe('other-server');

@@ -27,8 +27,8 @@ class Log {
   }
 }
 
-describe('the node that takes SERIALIZABLE transactions', () => {
-  it('is the member of the lowest epoch until another one takes them, and again when that has gone', () => {
+describe('the lease holder', () => {
+  it('is the member with the lowest epoch, unless another current member has taken the lease', () => {
     const log = new Log();
     const leaseHolder = () => log.logState.leaseHolder?.node;
     expect(leaseHolder()).toBe(one);
@@ -42,7 +42,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     expect(leaseHolder()).toBe(two);
   });
 
-  it('alone may commit them', () => {
+  it('is the only node that may commit SERIALIZABLE transactions', () => {
     const log = new Log();
     const { logState } = log;
     const refusal = (node: typeof one, serializable?: LogIndex) => {
@@ -62,7 +62,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     expect(refusal(one, logState.leaseHolder?.term)).toBeUndefined();
   });
 
-  it('takes those that began when all before its entry was committed there', () => {
+  it('accepts only transactions that began after it committed all entries before its lease term', () => {
     const log = new Log();
     log.take(two);
     const own = new Tenure(two);
@@ -82,7 +82,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     expect(own.admit(50, true)).toBe(7);
   });
 
-  it('is named to clients of others where it cannot change', () => {
+  it('is named in the error on other nodes if the lease cannot move', () => {
     const own = new Tenure(two);
     own.follow(new Log().logState.leaseHolder, logIndex(4), logIndex(4), 10);
     const hint = expect.stringContaining('node 1') as string;

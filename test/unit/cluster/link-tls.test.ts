@@ -100,7 +100,7 @@ describe('links between two nodes', () => {
     await waitFor('the large one arrives', () => second.heard.includes(`${3 * MEGABYTE} bytes`));
   });
 
-  it('are refused in clear by a node that requires TLS, and both say so', async () => {
+  it('are refused without TLS by a node that requires TLS, and both say so', async () => {
     const start = await pair();
     const [first, second] = [await start(one, 'require', good), await start(two, undefined, other)];
     const reason = 'node 1 requires TLS (peer_tls.mode), which node 2 does not use';

@@ -44,7 +44,7 @@ describe('the list of nodes', () => {
 
   const agreeing = { nodes: '1 2 3', voters: '1 2 3', votes: true, decided: logIndex(10) };
 
-  it('lets a stopped node go, and the next one only when all have done so', () => {
+  it('allows the removal of a stopped node, and the next change only when all nodes have applied it', () => {
     peerHeartbeats.set(two, agreeing);
     expect(list.objection(three, true)).toContain('node 3 is still running');
     peerHeartbeats.delete(three);
@@ -69,7 +69,7 @@ describe('the list of nodes', () => {
     expect(list.objection(three, true)).toContain(`node 2 ${reason}`);
   });
 
-  it('lets a new node go that never came', () => {
+  it('allows the removal of a new node that never connected', () => {
     add(four);
     for (const node of [two, three]) peerHeartbeats.set(node, agreeing);
     expect(list.objection(four, true)).toBeUndefined();
@@ -98,7 +98,7 @@ describe('the list of nodes', () => {
     expect([voters, observers]).toEqual([[one, two, three, four], []]);
   });
 
-  it('waits for a voter that is away, and has no second new node meanwhile', () => {
+  it('waits for an absent voter, and accepts no second new node meanwhile', () => {
     add(four);
     peerHeartbeats = new Map([two, four].map((node) => [node, { nodes: '1 2 3 4', votes: true }]));
     list.poll();
@@ -106,14 +106,14 @@ describe('the list of nodes', () => {
     expect(list.objection(five)).toContain('node 4 is not a voter yet');
   });
 
-  it('adds none while another node has others, or can not be asked', () => {
+  it('adds no node while a peer has a different list or is unreachable', () => {
     peerHeartbeats.set(two, { nodes: '1 2 3 5', votes: true });
     expect(list.objection(four)).toContain('node 2 has other nodes in its configuration (1 2 3 5)');
     peerHeartbeats.delete(two);
     expect(list.objection(four)).toContain('node 2 is unreachable');
   });
 
-  it('lets a former voter in again though a node is away', () => {
+  it('readmits a former voter although a node is absent', () => {
     peerHeartbeats.delete(three);
     expect(list.mayGrantVotingRight(two)).toBe(true);
   });

@@ -84,7 +84,7 @@ describe('advisory locks of the sessions of a node', () => {
     expect(events.at(-1)).toEqual({ type: 'lock-request', request: { type: 'close', session: 1 } });
   });
 
-  it('have PostgreSQL asked who waits for a session that waits, itself or through others', async () => {
+  it('query PostgreSQL for the sessions that a waiting session blocks, directly or indirectly', async () => {
     const { events, locks, waits } = setUp();
     const answer = { type: 'granted', until: Infinity } as const;
     const open = (backend: number, deadlockTimeout = 60_000) =>
@@ -104,7 +104,7 @@ describe('advisory locks of the sessions of a node', () => {
     expect(wait.result).toBe('granted');
   });
 
-  it('end their session, which is not sure of them after its lease', () => {
+  it('end their session when their lease expires', () => {
     const { lease, locks } = setUp();
     const lost: PgError[] = [];
     const session = locks.open('a', (error) => lost.push(error));
@@ -122,7 +122,7 @@ describe('advisory locks of the sessions of a node', () => {
     expect(events).toEqual([{ type: 'locks-confirmed', sentAt: 5, index: 7 }]);
   });
 
-  it('are waited for in the log by a statement that began while PostgreSQL was asked about others', async () => {
+  it('are requested in the log for a statement that began during a query for other waiters', async () => {
     const asked: ((rows: Record<string, unknown>[]) => void)[] = [];
     const connection = {
       ask: (sql: string) =>

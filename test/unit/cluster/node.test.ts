@@ -116,7 +116,7 @@ describe('a node to which a transaction is announced', () => {
     return { t: 'announce', gid, database: 'app', dependsOn: logIndex(0), data: Buffer.from(text) };
   };
 
-  it('keeps no changes that it has no use for: those that it replays come with a later announcement', () => {
+  it('discards changes that it cannot use yet, and replays those of a later announcement', () => {
     const { node, done } = setUp();
     node.onMessage(peer, announce('while it is no member'));
     node.onPostgres({
@@ -151,7 +151,7 @@ describe('a node whose timers are late', () => {
   });
 });
 
-describe('a node that takes an event', () => {
+describe('a node that handles an event', () => {
   it('gives its core the time, and the time for which the event loop has been idle', () => {
     const clock = vi.spyOn(performance, 'now').mockReturnValue(700);
     const timing = vi.spyOn(performance, 'nodeTiming', 'get').mockReturnValue({ idleTime: 300 } as never);
@@ -188,7 +188,7 @@ describe('a node as a donor', () => {
     headersOnly: false,
   };
 
-  it('reads on for a node that has got the answer', async () => {
+  it('continues reading for a peer that has received the previous answer', async () => {
     const { node, done } = setUp();
     node.onMessage(peer, request);
     await settle();

@@ -65,7 +65,7 @@ describe('the outcome of a transaction', () => {
     expect(await answer).toBe(9);
   });
 
-  it('is not known where the log can not be read on in time, as the node was cut off meanwhile', async () => {
+  it('is unknown if the node is cut off and cannot read the log in time', async () => {
     vi.useFakeTimers();
     try {
       const { outcomes } = setUp();

@@ -200,7 +200,7 @@ describe('the links between two nodes', () => {
   it.each([
     ['that is too large', Buffer.from([0xff, 0xff, 0xff, 0xff, 0]), 'exceeds the limit'],
     ['that is not whole', Buffer.from([0, 0, 0, 1, 0xdc]), 'could not read a message'],
-  ])('end with a message %s, and can be made again', async (_what, bytes, reason) => {
+  ])('end with a message %s, and can be reopened', async (_what, bytes, reason) => {
     const start = await pair();
     const first = await start(1, { name: 'a', last: logIndex(0) }, new PeerLogs());
     const socket = await connectTo(first, 'bulk');

@@ -23,7 +23,7 @@ describe("what a node remembers of its peers' decision logs", () => {
     expect(logs.checkerFor(three)(shown('a', 119))).toMatchObject({ had: 120 });
   });
 
-  it('does not count upon entries that were shown and may not have been decided', () => {
+  it('does not rely on reported entries that may not have been decided', () => {
     const logs = new PeerLogs();
     logs.onHandshake(three, shown('a', 500));
     logs.onHeartbeat(three, logIndex(400), true);
@@ -38,7 +38,7 @@ describe("what a node remembers of its peers' decision logs", () => {
     expect(checkLog(shown('a', 119))).toMatchObject({ had: 120 });
   });
 
-  it('takes a new log in the place of one that was lost, and then the old one no more', () => {
+  it('accepts a new log in place of a lost one, and then refuses the old one', () => {
     const logs = remembering();
     expect(logs.checkerFor(three)(shown('b', 0))).toBeUndefined();
     logs.onHandshake(three, shown('b', 0));
@@ -52,7 +52,7 @@ describe("what a node remembers of its peers' decision logs", () => {
     expect(logs.checkerFor(three)(shown('b', 299))).toMatchObject({ had: 300 });
   });
 
-  it('keeps to the log that counts while a new one only learns', () => {
+  it('keeps checking against the old log while the new one has no voting right', () => {
     const logs = remembering();
     logs.onHandshake(three, shown('b', 0));
     logs.onHeartbeat(three, logIndex(500), false);

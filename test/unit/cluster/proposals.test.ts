@@ -4,7 +4,7 @@ import type { NodeSettings } from '../../../src/cluster/core/types.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
 
-it('a new cluster is upgraded before its last node is admitted, although the leader has had no beat', () => {
+it('a new cluster is upgraded before its last node is admitted, although the leader has had no heartbeat', () => {
   const voters = [1, 2, 3].map(nodeId);
   const appended: string[] = [];
   const all: Proposals[] = voters.map(

@@ -76,7 +76,7 @@ describe('advisory locks in the log', () => {
     expect(story.locks.isEmpty).toBe(true);
   });
 
-  it('are shared, and nobody overtakes who waits', () => {
+  it('can be shared, but no request overtakes a waiter', () => {
     const story = new Story();
     story.lock('a1', 'x', { shared: true });
     expect(story.lock('b1', 'x', { shared: true })).toEqual(['b1 granted']);
@@ -179,7 +179,7 @@ describe('advisory locks in the log', () => {
     expect(story.lock('b1', 'x')).toEqual(['b1 deadlock']);
   });
 
-  it('believe that someone waits in PostgreSQL until one of the two asks for something else', () => {
+  it('keep a reported wait in PostgreSQL until either session makes another request', () => {
     const story = new Story();
     story.lock('a1', 'x');
     story.lock('b1', 'y');
@@ -216,7 +216,7 @@ describe('advisory locks in the log', () => {
     expect(story.locks.hasWaits({ ...waits, request: 49, blocks: [1] })).toBe(true);
   });
 
-  it('take no notice of what comes twice or too late', () => {
+  it('ignore duplicate and late entries', () => {
     const story = new Story();
     expect(story.lock('a1', 'x', { request: 5 })).toEqual(['a1 granted']);
     expect(story.lock('a1', 'x', { request: 5 })).toEqual([]);
@@ -235,7 +235,7 @@ describe('advisory locks in the log', () => {
     expect(story.unlock('b1', [['x', false]])).toEqual(['c1 granted']);
   });
 
-  it('of an ended epoch wait no more, and stay until they are freed', () => {
+  it('of an ended epoch stop waiting, but stay granted until they are freed', () => {
     const story = new Story();
     story.lock('a1', 'x');
     story.lock('b1', 'y');
@@ -275,7 +275,7 @@ describe('advisory locks in the log', () => {
     expect(logState.locks.isEmpty).toBe(true);
   });
 
-  it('are remembered by a snapshot when nothing is held: a copy of a request has no effect on any node', () => {
+  it('ignore a duplicate request after a snapshot, even one that contains no locks', () => {
     const logState = new LogState();
     const head = { node: nodeId(1), epoch: epoch(1), session: 1 };
     const lock = { type: 'lock', ...head, request: 1, lock: 'x', shared: false, wait: false } as const;
@@ -306,7 +306,7 @@ describe('advisory locks in the log', () => {
    * After any sequence of commands, no two holders conflict, every grantable lock is granted, and a restored snapshot
    * behaves like the original.
    */
-  it('keep their rules whatever comes', () => {
+  it('keep their invariants for any sequence of entries', () => {
     const step = fc.record({
       who: fc.constantFrom('a1', 'a2', 'b1', 'c1'),
       lock: fc.constantFrom('x', 'y'),

@@ -42,7 +42,7 @@ const steps = fc.array(fc.oneof(fc.nat(40), fc.constantFrom<Step>(40_000, 1_100_
 const piecesOfOne = fc.tuple(steps, fc.array(fc.nat())).map(([all, places]) => cut(decode('a', all), places));
 
 describe('the checksum of a transaction', () => {
-  it('holds after any savepoints, in any pieces', () => {
+  it('matches after any savepoints, in any pieces', () => {
     fc.assert(
       fc.property(piecesOfOne, (pieces) => {
         expect(() => verify(pieces)).not.toThrow();
@@ -50,7 +50,7 @@ describe('the checksum of a transaction', () => {
     );
   });
 
-  it('holds byte by byte, with empty pieces in between', () => {
+  it('matches byte by byte, with empty pieces in between', () => {
     const pieces = [...decode('a')].flatMap((byte) => [Buffer.of(byte), Buffer.alloc(0)]);
     expect(() => verify(pieces)).not.toThrow();
   });
@@ -98,7 +98,7 @@ describe('the checksums of a group of a, b and c', () => {
   const arrives = (gids: string) => () =>
     verify([Buffer.concat(gids.split(' ').map((gid) => decode(gid)))], { gid: 'group', members: ['a', 'b', 'c'] });
 
-  it.each(['a b c', 'c a b', 'group'])('hold for %s', (gids) => expect(arrives(gids)).not.toThrow());
+  it.each(['a b c', 'c a b', 'group'])('match for %s', (gids) => expect(arrives(gids)).not.toThrow());
 
   it.each(['a b', 'a b b', 'a b c c', 'a b d', 'group a'])('fail for %s', (gids) => {
     expect(arrives(gids)).toThrow(MISMATCH);

@@ -40,24 +40,24 @@ it('accepts no PARK entry before all nodes can read it', () => {
   expect(verdict(new LogState(), PARK)).toBe('too-early');
 });
 
-it('knows a late copy of a PARK, also after its ROLLBACK', () => {
+it('recognizes a late duplicate of a PARK entry, also after its ROLLBACK', () => {
   expect(verdict(clientPreparedAnd(), PARK, 2)).toBe('already-committed');
   expect(verdict(clientPreparedAnd({ type: 'rollback', gid, finishedBy: one }), PARK, 2)).toBe('already-committed');
 });
 
-it('admits no holder that has yet to read of what it holds', () => {
+it('admits no node that has the transaction prepared but has not read its PARK entry', () => {
   expect(verdict(clientPreparedAnd(), admit(one), 2)).toBe('behind');
   expect(verdict(clientPreparedAnd(), admit(two), 2)).toBeUndefined();
 });
 
-it('commits nothing while the holders are away, and all but the client-prepared one when they lost it', () => {
+it('commits nothing while the nodes that prepared it are absent, and all others once they have lost it', () => {
   const away = clientPreparedAnd(admit(two), EXCLUDE_ONE);
   expect([verdict(away, WRITE), verdict(away, COMMIT_PREPARED)]).toEqual(['holders-away', 'holders-away']);
   const lost = clientPreparedAnd(admit(two), admit(one, [gid]));
   expect([verdict(lost, WRITE), verdict(lost, COMMIT_PREPARED)]).toEqual([undefined, 'holders-away']);
 });
 
-it('remembers in a snapshot who has to bring it in', () => {
+it('remembers in a snapshot which nodes must still fetch the transaction', () => {
   const state = LogState.restore(
     decodeSnapshot(encodeSnapshot(clientPreparedAnd(admit(two), COMMIT_PREPARED).snapshot())),
   );

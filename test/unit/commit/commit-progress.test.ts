@@ -4,7 +4,7 @@ import { logIndex } from '../../../src/runtime/ids.ts';
 
 const progress = (...sets: number[][]) => new CommitProgress(sets.map((positions) => positions.map(logIndex)));
 
-describe('what the positions of committers prove', () => {
+describe('the positions of committers', () => {
   it.each<[string, number[][], number, number[], number[]]>([
     ['nothing', [], 0, [], [1, 2]],
     ['one lane', [[7]], 7, [1, 7], [8]],
@@ -39,7 +39,7 @@ describe('what the positions of committers prove', () => {
     for (const index of lacks) expect(found.has(logIndex(index)), String(index)).toBe(false);
   });
 
-  it('leave in doubt whether an entry between two commits bore one, until a single committer has passed them', () => {
+  it('do not prove whether an entry in a gap was a commit, until a single committer has passed it', () => {
     const several = progress([44, 43], [0]);
     expect(several.contiguous).toBe(44);
     expect(several.provenBy(logIndex(0))).toBe(Infinity);
@@ -50,7 +50,7 @@ describe('what the positions of committers prove', () => {
     expect(gap.provenBy(logIndex(47))).toBe(Infinity);
   });
 
-  it('never claims what was not committed, whatever lanes there were and however they ended', () => {
+  it('never report an uncommitted entry as committed, however many committers ran and however they ended', () => {
     let state = 7;
     const below = (limit: number) => (state = (Math.imul(state, 1_103_515_245) + 12_345) >>> 0) % limit;
     for (let round = 0; round < 500; round++) {

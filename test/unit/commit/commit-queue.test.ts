@@ -13,7 +13,7 @@ const entry = (index: number): DecidedCommit => ({
   notify: false,
 });
 
-test('hands out in log order, and waits for what is not prepared', () => {
+test('returns entries in log order, and waits for a transaction that is not yet prepared', () => {
   const queue = new CommitQueue(at(0), at(0));
   for (const index of [1, 2, 3]) queue.add(entry(index));
   const prepared = new Set(['g1', 'g3']);
@@ -25,7 +25,7 @@ test('hands out in log order, and waits for what is not prepared', () => {
   expect(queue.next(isPrepared)?.index).toBe(3);
 });
 
-test('hands out again what PostgreSQL had not committed when it came back', () => {
+test('returns uncommitted entries again after PostgreSQL has restarted', () => {
   const queue = new CommitQueue(at(0), at(0));
   for (const index of [1, 2]) queue.add(entry(index));
   queue.next(() => true);
@@ -35,7 +35,7 @@ test('hands out again what PostgreSQL had not committed when it came back', () =
   expect(queue.next(() => true)?.index).toBe(2);
 });
 
-test('what commits nothing counts as committed, up to the first entry that waits', () => {
+test('entries without a transaction count as committed, up to the first entry that waits', () => {
   const queue = new CommitQueue(at(0), at(0));
   queue.applied(at(4));
   expect(queue.committed).toBe(4);
@@ -46,7 +46,7 @@ test('what commits nothing counts as committed, up to the first entry that waits
   expect(queue.committed).toBe(7);
 });
 
-test('claims nothing that a snapshot hides until it is filled in', () => {
+test('does not count entries that a snapshot hides as committed until they are filled in', () => {
   const queue = new CommitQueue(at(8), at(9));
   queue.recovered(at(3), new CommitProgress([[at(3)]]));
   expect(queue.isComplete).toBe(false);
@@ -66,7 +66,7 @@ test('a committed index never goes back', () => {
   expect(() => queue.done(at(3))).toThrow('I7');
 });
 
-test('passes over what several lanes have committed beyond the first that is missing', () => {
+test('skips entries that parallel committers have committed beyond the first gap', () => {
   const found = new CommitProgress([[at(8), at(5), at(6), at(3)], [at(2)]]);
   expect(found.contiguous).toBe(6);
   expect(found.highest).toBe(8);

@@ -15,7 +15,7 @@ const entry = (index: number, database = 'app'): DueCommit => ({
   names: [`g${index}` as Gid],
 });
 
-describe('lanes', () => {
+describe('parallel commit lanes', () => {
   it('report in log order, whichever commit ends first', () => {
     const lanes = new CommitLanes(4);
     expect([6, 7, 9].flatMap((index) => lanes.add(entry(index))).map(({ lane }) => lane)).toEqual([2, 3, 1]);
@@ -24,7 +24,7 @@ describe('lanes', () => {
     expect(lanes.done(logIndex(7)).reported).toEqual([7, 9]);
   });
 
-  it('let nothing begin too far ahead of the oldest', () => {
+  it('start no commit too far ahead of the oldest', () => {
     const lanes = new CommitLanes(2);
     expect(lanes.add(entry(1))).toHaveLength(1);
     expect(lanes.add(entry(COMMIT_WINDOW))).toHaveLength(1);
@@ -37,7 +37,7 @@ describe('lanes', () => {
     ]);
   });
 
-  it('hold nothing back where there is one', () => {
+  it('delay nothing if there is only one lane', () => {
     const lanes = new CommitLanes(1);
     expect([1, 500, 1000].flatMap((index) => lanes.add(entry(index)))).toHaveLength(3);
   });

@@ -39,7 +39,7 @@ test('only the refusal of the last proposal is final', () => {
   );
 });
 
-test('a proposal is repeated with the votes that there are, so that its refusal brings back what waits for a vote', () => {
+test('a proposal is repeated with the existing votes, even if a new member has yet to vote', () => {
   const coordinator = proposing();
   coordinator.step({
     type: 'members',
@@ -61,7 +61,7 @@ test('a proposal is repeated with the votes that there are, so that its refusal 
   ]);
 });
 
-test('a member has its own time to vote, from its admission on', () => {
+test("a member's vote timeout starts at its admission", () => {
   const coordinator = proposing();
   coordinator.step({ type: 'tick', now: 900 });
   coordinator.step({
@@ -86,7 +86,7 @@ test('a member has its own time to vote, from its admission on', () => {
   expect(types(coordinator.step({ type: 'tick', now: 1900 }))).toContain('suspect');
 });
 
-test('a member whose vote does not come is suspected before its transaction is given up, however short that time is', () => {
+test('a member that does not vote is suspected before the transaction is aborted, however short the timeout', () => {
   const coordinator = new Coordinator({ self: one, resendAfter: 100, voteTimeout: 5000, decisionTimeout: 2000 });
   const members = new Map([one, two, three].map((node) => [node, epoch(1)]));
   coordinator.step({ type: 'members', members });
@@ -101,7 +101,7 @@ test('a member whose vote does not come is suspected before its transaction is g
   expect(types(effects)).toContain('rollback-prepared');
 });
 
-test('nobody is suspected of a vote that was never asked for, nor is a transaction given up while its decoder gets on', () => {
+test('while decoding makes progress, no member is suspected and the transaction is not aborted', () => {
   const coordinator = new Coordinator({ self: one, resendAfter: 100, voteTimeout: 1000, decisionTimeout: 2000 });
   coordinator.step({ type: 'members', members: new Map([one, two].map((node) => [node, epoch(1)])) });
   coordinator.step({ type: 'leader', leader: { node: two, term: 1 } });
@@ -120,7 +120,7 @@ test('nobody is suspected of a vote that was never asked for, nor is a transacti
   expect(types(coordinator.step({ type: 'tick', now: 4100 }))).toContain('suspect');
 });
 
-test('a transaction whose changes do not come out of the WAL is given up, and nobody else is to blame', () => {
+test('a transaction that is never decoded is aborted, and no peer is suspected', () => {
   const coordinator = new Coordinator({ self: one, resendAfter: 100, voteTimeout: 1000, decisionTimeout: 2000 });
   coordinator.step({ type: 'members', members: new Map([one, two].map((node) => [node, epoch(1)])) });
   coordinator.step({ type: 'begin', gid, database: 'app', everywhere: false, dependsOn: logIndex(0), now: 0 });
@@ -195,7 +195,7 @@ test('a group is proposed once, and depends on all that any of its members can h
   expect(effects).toMatchObject([{ type: 'propose', gid: group, members: names, dependsOn: 7 }]);
 });
 
-test('what one node refuses as a group goes on one by one, and only who was given up ends', () => {
+test('a refused group is announced again one by one, and an abort ends only its own transaction', () => {
   const alone = names.map((gid) => ({ type: 'announce-alone', gid }));
   const refused = grouped().step({ type: 'vote', gid: group, node: two, epoch: epoch(2), error });
   expect(refused).toEqual([{ type: 'tell-aborted', gid: group }, { type: 'release', gid: group }, ...alone]);
@@ -205,7 +205,7 @@ test('what one node refuses as a group goes on one by one, and only who was give
   expect(givenUp).toContainEqual(alone[1]);
 });
 
-test('a group whose votes do not come is given up before anyone is blamed', () => {
+test('a group whose votes do not arrive is dissolved before any member is suspected', () => {
   const coordinator = grouped();
   expect(coordinator.step({ type: 'tick', now: 499 })).toEqual([]);
   expect(types(coordinator.step({ type: 'tick', now: 500 }))).toContain('announce-alone');

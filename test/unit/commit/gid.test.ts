@@ -13,8 +13,8 @@ const parts = (clock: number, node = 1, sequence = 1): GidParts => ({
 const NODES = [1, 2, 3];
 const MILLISECONDS = Array.from({ length: 3000 }, (_, i) => 1_796_000_000_000 + i);
 
-describe('the name of a transaction', () => {
-  it('says what was put into it', () => {
+describe('a gid', () => {
+  it('parses back to its fields', () => {
     const said = parts(1_796_000_000_000 * STEPS + 5, 3, 12_345);
     expect(parseGid(formatGid(said))).toEqual(said);
     expect(parseGid('pgmm:c:1:2')).toBeUndefined();
@@ -32,14 +32,14 @@ describe('the name of a transaction', () => {
   );
 });
 
-describe('priority', () => {
-  it('is that of the older, to the millisecond', () => {
+describe('conflict priority', () => {
+  it('goes to the older transaction, to the millisecond', () => {
     for (const node of NODES)
       for (const other of NODES)
         expect(comparePriority(parts(5 * STEPS + 900, node), parts(6 * STEPS, other))).toBeLessThan(0);
   });
 
-  it('is total', () => {
+  it('is a total order', () => {
     const some = NODES.flatMap((node) => [0, 1, STEPS].flatMap((clock) => [1, 2].map((n) => parts(clock, node, n))));
     for (const a of some) {
       for (const b of some) {
@@ -61,7 +61,7 @@ describe('priority', () => {
     for (const node of NODES) expect(wins.get(node)).toBeGreaterThan(0.3 * MILLISECONDS.length);
   });
 
-  it('is the same however far the wall clock went', () => {
+  it('does not depend on how far the wall clock has advanced', () => {
     expect(comparePriority(parts(2 ** 52, 1), parts(2 ** 52 + STEPS, 2))).toBeLessThan(0);
   });
 });

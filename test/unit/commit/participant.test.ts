@@ -63,11 +63,11 @@ test('a later entry that blocks an earlier one is rolled back once it is fetched
   ]);
 });
 
-test('what was never here comes as a whole', () => {
+test('a group that was never prepared on this node is fetched as a whole', () => {
   expect(participant(one, []).step(decided)).toMatchObject([{ type: 'missing', gid: group, members }]);
 });
 
-test('elsewhere a group is prepared under its own name', () => {
+test('on other nodes, a group is prepared under its own gid', () => {
   const other = participant(two, [group]);
   other.step(decided);
   expect(other.gidsToCommit(group)).toEqual([group]);
@@ -83,7 +83,7 @@ test('a copy of a prepared transaction is replaced by the group in which it is a
   ]);
 });
 
-test('what was voted for by its own name stays when the announcement of its dissolved group comes late', () => {
+test('a transaction with its own vote stays prepared if its dissolved group is announced late', () => {
   const other = participant(two, []);
   const announced = { type: 'announced', database: 'app', dependsOn: logIndex(0) } as const;
   other.step({ ...announced, gid: members[0] });

@@ -20,15 +20,15 @@ const reportedChanges = (running: Config, next: Config): Record<string, string> 
   Object.fromEntries(changesBetween(running, next).map(({ setting, due }) => [setting, due]));
 
 describe('changes of the configuration', () => {
-  it('are decided upon for exactly the settings there are', () => {
+  it('are classified for exactly the existing settings', () => {
     expect(Object.keys(TAKES_EFFECT).sort()).toEqual(allSettings().sort());
   });
 
-  it('are none between two readings of one file', () => {
+  it('are empty if the same file is read twice', () => {
     expect(reportedChanges(configured(), configured())).toEqual({});
   });
 
-  it('are named as in the file, with what each takes', () => {
+  it('are named as in the file, with whether each needs a reload or a restart', () => {
     const next = configured({
       log: { level: 'debug' },
       heartbeat: { timeout: '3s' },
@@ -43,7 +43,7 @@ describe('changes of the configuration', () => {
     });
   });
 
-  it('tell nodes apart by id, not by their places in the list', () => {
+  it('identify nodes by id, not by their position in the list', () => {
     expect(reportedChanges(configured(), configured({ nodes: NODES.toReversed() }))).toEqual({});
     const moved = [NODES[0], { id: 2, peer: { host: 'c', port: 1 } }];
     expect(reportedChanges(configured(), configured({ nodes: moved }))).toEqual({ 'nodes[2].peer.host': 'reload' });
@@ -53,14 +53,14 @@ describe('changes of the configuration', () => {
     expect(changesBetween(configured({ nodes: more }), configured())[0].adds).toBeUndefined();
   });
 
-  it('see groups that come and go', () => {
+  it('include added and removed sections', () => {
     const tls = { listen: { tls: { cert_file: '/cert', key_file: '/key' } } };
     expect(reportedChanges(configured(), configured(tls))).toEqual({ 'listen.tls': 'reload' });
     expect(reportedChanges(configured(tls), configured())).toEqual({ 'listen.tls': 'reload' });
     expect(reportedChanges(configured(), configured({ referee: 'redis://r' }))).toEqual({ referee: 'restart' });
   });
 
-  it('reach whoever holds a part of the running configuration', () => {
+  it('are visible through existing references to the running configuration', () => {
     const running = configured();
     const { session, listen } = running;
     const next = configured({

@@ -31,7 +31,7 @@ const read = (text: string): void => {
   }
 };
 
-it('a damaged configuration file is refused with the place, or still says something', async () => {
+it('a damaged configuration file either loads or is refused with the position', async () => {
   await holds(damaged(fc.constant(settings)), (bytes) => read(readText(bytes)));
 });
 
@@ -49,7 +49,7 @@ it.each([
   'null',
   '{'.repeat(500),
   '- '.repeat(1000),
-])('what YAML allows beside settings is refused with the place: %.40s', (text) => {
+])('YAML that does not describe settings is refused with the position: %.40s', (text) => {
   expect(() => parseConfig(text, '/etc/pgmm.yaml', () => '')).toThrow(ConfigError);
   read(text);
 });

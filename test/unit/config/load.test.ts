@@ -25,7 +25,7 @@ function problemsOf(text: string): string[] {
   return [];
 }
 
-describe('a configuration that is right', () => {
+describe('a valid configuration', () => {
   it('fills in defaults, with durations in milliseconds and sizes in bytes', () => {
     const config = parseConfig(MINIMAL, '/etc/pgmm/pgmm.yaml');
     expect(config.node).toBe(2);
@@ -75,7 +75,7 @@ describe('a configuration that is right', () => {
       'session: { retry_buffer: 32KB, startup_timeout: 5 S }',
       { session: { retryBuffer: 32_768, startupTimeout: 5000 } },
     ],
-  ])('takes %s as it is meant', (text, expected) => {
+  ])('interprets %s as intended', (text, expected) => {
     expect(parseConfig(`${MINIMAL}${text}\n`, 'f')).toMatchObject(expected);
   });
 
@@ -97,8 +97,8 @@ describe('a configuration that is right', () => {
   });
 });
 
-describe('a configuration that is wrong', () => {
-  it('says where, which setting and what was expected, all at once', () => {
+describe('an invalid configuration', () => {
+  it('reports all errors at once, each with position, setting and expected value', () => {
     expect(
       problemsOf(`${MINIMAL}heartbeat:
   intervall: 100ms
@@ -123,7 +123,7 @@ session:
     expect(problemsOf('')).toHaveLength(3);
   });
 
-  it('finds settings that are given twice, deep inside', () => {
+  it('finds duplicate nested settings', () => {
     expect(problemsOf(`${MINIMAL}log: { level: info }\nlog: { level: info }\n`)).toEqual([
       'pgmm.yaml:9:1: log: is given twice',
     ]);
@@ -132,7 +132,7 @@ session:
     ]);
   });
 
-  it('finds what is not YAML', () => {
+  it('finds YAML syntax errors', () => {
     expect(problemsOf('node: [1\n')[0]).toMatch(/^pgmm\.yaml:2:1: is not YAML: /);
     expect(problemsOf('```yaml\nnode: 1\n```\n')).toEqual(['pgmm.yaml:1:1: is a Markdown code fence: remove the line']);
     expect(problemsOf('cluster:\n\tname: dev\n')).toEqual([
@@ -222,7 +222,7 @@ session:
 });
 
 describe('TLS between the nodes', () => {
-  it('needs files that can be read, and all three', () => {
+  it('needs all three files to be readable', () => {
     const files = '{ ca_file: /nowhere/ca, cert_file: /nowhere/cert, key_file: /nowhere/key }';
     expect(problemsOf(`${MINIMAL}peer_tls: ${files}\n`)).toEqual([
       'pgmm.yaml:8:46: peer_tls.cert_file: /nowhere/cert cannot be read: no such file or directory',
@@ -237,7 +237,7 @@ describe('a referee', () => {
   const refereeOf = (more: string) =>
     parseConfig(`${MINIMAL}${more}`, '/etc/pgmm/pgmm.yaml', () => 'pass word\n').referee;
 
-  it('is a URL, or a group with one', () => {
+  it('is a URL, or a section with one', () => {
     const plain = { url: 'redis://h', timeout: 1000, trustSettings: false };
     expect(refereeOf('referee: redis://h\n')).toEqual(plain);
     expect(refereeOf('referee: { url: redis://h }\n')).toEqual(plain);
@@ -291,8 +291,8 @@ describe('a referee', () => {
   });
 });
 
-describe('how data are replaced by a copy', () => {
-  it('needs no settings for a logical one, and three for a physical one', () => {
+describe('a reclone', () => {
+  it('needs no settings for a logical copy, and three for a physical one', () => {
     expect(problemsOf(`${MINIMAL}reclone: { mode: automatic }\n`)).toEqual([]);
     expect(problemsOf(`${MINIMAL}reclone: { method: logical, tools_directory: bin }\n`)).toEqual([]);
     expect(parseConfig(`${MINIMAL}reclone: { tools_directory: bin }\n`, '/etc/pgmm.yaml').reclone.toolsDirectory).toBe(
@@ -309,7 +309,7 @@ describe('how data are replaced by a copy', () => {
     expect(missing('reclone: { data_directory: d, start: s }')).toEqual([`reclone.stop: ${needed}`]);
   });
 
-  it('can be a logical one where all databases are replicated', () => {
+  it('can use a logical copy if all databases are replicated', () => {
     const text = `${MINIMAL}databases: [postgres, template1]\nreclone: { method: logical }\n`;
     expect(parseConfig(text, 'pgmm.yaml').reclone.method).toBe('logical');
   });

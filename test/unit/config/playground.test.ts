@@ -6,7 +6,7 @@ import { parseConfig } from '../../../src/config/load.ts';
 
 const reclone = { dataDirectory: '/pg', stop: 'stop', start: 'start' };
 
-it('what pgmm dev writes can be read', () => {
+it('the configuration that pgmm dev writes is valid', () => {
   const ports = new PortPlan(6001, 3);
   const text = proxyConfig({
     node: 2,
@@ -23,7 +23,7 @@ it('what pgmm dev writes can be read', () => {
   expect(config.postgres).toMatchObject({ host: '/s', port: ports.postgres(2) });
 });
 
-it('what pgmm dev writes of a third vote can be read', () => {
+it('the configuration that pgmm dev writes for a third vote is valid', () => {
   const of = (node: number, more: { witness?: number; referee?: string }, nodes = 3) => {
     const ports = new PortPlan(6001, nodes);
     const input = { node, ports, secret: 'x'.repeat(32), dataDir: '/d', postgresHost: '/s', relays: true, reclone };

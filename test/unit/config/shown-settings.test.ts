@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { parseConfig } from '../../../src/config/load.ts';
 import { shownSettings } from '../../../src/config/shown-settings.ts';
 
-it('names what the proxy runs with, and nothing secret, nor where anything is', () => {
+it('shows the running settings without secrets, paths or addresses', () => {
   const file = `
 node: 1
 cluster: { name: shop, secret: 0123456789abcdef }

@@ -44,7 +44,7 @@ function threeVoters(): Group {
 }
 
 describe('voters that change while the log is written', () => {
-  it('an observer gets the log, and counts for nothing', () => {
+  it('an observer receives the log, but does not count toward the majority', () => {
     const group = threeVoters();
     const newcomer = group.add(four, [one, two, three, four]);
     for (const id of [one, two, three])

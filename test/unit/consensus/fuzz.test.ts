@@ -46,11 +46,11 @@ const commands: fc.Arbitrary<LogCommand> = fc.oneof(
 );
 
 describe('entries of the decision log', () => {
-  it('say the same again when they are read', async () => {
+  it('are unchanged by encoding and decoding', async () => {
     await holds(commands, (command) => expect(decodeCommand(encodeCommand(command))).toEqual(command));
   });
 
-  it('are refused in plain words where they are damaged', async () => {
+  it('are refused with a clear error if they are damaged', async () => {
     await holds(damaged(commands.map((command) => Buffer.from(encodeCommand(command)))), (bytes) => {
       refusedProperly(() => decodeCommand(bytes));
     });
@@ -85,7 +85,7 @@ describe('records of the log', () => {
     });
   });
 
-  it('that are damaged are none', async () => {
+  it('are rejected if they are damaged', async () => {
     const one = records.map((record) => encodeBatch([record], 0));
     await holds(fc.tuple(damaged(one), fc.nat({ max: 16 })), ([bytes, at]) => {
       refusedProperly(() => decodeRecord(bytes, at));

@@ -15,7 +15,7 @@ const config: RaftConfig = {
   seed: 1,
 };
 
-test('what a voter acknowledged before its vote counted is asked for again once it does, though nothing new is to be sent', () => {
+test('a voter must acknowledge entries again once it has its voting right, even without new entries', () => {
   const sent: { to: NodeId; message: Message }[] = [];
   const leader = new Leader(config, 1, new RaftLog(null, []), (to, message) => sent.push({ to, message }));
   leader.replicate(logIndex(0));

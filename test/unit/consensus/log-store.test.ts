@@ -43,7 +43,7 @@ describe('on a real file system', () => {
   let directory = '';
   afterEach(() => rm(directory, { recursive: true, force: true }));
 
-  test('gives back what was appended, truncated and compacted', async () => {
+  test('reads back what was appended, truncated and compacted', async () => {
     directory = await mkdtemp(join(tmpdir(), 'pgmm-log-'));
     const path = join(directory, 'a', 'raft');
     const { store, restored } = await LogStore.open(path, { segmentBytes: 4096 });
@@ -89,7 +89,7 @@ test('a failed sync is final', async () => {
   await expect(store.compact(snapshotAt(1, 1))).rejects.toThrow('EIO');
 });
 
-test('a disk that is full for a while, when the next segment is prepared, is nothing that stays', async () => {
+test('a disk that is temporarily full while the next segment is prepared causes no lasting failure', async () => {
   const disk = new FakeDisk(1);
   const { store } = await reopen(disk, 512);
   const begins = (): number => disk.files().filter((name) => name.includes('log-')).length;
@@ -229,7 +229,7 @@ class Model {
   }
 }
 
-test('after a loss of power the log is what some prefix of the requests made it, and all that was acknowledged', async () => {
+test('after a power loss the log reflects a prefix of the requests, including all acknowledged ones', async () => {
   for (let seed = 1; seed <= Number(process.env['SEEDS'] ?? 150); seed++) {
     const prng = new Prng(seed);
     const disk = new FakeDisk(seed);
@@ -271,7 +271,7 @@ async function liveUntilPowerLoss(disk: FakeDisk, model: Model, prng: Prng): Pro
   await store.close();
 }
 
-test('a flipped bit is noticed, or lies in the last batch, or in nothing that counts', async () => {
+test('a flipped bit is detected, unless it is in the last batch or in unused bytes', async () => {
   for (let seed = 1; seed <= 150; seed++) {
     const prng = new Prng(seed);
     const disk = new FakeDisk(seed);

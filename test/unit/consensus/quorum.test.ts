@@ -26,7 +26,7 @@ function* assignments<T>(n: number, values: readonly T[]): Generator<T[]> {
   for (const rest of assignments(n - 1, values)) for (const value of values) yield [...rest, value];
 }
 
-test('any two majorities meet, and a majority is the smallest set for which that holds', () => {
+test('any two majorities intersect, and a majority is the smallest set for which that holds', () => {
   for (let n = 1; n <= 7; n++) {
     const all = majorities(votersOf(n));
     expect(Math.min(...all.map((one) => one.length))).toBe(majority(n));
@@ -34,7 +34,7 @@ test('any two majorities meet, and a majority is the smallest set for which that
   }
 });
 
-test('the replicated index is the highest that all of some majority holds', () => {
+test('the replicated index is the highest that a majority has stored', () => {
   for (let n = 1; n <= 5; n++) {
     const voters = votersOf(n);
     for (const match of assignments(n, [0, 1, 2, 7])) {

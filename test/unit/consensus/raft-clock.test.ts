@@ -29,7 +29,7 @@ const start = (voter: Voter, late?: (milliseconds: number) => void): RaftClock =
   return clock;
 };
 
-it('wakes for the ticks that matter only, and counts all', () => {
+it('wakes only for ticks with a deadline, but counts all ticks', () => {
   const voter = new Voter();
   let woken = 0;
   start(voter, () => (woken += 1));
@@ -38,7 +38,7 @@ it('wakes for the ticks that matter only, and counts all', () => {
   expect([voter.ticks, woken]).toEqual([20, 4]);
 });
 
-it('counts the time before a message before it', () => {
+it('counts the elapsed ticks before it handles a message', () => {
   const voter = new Voter();
   const clock = start(voter);
   vi.advanceTimersByTime(220);
@@ -62,7 +62,7 @@ it('times out earlier when an event shortens its deadline', () => {
   expect(voter.acted).toEqual([100]);
 });
 
-it('a process that was stalled reads what came before it acts', () => {
+it('a stalled process reads pending messages before it acts on a timeout', () => {
   const voter = new Voter();
   const clock = start(voter);
   vi.setSystemTime(5000);

@@ -61,7 +61,7 @@ test('a commit message has no effect if the logs differ at its index', () => {
   expect(core.commitIndex).toBe(2);
 });
 
-test('an old append below the commit index is acknowledged up to there, and takes nothing back', () => {
+test('an old append below the commit index is acknowledged up to there, and truncates nothing', () => {
   const core = restored(5, entries(1, 2, 5, 5));
   receive(core, append(4, 5, [], 4));
   expect(core.commitIndex).toBe(4);
@@ -87,7 +87,7 @@ test('an entry of an earlier term is not committed by being on two disks', () =>
   expect(core.commitIndex).toBe(0);
 });
 
-test('what is committed is neither compared nor replaced, whatever a leader says', () => {
+test('committed entries are neither compared nor replaced, whatever a leader sends', () => {
   const core = restored(4, entries(1, 2, 3));
   receive(core, append(3, 3, [], 3));
   receive(core, append(2, 2, [{ index: logIndex(3), term: 5, payload }], 3));

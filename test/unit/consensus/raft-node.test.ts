@@ -152,7 +152,7 @@ test('a failed sync stops the node; nothing it could not keep was delivered', as
   expect(leader.node.propose(bytes('y'), leader.node.status.term).accepted).toBe(false);
 });
 
-test('the order of carrying out: storage and peers first, then the layer above', async () => {
+test('effects run in order: storage and peers first, then the layer above', async () => {
   const order: string[] = [];
   let confirm = (): void => undefined;
   const storage: Storage = {

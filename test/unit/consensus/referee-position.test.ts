@@ -5,7 +5,7 @@ import { logIndex } from '../../../src/runtime/ids.ts';
 const entry = (term: number, index: number) => ({ term, index: logIndex(index) });
 const PATIENCE = 100;
 
-describe('how far the referee is taken', () => {
+describe('the log position stored in the referee', () => {
   it('goes no further than the other node while that one keeps up', () => {
     const refereePosition = new RefereePosition(PATIENCE);
     refereePosition.stored(entry(2, 5), 0);
@@ -26,7 +26,7 @@ describe('how far the referee is taken', () => {
     expect(refereePosition.at(101)).toEqual(entry(2, 8));
   });
 
-  it('does not wait for a node that answers and takes nothing', () => {
+  it('does not wait for a node that replies but accepts no entries', () => {
     const refereePosition = new RefereePosition(PATIENCE);
     refereePosition.stored(entry(2, 5), 0);
     refereePosition.accepted(2, logIndex(5), 1);
@@ -46,7 +46,7 @@ describe('how far the referee is taken', () => {
     expect(refereePosition.at(10_050)).toEqual(entry(2, 5));
   });
 
-  it('takes no entry of another term for one of the present term', () => {
+  it('does not mistake an entry of another term for one of the current term', () => {
     const refereePosition = new RefereePosition(PATIENCE);
     refereePosition.accepted(1, logIndex(4), 0);
     refereePosition.stored(entry(2, 5), 1);

@@ -111,7 +111,7 @@ test('the two nodes never rely on different referee records', () => {
   expect(used).toBeGreaterThan(RUNS * 10);
 });
 
-test('a referee record that went back is not relied upon', () => {
+test('a referee record that has reverted is not relied upon', () => {
   const at = (term: number, lastTerm: number, index: number) => ({
     id: 'a',
     term,

@@ -45,7 +45,7 @@ test(`${count} random runs of two nodes and a referee are safe, and make progres
   if (count >= 100) for (const value of Object.values(total)) expect(value).toBeGreaterThan(count / 4);
 });
 
-test('one seed, one run', () => {
+test('a seed determines its run', () => {
   const [a, b] = [new Cluster(5), new Cluster(5)];
   a.run(STEPS);
   b.run(STEPS);

@@ -13,16 +13,16 @@ function inPlace(pace: SyncPace, syncs: number, milliseconds: number): number {
 }
 
 describe('where syncs run', () => {
-  it('in place on a quick disk', () => {
+  it('on the event loop for a fast disk', () => {
     expect(inPlace(new SyncPace(), 5000, 0.15)).toBe(5000);
   });
 
-  it('almost always aside on a slow one', () => {
+  it('almost always in the thread pool for a slow disk', () => {
     expect(inPlace(new SyncPace(), 5000, 8)).toBe(5);
     expect(inPlace(new SyncPace(), 5000, 2)).toBeLessThan(20);
   });
 
-  it('aside for a while after one that took long, then in place again', () => {
+  it('in the thread pool for a while after a slow sync, then on the event loop again', () => {
     const pace = new SyncPace();
     expect(inPlace(pace, 100, 0.1)).toBe(100);
     expect(inPlace(pace, 1, 30)).toBe(1);

@@ -132,7 +132,7 @@ class Run {
   }
 }
 
-test('a voter that counts has shared its majority with every one that counts later', () => {
+test('the majority that gives a voter its voting right intersects that of every later voter', () => {
   let founded = 0;
   for (let seed = 1; seed <= 3000; seed++) {
     const run = new Run(seed);
@@ -181,7 +181,7 @@ test('a voter that lost its state is distinguished from a founder, also by a vot
   expect(forgetful.counts).toBe(true);
 });
 
-test('the only voter asks nobody', () => {
+test('a sole voter gets its voting right without asking', () => {
   const one = new VotingRight(nodeId(1), [nodeId(1)], fresh('1.1'));
   expect(one.begin()).toBe(true);
   expect(one.counts).toBe(true);

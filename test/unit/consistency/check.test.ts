@@ -46,7 +46,7 @@ describe('histories with known anomalies', () => {
     expect(check({ transactions: [transaction(1, 'a+1', { outcome: 'unknown' })], final })).toEqual([]);
   });
 
-  it('holds a session to its order only when asked', () => {
+  it('requires session order only on request', () => {
     const transactions = [
       transaction(1, 'a+1', { process: 5, begun: 0, ended: 1 }),
       transaction(2, 'a=', { process: 5, begun: 2, ended: 3 }),
@@ -56,7 +56,7 @@ describe('histories with known anomalies', () => {
     expect(countKinds(check({ transactions }, { process: true }))).toEqual({ 'G-single-process': 1 });
   });
 
-  it('holds all to the order of time only when asked, and nobody to that of concurrent ones', () => {
+  it('requires real-time order only on request, and never of concurrent transactions', () => {
     const history = (begun: number) => ({
       transactions: [
         transaction(1, 'a+1', { begun: 0, ended: 10 }),

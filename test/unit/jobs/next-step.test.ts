@@ -21,24 +21,24 @@ function progress(goal: JobGoal, reports: Record<number, boolean>, more: Partial
   };
 }
 
-describe('what follows from the reports on a job', () => {
+describe('the next step of a job', () => {
   it('waits for every member, and for nobody else', () => {
     expect(nextStep(progress('do', { 1: true, 2: true }), nodes(1, 2, 3))).toEqual({ type: 'wait' });
     expect(nextStep(progress('do', { 1: true, 2: true }), nodes(1, 2))).toEqual({ type: 'end', outcome: undefined });
     expect(nextStep(progress('do', {}), nodes())).toEqual({ type: 'wait' });
   });
 
-  it('takes everything back after a failure, and says whose it was', () => {
+  it('undoes the job after a failure, and names the node that failed', () => {
     const step = nextStep(progress('do', { 1: true, 2: true, 3: false }), nodes(1, 2, 3));
     expect(step).toEqual({ type: 'lead', to: 'undo', outcome: { ...duplicate, node: 3 } });
   });
 
-  it('names no node where all of them say the same', () => {
+  it('names no node if all report the same error', () => {
     const step = nextStep(progress('do', { 1: false, 2: false }, { undoable: false }), nodes(1, 2));
     expect(step).toEqual({ type: 'end', outcome: duplicate });
   });
 
-  it('has one node write it down: the one that the client waits at, while that is a member', () => {
+  it("is recorded by one node: the client's node, as long as it is a member", () => {
     expect([1, 2, 3].filter((id) => drivesJob(nodeId(id), nodeId(2), nodes(1, 2, 3)))).toEqual([2]);
     expect([1, 3].filter((id) => drivesJob(nodeId(id), nodeId(2), nodes(1, 3)))).toEqual([1]);
   });

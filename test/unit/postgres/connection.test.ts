@@ -70,12 +70,12 @@ describe('ServerConnection', () => {
     return connection;
   }
 
-  it('knows whom it speaks to', async () => {
+  it("knows the backend's process ID and the server version", async () => {
     const c = await connect(() => undefined);
     expect([c.pid, c.serverVersion]).toEqual([4711, 170_005]);
   });
 
-  it('rejects when the server ends the session while it begins', async () => {
+  it('rejects when the server ends the session during startup', async () => {
     const terminated = error('57P01', 'terminating connection due to administrator command');
     // The error arrives together with the startup reply, or with the reply to the first query. In both cases no query
     // is pending.
@@ -129,7 +129,7 @@ describe('ServerConnection', () => {
     }
   });
 
-  it('takes a message of many packets', async () => {
+  it('reassembles a message from many packets', async () => {
     const size = 16 << 20;
     let socket: Socket | undefined;
     const c = await connect((s) => (socket = s));
@@ -150,7 +150,7 @@ describe('ServerConnection', () => {
     await new Promise<void>((resolve) => c.onClose(() => resolve()));
   });
 
-  it('holds back when the server does not read, and says when it does again', async () => {
+  it('signals backpressure while the server does not read, and then its end', async () => {
     let socket: Socket | undefined;
     const c = await connect((s) => (socket = s.pause()));
     const copy = new FrontendWriter().copyData(Buffer.alloc(1 << 20)).take();

@@ -29,7 +29,7 @@ describe('the voters that a decision log begins with', () => {
     expect(startingVoters(config, { name: 'a', counts: false, founders: null }, EMPTY)).toEqual([one, two]);
   });
 
-  it('are the founder alone until it has let another one in', () => {
+  it('are the founder alone until it has admitted another node', () => {
     expect(startingVoters(config, founded(1), EMPTY)).toEqual([one]);
     expect(startingVoters(config, founded(1), letIn)).toEqual([one, two]);
   });

@@ -64,7 +64,7 @@ describe('what BASE_BACKUP sends', () => {
     expect(readFileSync(join(to, 'base/1/2'), 'utf8')).toBe(files[0].content);
   });
 
-  it('has tablespaces in archives of their own, and a link to each, which is of no use here', async () => {
+  it('has a separate archive for each tablespace, whose symbolic link is ignored', async () => {
     mkdirSync(join(root, 'fast'));
     mkdirSync(join(root, 'donor/PG_18_1/5'), { recursive: true });
     writeFileSync(join(root, 'donor/PG_18_1/5/7'), 'in it');
@@ -88,7 +88,7 @@ describe('what BASE_BACKUP sends', () => {
     expect(existsSync(join(to, 'pg_tblspc/16384'))).toBe(false);
   });
 
-  it('is not taken when it ends early, has a damaged manifest, or a tablespace that was not announced', async () => {
+  it('is refused when it ends early, has a damaged manifest, or a tablespace that was not announced', async () => {
     await expect(receive(sent.subarray(0, -1), 512)).rejects.toThrow('in the middle of a message');
     await expect(receive(sent.subarray(0, 4 + 1 + 10), 512)).rejects.toThrow();
     const damaged = Buffer.from(sent.toString('latin1').replace('"Size": 3000', '"Size": 3001'), 'latin1');

@@ -8,8 +8,8 @@ const unlike =
   ({ method, donor }: Choice) =>
     pairs.some(([kind, node]) => kind === method && node === donor);
 
-describe('which copy is taken', () => {
-  it('is the first method that some donor can do', () => {
+describe('the choice of a copy', () => {
+  it('uses the first method that a donor supports', () => {
     const choose = (isUnlike: (choice: Choice) => boolean) =>
       chooseCopy(['physical', 'logical'], [ONE, TWO], new Set(), isUnlike);
     expect(choose(unlike())).toEqual({ method: 'physical', donor: ONE });
@@ -20,7 +20,7 @@ describe('which copy is taken', () => {
     expect(chooseCopy([], [ONE], new Set(), unlike())).toBeUndefined();
   });
 
-  it('is of each donor in turn', () => {
+  it('tries each donor in turn', () => {
     const failed = new Set([ONE]);
     expect(chooseCopy(['logical'], [ONE, TWO], failed, unlike())?.donor).toBe(TWO);
     failed.add(TWO);

@@ -8,7 +8,7 @@ import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 const NOW = new Date('2026-01-02T03:04:05.678Z');
 const COMMANDS = { stop: 'exit 9', start: 'true' };
 
-describe('putting a copy in the place of the data', () => {
+describe('replacing the data directory with a copy', () => {
   let root: string;
   let data: DataDirectory;
 
@@ -45,7 +45,7 @@ describe('putting a copy in the place of the data', () => {
 
   const read = (path: string): string => readFileSync(join(data.path, path), 'utf8');
 
-  it("brings the donor's data and keeps the node's own files", async () => {
+  it("installs the donor's data and keeps the node's own files", async () => {
     await complete();
     expect(read('base/1/2')).toBe('old');
     const old = await data.install(COMMANDS, true, NOW);
@@ -60,7 +60,7 @@ describe('putting a copy in the place of the data', () => {
     expect(await data.isInstallPending()).toBe(false);
   });
 
-  it('leaves nothing of the former data where that is asked for', async () => {
+  it('deletes the former data on request', async () => {
     await complete();
     expect(await data.install(COMMANDS, false, NOW)).toBeUndefined();
     await data.finishInstall();
@@ -72,7 +72,7 @@ describe('putting a copy in the place of the data', () => {
     ['is shorter', { 'base/1/2': 'ne' }],
     ['is damaged', { 'base/1/2': 'nwe' }],
     ['was not sent for', { 'base/1/3': 'more' }],
-  ])('takes no copy in which a file %s', async (_what, change) => {
+  ])('refuses a copy in which a file %s', async (_what, change) => {
     await data.beginCopy();
     const files = Object.entries({ ...SENT, ...change }).filter(([, content]) => content !== undefined);
     fill(data.copy, Object.fromEntries(files) as Record<string, string>);
@@ -83,7 +83,7 @@ describe('putting a copy in the place of the data', () => {
     expect(read('base/1/2')).toBe('old');
   });
 
-  it('goes on after a crash before, between and after the renames', async () => {
+  it('resumes after a crash before, between and after the renames', async () => {
     await complete();
     // A crash between the renames: the old directory has been moved aside, and the copy is not yet in its place.
     renameSync(data.path, `${data.path}.pgmm-old-crashed`);
@@ -99,7 +99,7 @@ describe('putting a copy in the place of the data', () => {
   });
 
   it.runIf(process.platform === 'linux')(
-    'is not served by a program that got the process ID after a reboot',
+    'does not mistake a process that reuses the PID after a reboot for the server',
     async () => {
       const file = join(data.path, 'postmaster.pid');
       writeFileSync(file, `${process.pid}\n`);

@@ -14,10 +14,10 @@ const donors = (more?: Partial<Cluster>): NodeId[] =>
   donorsAmong([TWO, THREE, FOUR], cluster(more)).map(({ node }) => node);
 const says = (beat: Partial<Heartbeat>) => (node: NodeId) => (node === THREE ? { ...AT_WORK, ...beat } : AT_WORK);
 
-describe('the nodes that a copy can be taken of', () => {
+describe('the list of donors', () => {
   it('has the leader last', () => expect(donors()).toEqual([THREE, FOUR, TWO]));
 
-  it('has none without a leader', () => expect(donors({ leader: null })).toEqual([]));
+  it('is empty without a leader', () => expect(donors({ leader: null })).toEqual([]));
 
   it.each<[string, Partial<Cluster>]>([
     ['that the log has excluded', { isMember: (node) => node !== THREE }],

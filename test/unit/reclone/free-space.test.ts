@@ -5,7 +5,7 @@ import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 const MIB = 1024 * 1024;
 
-describe('room for a copy', () => {
+describe('free space for a copy', () => {
   let directory: string;
 
   beforeEach(() => {
@@ -15,7 +15,7 @@ describe('room for a copy', () => {
     removeTempDir(directory);
   });
 
-  it('is there for what is small', () => expect(checkFreeSpace(MIB, [directory])).resolves.toBeUndefined());
+  it('suffices for a small copy', () => expect(checkFreeSpace(MIB, [directory])).resolves.toBeUndefined());
 
   it('is counted once for two directories of one file system', async () => {
     const { bavail, bsize } = await statfs(directory);

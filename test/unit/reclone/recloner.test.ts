@@ -25,7 +25,7 @@ const waitFor = (what: string, probe: () => boolean) =>
     return probe();
   });
 
-describe('when a copy is made', () => {
+describe('a reclone', () => {
   let root: string;
   let recloner: Recloner | undefined;
   /** The donors that were asked for a copy. No donor supplies a copy in these tests. */
@@ -83,35 +83,35 @@ describe('when a copy is made', () => {
   const isAsked = (node: NodeId) => waitFor(`node ${node} is asked`, () => asked.includes(node));
   const request = () => writeFileSync(join(root, REQUEST_FILE), '');
 
-  it('is by itself where that is set, and nothing is lost', async () => {
+  it('starts automatically if so configured and nothing would be lost', async () => {
     start();
     await isAsked(TWO);
     await waitFor('it fails', () => recloner?.status?.state === 'failed');
     expect(recloner?.status?.problem).toContain('nothing to give');
   });
 
-  it('is on request only, where the data have something that would be lost, and says so', async () => {
+  it('waits for a request if data would be lost, and reports that', async () => {
     start({ dataLossRisk: () => 'it has pearls' });
     await held('it has pearls');
     request();
     await isAsked(TWO);
   });
 
-  it('is on request only, where that is set', async () => {
+  it('waits for a request if so configured', async () => {
     start({ automatic: false });
     await held('pgmm reclone');
     request();
     await isAsked(TWO);
   });
 
-  it('is not of data that have what no other node has, unless somebody asks for it and there are no others', async () => {
+  it('uses a donor with bypassing writes only on request, and only if there is no other', async () => {
     start({ donors: () => [{ node: TWO, committed: STANDS_AT, bypassed: true }] });
     await held('may have bypassed the proxy of node 2');
     request();
     await isAsked(TWO);
   });
 
-  it('is rather of data that all have, even on request', async () => {
+  it('prefers a donor without bypassing writes, even on request', async () => {
     request();
     start({
       donors: () => [
@@ -123,7 +123,7 @@ describe('when a copy is made', () => {
     expect(asked).toEqual([THREE]);
   });
 
-  it('is of the donor that was asked for, and of no other', async () => {
+  it('uses only the requested donor', async () => {
     writeFileSync(join(root, REQUEST_FILE), '2');
     const donors = [{ node: THREE, committed: STANDS_AT, bypassed: false }];
     start({ donors: () => donors });
@@ -133,7 +133,7 @@ describe('when a copy is made', () => {
     expect(asked).toEqual([TWO]);
   });
 
-  it('keeps what comes after it in the histories of the others, until it is in place or has failed', async () => {
+  it('makes the peers retain later history until the copy is installed or has failed', async () => {
     let answer: (() => void) | undefined;
     const client: CloneClient = new CloneClient((to, message) => {
       if (message.t !== 'clone') return false;
@@ -149,7 +149,7 @@ describe('when a copy is made', () => {
     expect(one.copyIndex).toBeUndefined();
   });
 
-  it('ends when the proxy stops, whatever it is at', async () => {
+  it('ends when the proxy stops, at any stage', async () => {
     let request: (() => void) | undefined;
     const target = new PhysicalTarget(new DataDirectory(join(root, 'pg')), ['postgres'], (found) =>
       Promise.resolve(found),
@@ -175,7 +175,7 @@ describe('when a copy is made', () => {
     expect(one.status?.problem).toContain('stopped');
   });
 
-  it('is not any more when the reason has gone', async () => {
+  it('is cancelled when it is no longer needed', async () => {
     let lost = true;
     start({ automatic: false, hopeless: () => (lost ? { gone: new Set([TWO, THREE]), since: 0 } : undefined) });
     await held('pgmm reclone');
@@ -234,7 +234,7 @@ describe('the record of writes that bypassed the proxy', () => {
   });
   const bypass = { database: 'app', xid: 7, tables: ['public.t'], at: '2026-01-02T03:04:05.678Z' };
 
-  it('outlives the proxy, the first at once, until the data are replaced', () => {
+  it('survives a restart until the data are replaced, and saves the first write at once', () => {
     const record = new BypassRecord(root, LOG);
     expect(record.isEmpty).toBe(true);
     record.add(bypass);
@@ -246,7 +246,7 @@ describe('the record of writes that bypassed the proxy', () => {
     expect(new BypassRecord(root, LOG).isEmpty).toBe(true);
   });
 
-  it('knows of WAL that nobody looked at, of each database since when', () => {
+  it('records where unscanned WAL begins in each database', () => {
     const [at, later] = ['2026-01-01T00:00:00.000Z', '2026-01-02T00:00:00.000Z'];
     new BypassRecord(root, LOG).addUnseen({ database: 'app', from: '0/16B3748', at });
     const record = new BypassRecord(root, LOG);
@@ -265,7 +265,7 @@ describe('the record of writes that bypassed the proxy', () => {
     expect(new BypassRecord(root, LOG).current).toEqual({ count: 3, last: bypass, unseen: [] });
   });
 
-  it('is not taken for a clean one when it is damaged', () => {
+  it('is not mistaken for a clean one when it is damaged', () => {
     const record = new BypassRecord(root, LOG);
     record.add(bypass);
     writeFileSync(join(root, 'bypasses.json'), readFileSync(join(root, 'bypasses.json')).subarray(0, 9));

@@ -20,7 +20,7 @@ const [FIRST, LATER] = [new Date('2026-01-02T03:04:05Z'), new Date('2026-01-02T0
 const SUFFIX = '20260102T030405Z';
 const VERSION = 'PG_18_202506291';
 
-describe('where a tablespace goes', () => {
+describe('the location of a tablespace', () => {
   const donors = [
     { oid: '16384', name: 'fast', location: '/donor/fast' },
     { oid: '16385', name: 'slow', location: '/donor/slow' },
@@ -30,13 +30,13 @@ describe('where a tablespace goes', () => {
     return placeTablespaces(donors, { set: places(set), present: places(present) }).map(({ location }) => location);
   };
 
-  it("is where the configuration says, else where the node has its own, else the donor's path", () => {
+  it("is the configured path, else the node's existing path, else the donor's path", () => {
     expect(locations([], [])).toEqual(['/donor/fast', '/donor/slow']);
     expect(locations([], [['fast', '/own/fast']])).toEqual(['/own/fast', '/donor/slow']);
     expect(locations([['fast', '/set']], [['fast', '/own/fast']])).toEqual(['/set', '/donor/slow']);
   });
 
-  it('is not guessed where it is not known, nor shared', () => {
+  it('is neither guessed nor shared with another tablespace', () => {
     const present = { problem: 'connection refused' };
     expect(() => placeTablespaces(donors, { set: [{ name: 'fast', location: '/set' }], present })).toThrow(
       /"slow".*reclone\.tablespaces.*connection refused/,
@@ -111,7 +111,7 @@ describe('putting tablespaces in place', () => {
     expect(existsSync(data.copy)).toBe(false);
   }
 
-  it('keeps what was there beside it, where that is asked for', async () => {
+  it('keeps the former contents on request', async () => {
     await copy();
     await data.completeCopy(manifest());
     expect(read(`own/${VERSION}/5/7`)).toBe('old');
@@ -122,7 +122,7 @@ describe('putting tablespaces in place', () => {
     expect(read(`gone/${VERSION}/5/8`)).toBe('old');
   });
 
-  it('leaves nothing of it where it is not', async () => {
+  it('deletes the former contents otherwise', async () => {
     await copy();
     await data.completeCopy(manifest());
     expect(await data.install(COMMANDS, false, FIRST)).toBeUndefined();
@@ -152,7 +152,7 @@ describe('putting tablespaces in place', () => {
     ['the new data directory is in place', () => renameSync(data.copy, data.path)],
   ];
 
-  it.each(steps.map(([what], i) => [what, i + 1] as const))('goes on after a crash when %s', async (_what, count) => {
+  it.each(steps.map(([what], i) => [what, i + 1] as const))('resumes after a crash when %s', async (_what, count) => {
     await copy();
     await data.completeCopy(manifest());
     for (const [, step] of steps.slice(0, count)) step();
@@ -165,7 +165,7 @@ describe('putting tablespaces in place', () => {
     expect(readdirSync(join(root, 'own'))[0]).toBe(VERSION);
   });
 
-  it('throws away a copy that is not complete, in the tablespaces too', async () => {
+  it('discards an incomplete copy, in the tablespaces too', async () => {
     await copy();
     writeFileSync(join(root, `own/pgmm-copy/${VERSION}/5/9`), 'nwe');
     await expect(data.completeCopy(manifest())).rejects.toThrow(`pg_tblspc/16384/${VERSION}/5/9 is damaged`);
@@ -182,7 +182,7 @@ describe('putting tablespaces in place', () => {
     ['another PostgreSQL uses', 'taken', 'which another PostgreSQL uses'],
     ['has no parent', 'a/b', 'does not exist'],
     ['is in the data directory', 'pg/inside', 'in the data directory'],
-  ])('takes no location that %s', async (_what, directory, message) => {
+  ])('refuses a location that %s', async (_what, directory, message) => {
     fill({ [`taken/${VERSION}/5/1`]: 'theirs' });
     await data.beginCopy();
     await expect(data.beginTablespaces([place('16384', directory)])).rejects.toThrow(message);

@@ -60,7 +60,7 @@ describe('what PostgreSQL sends of a transaction', () => {
     });
   });
 
-  it('is refused in plain words where it is damaged', async () => {
+  it('is refused with a clear error if it is damaged', async () => {
     await holds(damaged(messages), (bytes) => {
       for (const read of [readRowChange, readRelation, readTruncate, readLogicalMessage])
         refusedProperly(() => read(bytes));
@@ -100,7 +100,7 @@ describe('the changes of a transaction', () => {
     });
   });
 
-  it('are classified even if they are damaged', async () => {
+  it('are classified or cleanly refused if they are damaged', async () => {
     await holds(damaged(records), (bytes) => {
       refusedProperly(() => isUngroupable(bytes, 14));
       refusedProperly(() => sessionsOf(bytes));
@@ -125,7 +125,7 @@ describe('the spool', () => {
   );
   const limits = fc.record({ inline: fc.constantFrom(0, 30, 1 << 21), memory: fc.constantFrom(0, 100, 1 << 22) });
 
-  it('gives back what came in, wherever it was kept and however it is asked for', async () => {
+  it('returns its input unchanged, wherever it is stored and however it is read', async () => {
     await holds(
       fc.tuple(limits, fc.array(step, { maxLength: 12 }), fc.integer({ min: 1, max: 20 })),
       async ([sizes, steps, parts]) => {
@@ -175,7 +175,7 @@ describe('messages that any role may write', () => {
   );
   const statement = (sql: string) => ({ statement: sql, role: 'r', sessionRole: 'r', settings: {} });
 
-  it('say nothing unless a proxy has signed them', async () => {
+  it('are ignored unless a proxy has signed them', async () => {
     await holds(texts, (content) => {
       const genuine = new DdlMessages(secret).encode('g', 1, statement('x'));
       fc.pre(content.toString() !== genuine);
@@ -187,7 +187,7 @@ describe('messages that any role may write', () => {
     });
   });
 
-  it('about rows of another relation may be anything', async () => {
+  it('about rows of another relation cause no exception, whatever they contain', async () => {
     await holds(texts, (content) => {
       const sent = new SentRows();
       sent.message(Buffer.from('["public","t"]'));
@@ -202,7 +202,7 @@ describe('WAL of row locks', () => {
     rows: fc.constant([]),
   });
 
-  it('gives back what was locked, or refuses', async () => {
+  it('yields the locked rows, or is refused', async () => {
     await holds(locks, (given) => expect(decodeLocks(encodeLocks(given).subarray(4))).toEqual(given));
     await holds(damaged(locks.map((given) => encodeLocks(given).subarray(4))), (bytes) => {
       refusedProperly(() => decodeLocks(bytes));
@@ -259,7 +259,7 @@ describe('a logical copy', () => {
     return pieces.flatMap((piece) => splitter.push(Buffer.from(piece)).map((frame) => JSON.stringify(frame)));
   };
 
-  it('comes in frames however it is cut, and nothing else is taken for one', async () => {
+  it('is reassembled from frames however it is split, and other input is refused', async () => {
     await holds(fc.tuple(frames, cuts), ([bytes, places]) => expect(read(cut(bytes, places))).toEqual(read([bytes])));
     await holds(damaged(frames), (bytes) => void refusedProperly(() => read([bytes])));
   });

@@ -16,7 +16,7 @@ const texts = (row: readonly (Buffer | null | undefined)[] | undefined) =>
   row?.map((value) => value?.toString() ?? value);
 
 describe('pgoutput messages', () => {
-  it('reads what begins and ends prepared transactions', () => {
+  it('reads the messages that begin and end prepared transactions', () => {
     expect(readBeginPrepare(m.beginPrepare('g:1', 0x1_0000_0000n), 0)).toEqual({
       prepareLsn: 0x1_0000_0000n,
       endLsn: 0x1_0000_000an,
@@ -41,7 +41,7 @@ describe('pgoutput messages', () => {
     });
   });
 
-  it('tells NULL, unchanged and empty values apart, and keys from whole rows', () => {
+  it('distinguishes NULL, unchanged and empty values, and keys from whole rows', () => {
     const inserted = readRowChange(m.insert(1, ['', null, undefined, 'x']));
     expect([inserted.type, inserted.relation, texts(inserted.row), inserted.old]).toEqual([
       'insert',
@@ -80,7 +80,7 @@ describe('pgoutput messages', () => {
 });
 
 describe('records', () => {
-  it('come out whole, wherever the stream was cut', () => {
+  it('are reassembled wherever the stream was split', () => {
     const messages = [Buffer.from('a'), Buffer.alloc(0), Buffer.alloc(300, 'b'), Buffer.from('cd')];
     const stream = Buffer.concat(messages.map(m.record));
     for (let size = 1; size <= stream.length; size++) {
@@ -92,7 +92,7 @@ describe('records', () => {
     }
   });
 
-  it('must not end in the middle of one', () => {
+  it('must not be truncated', () => {
     const reader = new RecordReader();
     expect([...reader.push(m.record(Buffer.from('abc')).subarray(0, 6))]).toEqual([]);
     expect(() => reader.finish()).toThrow();

@@ -5,7 +5,7 @@ import { lsn, ZERO_LSN } from '../../../src/runtime/ids.ts';
 const AT = lsn(0x16b3748n);
 
 describe('the live slot', () => {
-  it('is read on where it is as it should be', () => {
+  it('is reused if it is intact', () => {
     const found = { isLost: false, confirmed: AT };
     expect(isUsable(found)).toBe(true);
     expect(checkLiveSlot(found, true)).toBeUndefined();

@@ -48,7 +48,7 @@ it('leaves a node that is not ready, and does not return to it', () => {
   expect(run(1)[0]).toBe('n:2');
 });
 
-it('gives a silent node up only after the timeout', () => {
+it('abandons a silent node only after the timeout', () => {
   const { members, nodes, run, node } = start('one');
   nodes.set(1, 'silent');
   expect([run(2)[0], members.isExcluded(node(1))]).toEqual(['n:1', false]);

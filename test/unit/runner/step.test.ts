@@ -40,7 +40,7 @@ describe('a step', () => {
   const serverPid = () => Number(readFileSync(join(dir, 'pid'), 'utf8'));
   const expectNoServer = () => expect.poll(() => processInfo(serverPid())).toBeUndefined();
 
-  it('tells wrong results from other errors, keeps the logs and leaves no server', async () => {
+  it('distinguishes wrong results from other errors, keeps the logs and leaves no server', async () => {
     const { files, problems } = await run(`
       it('passes', () => void Promise.reject(new Error('unhandled')));
       it('toBe', () => expect(1).toBe(2));

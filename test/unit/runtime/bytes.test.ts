@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Copier } from '../../../src/runtime/bytes.ts';
 
-it('copies as a buffer does, from and to changing ones', () => {
+it('copies as Buffer.copy() does, between changing sources and targets', () => {
   const part = fc.record({
     source: fc.nat(1),
     target: fc.nat(1),

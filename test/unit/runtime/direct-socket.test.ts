@@ -17,7 +17,7 @@ async function connection(): Promise<{ accepted: Socket; far: Socket }> {
   return { accepted, far };
 }
 
-test('lent bytes arrive whole and in order at a reader that takes its time', async () => {
+test('borrowed buffers arrive complete and in order at a slow reader', async () => {
   const [from, to] = [await connection(), await connection()];
   const sent = randomBytes(24 << 20);
   const writer = new DirectSocket(to.accepted);
@@ -34,7 +34,7 @@ test('lent bytes arrive whole and in order at a reader that takes its time', asy
   expect(Buffer.concat((await to.far.toArray()) as Buffer[]).equals(sent)).toBe(true);
 });
 
-test('given bytes stay as they are, and what the stream has read comes first', async () => {
+test('owned buffers are not overwritten, and data that the stream has already read comes first', async () => {
   for (const early of ['', 'early ']) {
     const { accepted, far } = await connection();
     far.write(early);

@@ -11,7 +11,7 @@ describe('the lock of a directory', () => {
   afterEach(() => removeTempDir(dir));
   const file = () => join(dir, 'pgmm.lock');
 
-  it('is taken and given back', () => {
+  it('is acquired and released', () => {
     const created = join(dir, 'new');
     const release = lockDirectory(created);
     expect(lockHolder(created)).toMatchObject({ pid: process.pid });
@@ -25,7 +25,7 @@ describe('the lock of a directory', () => {
     expect(release).not.toThrow();
   });
 
-  it('is refused while another process lives that holds it', async () => {
+  it('is refused while a running process holds it', async () => {
     const child = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)']);
     const pid = child.pid!;
     const hasProc = process.platform === 'linux';

@@ -27,7 +27,7 @@ describe('the hybrid clock', () => {
     expect(machine.clock.next()).toBe(first + 10 * 1024);
   });
 
-  it('goes on at its pace when the wall clock is set back, and follows it forward', () => {
+  it('keeps its rate when the wall clock is set back, and follows it forward', () => {
     const machine = new Machine();
     const before = machine.clock.next();
     machine.wall -= 5 * HOURS;
@@ -37,7 +37,7 @@ describe('the hybrid clock', () => {
     expect(machine.clock.next()).toBe(machine.wall * 1024);
   });
 
-  it('gives nobody an edge whose clock is right among those that are ahead', () => {
+  it('gives a node with a correct clock no advantage over nodes whose clocks are ahead', () => {
     const ahead = new Machine();
     const right = new Machine();
     ahead.wall += 5 * HOURS;

@@ -26,7 +26,7 @@ describe('the output of the log', () => {
   });
 
   it.runIf(fs.existsSync('/dev/full')).each(['', 'process.exit(0)'])(
-    'holds up no process on a full disk: %s',
+    'does not block the process on a full disk: %s',
     (end) => {
       const full = fs.openSync('/dev/full', 'w');
       onTestFinished(() => fs.closeSync(full));

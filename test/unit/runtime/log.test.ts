@@ -8,14 +8,14 @@ function logged(format: 'json' | 'text', fields: object, message: string): strin
 }
 
 describe('the log', () => {
-  it('has one line for people, whatever a name holds', () => {
+  it('writes one line per entry in text format, whatever a name contains', () => {
     const line = logged('text', { nodes: [1, 3], detail: 'two words', table: 't' }, 'user "a\nb"');
     expect(line.replace(/^\d{4}-\S+Z/, 'TIME')).toBe(
       'TIME WARN  user "a\\x0ab" node=2 nodes=[1,3] detail="two words" table=t\n',
     );
   });
 
-  it('shows people an error with its fields and its cause', () => {
+  it('shows an error with its fields and its cause in text format', () => {
     const err = Object.assign(new Error('outer', { cause: new Error('inner') }), { code: 'E1' });
     expect(logged('text', { err }, 'failed')).toMatch(/failed node=2 code=E1\n {4}Error: outer\n.*Error: inner/s);
   });

@@ -8,7 +8,7 @@ import { describe, expect, it } from 'vitest';
 import { drained, tuneSocket, tolerateSlowReader } from '../../../src/runtime/sockets.ts';
 import { waitFor } from '../../support/wait-for.ts';
 
-describe('waiting for room in a stream', () => {
+describe('waiting for a stream to drain', () => {
   function full() {
     const stream = new PassThrough({ highWaterMark: 1 });
     stream.on('error', () => undefined);
@@ -32,7 +32,7 @@ describe('waiting for room in a stream', () => {
 });
 
 // TCP_USER_TIMEOUT can be read only on Linux.
-describe.skipIf(process.platform !== 'linux')('a reader that takes its time', () => {
+describe.skipIf(process.platform !== 'linux')('a slow reader', () => {
   const SETTINGS = { idle: 1000, interval: 1000, count: 3, userTimeout: 60_000 };
   /** More data than the kernel's socket buffers can take. */
   const MUCH = Buffer.alloc(64 * 1024 * 1024);

@@ -54,7 +54,7 @@ const STATE_FILES = [
 describe.each(STATE_FILES)('%s', (name, said, read) => {
   const path = join(directory, name);
 
-  it('says all that it must, or is refused by its name', async () => {
+  it('is read with all required fields, or is refused with its path', async () => {
     writeFileSync(path, JSON.stringify(said));
     expect(read()).not.toContain(undefined);
     await holds(damaged(fc.constant(Buffer.from(JSON.stringify(said)))), (bytes) => {
@@ -78,7 +78,7 @@ describe.each(STATE_FILES)('%s', (name, said, read) => {
   });
 });
 
-it('a lock file that says nothing is nobody’s', () => {
+it('an invalid lock file has no owner', () => {
   for (const text of ['', 'null', '7', '{}', '{"pid":"x"}']) {
     writeFileSync(join(directory, 'pgmm.lock'), text);
     lockDirectory(directory)();

@@ -35,7 +35,7 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
 }
 
 describe('new values of a sequence', () => {
-  it('wait while a job has closed their database, and for no other', async () => {
+  it('wait while a job has closed their database, but not for other databases', async () => {
     const objects = new Databases({
       config,
       log,

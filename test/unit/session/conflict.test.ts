@@ -24,7 +24,7 @@ describe('a transaction that lost a conflict while its client sent nothing', () 
     ['before another statement', [send.query('COMMIT; SELECT 1')]],
     ['before another transaction', [send.query('COMMIT; BEGIN')]],
     ['that begins the next one', [send.query('COMMIT AND CHAIN')]],
-  ])('does not look as if it had committed at a COMMIT %s', async (_where, say) => {
+  ])('does not appear to have committed at a COMMIT %s', async (_where, say) => {
     const bench = await lost();
     expect(await bench.say(...say)).toEqual(['E ERROR 40001 another node was first', 'Z I']);
     expect(bench.begun).toEqual([]);
@@ -39,7 +39,7 @@ describe('a transaction that lost a conflict while its client sent nothing', () 
       [send.run('ROLLBACK'), send.run('BEGIN'), send.sync()],
       ['1', '2', 'C ROLLBACK', '1', '2', 'C BEGIN', 'Z T'],
     ],
-  ])('does not save the one that follows it %s from losing another', async (_how, say, told) => {
+  ])('does not protect the transaction that follows it %s from another conflict', async (_how, say, told) => {
     const bench = await lost();
     expect(await bench.say(send.query('SELECT 1'))).toEqual(['E ERROR 40001 another node was first', 'Z E']);
     expect(await bench.say(...say)).toEqual(told);
@@ -50,7 +50,7 @@ describe('a transaction that lost a conflict while its client sent nothing', () 
 });
 
 describe('a transaction that loses a conflict while its statement runs', () => {
-  it('has lost one, however often it is found in the way until its cancel request arrives', async () => {
+  it('counts as one conflict, however often it is aborted before its cancel request arrives', async () => {
     const bench = new Bench();
     expect(bench.engine.abort(CONFLICT_ERROR)).toBe(false);
     bench.server.waits = 1;
@@ -74,11 +74,11 @@ describe('a transaction that loses a conflict while its statement runs', () => {
   });
 });
 
-describe('a transaction that loses a conflict while COMMIT asks what it listens to', () => {
+describe('a transaction that loses a conflict while COMMIT queries its LISTEN channels', () => {
   const ASKS = 'SELECT multimaster.due_listening()';
 
   it.each([['wrote', ['INSERT 1', 'LISTEN c']] as const, ['only listens', ['LISTEN c']] as const])(
-    'is told so, and not prepared, if it %s',
+    'gets the error, and is not prepared, if it %s',
     async (_what, statements) => {
       const bench = new Bench();
       await bench.say(send.query('BEGIN'), ...statements.map((sql) => send.query(sql)));

@@ -99,7 +99,7 @@ const SCENARIOS: Record<string, { say: Buffer[]; told: string[]; ran: string[]; 
   },
 };
 
-describe('a session, with its bytes cut at every place', () => {
+describe('a session, with its bytes split at every position', () => {
   it.each(Object.entries(SCENARIOS))('%s', async (_name, { say, told, ran, prepared }) => {
     const length = Buffer.concat(say).length;
     for (let at = 0; at <= length; at++) {
@@ -146,7 +146,7 @@ describe('a session, with its bytes cut at every place', () => {
     }
   });
 
-  it('answers a Flush with all there is', async () => {
+  it('answers a Flush with all pending output', async () => {
     const bench = new Bench();
     expect(await bench.say(send.run('INSERT INTO t DEFAULT VALUES'), send.flush())).toEqual(['1', '2', 'C INSERT 0 1']);
     expect(bench.begun).toHaveLength(0);
@@ -251,7 +251,7 @@ describe('a session, with its bytes cut at every place', () => {
   });
 
   it.each(['COMMIT', 'ROLLBACK', 'BEGIN', 'SAVEPOINT s', "PREPARE TRANSACTION 'x'", 'CREATE ROLE x', 'DEALLOCATE ALL'])(
-    'does not let EXECUTE run what the protocol has prepared and needs attention: %s',
+    'refuses EXECUTE of a protocol-level prepared statement that is not a query: %s',
     async (sql) => {
       const bench = new Bench();
       await bench.say(send.parse(sql, 'p'), send.sync(), send.query('BEGIN'), send.query('INSERT 1'));
@@ -281,7 +281,7 @@ describe('a session, with its bytes cut at every place', () => {
     expect(bench.engine.congested).toBe(false);
   });
 
-  it('is not taken for read-only again before it is', async () => {
+  it('repeats an interrupted SET of default_transaction_read_only', async () => {
     const bench = new Bench();
     bench.server.pauseBefore.push('SET');
     await bench.say(send.query('SELECT UNARMED'));
@@ -301,7 +301,7 @@ describe('a session, with its bytes cut at every place', () => {
     ['is being made', { changingSince: lsn(0x18n) }, ['gid-1 0/10']],
     ['has been made', { sideEffects: { unbounded: ['f'], sequences: [] } }, ['gid-1 0/10']],
     ['has not', {}, []],
-  ])('takes along what a function has locked that %s while the transaction runs', async (_when, names, carried) => {
+  ])('replicates the locks of a function that %s while the transaction runs', async (_when, names, carried) => {
     const bench = new Bench();
     bench.names = { ...bench.names, sideEffects: { unbounded: [], sequences: [] } };
     await bench.say(...['BEGIN', 'INSERT 1', 'INSERT 2'].map((sql) => send.query(sql)));
@@ -323,7 +323,7 @@ describe('a session, with its bytes cut at every place', () => {
     expect(bench.carried).toEqual(['gid-1 0/10']);
   });
 
-  it('takes along what was locked before a function was made', async () => {
+  it('replicates locks that were taken before a function was created', async () => {
     const bench = new Bench();
     await bench.say(...['BEGIN', 'INSERT 1', 'SELECT 1 FOR UPDATE'].map((sql) => send.query(sql)));
     bench.names = { ...bench.names, changingSince: lsn(0x30n) };
@@ -331,7 +331,7 @@ describe('a session, with its bytes cut at every place', () => {
     expect(bench.carried).toEqual(['gid-1 0/10']);
   });
 
-  it('ends a protocol violation by the server', () => {
+  it('throws on a protocol violation by the server', () => {
     const bench = new Bench();
     const ready = Buffer.concat([Buffer.from('Z'), Buffer.from([0, 0, 0, 5]), Buffer.from('I')]);
     expect(() => bench.engine.fromServer(ready)).toThrow('unexpected ReadyForQuery');

@@ -30,7 +30,7 @@ function benchWithSideEffects(): Bench {
 const fastPathSequences = ({ server }: Bench): string | undefined =>
   /multimaster\.probe\('.*?', \w+, (.*?)\)/.exec(server.executed.join('\n'))?.[1];
 
-describe('the question whether a transaction wrote', () => {
+describe('the probe before a commit', () => {
   it.each([
     [['UPDATE t SET n = 1'], `'{}'`],
     [['UPDATE t SET n = DEFAULT'], `'{1,2}'`],
@@ -72,7 +72,7 @@ describe('the question whether a transaction wrote', () => {
     expect(fastPathSequences(bench)).toBe('NULL');
   });
 
-  it('is asked again, closely, where the schema has changed while the statement ran', async () => {
+  it('is repeated in full if the schema has changed while the statement ran', async () => {
     const bench = benchWithSideEffects();
     bench.server.pauseBefore.push('INSERT');
     await bench.say(send.query('INSERT INTO t VALUES (1)'));

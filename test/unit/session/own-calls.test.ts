@@ -14,12 +14,12 @@ const OWN = [
   'PL/pgSQL function multimaster.on_ddl_statement() line 9 at PERFORM',
 ];
 
-it('leaves nothing of calls that the client has not made', () => {
+it("removes the proxy's own calls from an error's CONTEXT", () => {
   expect(contextOf(...OWN)).toBeUndefined();
   expect(contextOf('PL/pgSQL function pg_notify(text,text) line 12 at RAISE')).toBeUndefined();
 });
 
-it("keeps the client's, before and behind them", () => {
+it("keeps the client's calls before and after the proxy's", () => {
   const inner = 'PL/pgSQL function f() line 1 at RAISE';
   const outer = ['SQL statement "CREATE VIEW v\n  AS SELECT 1"', 'PL/pgSQL function g(text) line 3 at EXECUTE'];
   expect(contextOf(inner, ...OWN, ...outer)).toBe([inner, ...outer].join('\n'));

@@ -52,14 +52,14 @@ describe("the client's own default_transaction_read_only", () => {
     expect(await setting(bench)).toBe('on');
   });
 
-  it('is undone when the transaction is decided against', async () => {
+  it('is undone when the transaction is aborted by the cluster', async () => {
     const bench = new Bench();
     bench.outcome = { type: 'aborted', error: new PgError('40001', 'lost') };
     await bench.say(...queries('BEGIN', 'INSERT 1', ON, 'COMMIT'));
     expect(await setting(bench)).toBe('off');
   });
 
-  it('holds for the transactions that begin after it was set', async () => {
+  it('applies to the transactions that begin after it was set', async () => {
     const bench = new Bench();
     await bench.say(send.run(ON), send.run('INSERT INTO t DEFAULT VALUES'), send.sync());
     await bench.say(send.query('INSERT 2'));

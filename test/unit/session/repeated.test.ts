@@ -47,8 +47,8 @@ const REPEATED: Record<string, { say: Buffer[]; told: string[] }> = {
   },
 };
 
-describe('a statement that is the whole of a transaction and loses a conflict', () => {
-  it.each(Object.entries(REPEATED))('is run again: %s, cut at every place', async (_name, { say, told }) => {
+describe('a single-statement transaction that loses a conflict', () => {
+  it.each(Object.entries(REPEATED))('is run again: %s, split at every position', async (_name, { say, told }) => {
     const length = Buffer.concat(say).length;
     const statements = told.filter((line) => line === 'Z I').length;
     for (let at = 0; at <= length; at++) {
@@ -134,7 +134,7 @@ describe('a statement that is the whole of a transaction and loses a conflict', 
   });
 });
 
-describe('an abort that hits what the session itself has sent', () => {
+describe("an abort that interrupts one of the proxy's own statements", () => {
   const CONFLICT_ERROR = new PgError('40001', 'another node was first');
   const PROTOCOLS: [string, Buffer][] = [
     ['a Query', send.query(INSERT)],
@@ -152,7 +152,7 @@ describe('an abort that hits what the session itself has sent', () => {
   });
 
   it.each(PROTOCOLS)(
-    'BEGIN: the client is told of the conflict, and not of a cancel request, %s',
+    'BEGIN: the client gets the conflict error, and not that of a cancel request, %s',
     async (_name, say) => {
       const bench = losing(0, { statementRetries: 0 });
       bench.server.pauseBefore.push('BEGIN');
@@ -217,10 +217,10 @@ describe('an abort that hits what the session itself has sent', () => {
   );
 });
 
-describe("a cancel request of the session's own that is still on its way", () => {
+describe('a cancel request from the proxy that is still in flight', () => {
   const CONFLICT_ERROR = new PgError('40001', 'another node was first');
 
-  it('hits nothing of a batch that is run again, whose names are being taken back', async () => {
+  it('does not interrupt a retried batch whose prepared statements are being closed', async () => {
     const bench = losing(1);
     bench.cancelsTakeTime = true;
     bench.server.pauseBefore.push('Close s');
@@ -239,7 +239,7 @@ describe("a cancel request of the session's own that is still on its way", () =>
 });
 
 describe('an abort that comes when nothing of a transaction has been sent', () => {
-  it('does not keep a batch from going on that waits for its client', async () => {
+  it('does not fail a batch that is waiting for its client', async () => {
     const bench = losing(0, { statementRetries: 0 });
     expect(await bench.say(send.close('s'), send.flush())).toEqual(['3']);
     bench.engine.abort(new PgError('40001', 'too late'));
@@ -290,7 +290,7 @@ describe('what is not run again', () => {
     expect(bench.lastReply.toString('latin1')).toContain('TimeZone');
   });
 
-  it('a statement whose outcome its client does not want any more', async () => {
+  it('a statement whose client has sent Terminate', async () => {
     const bench = losing(1);
     await bench.say(send.query('INSERT 1'), send.terminate());
     expect(runs(bench)).toBe(1);
@@ -317,7 +317,7 @@ describe('what is not run again', () => {
     expect(await bench.say()).toEqual(['E ERROR 40001 lost', 'Z I']);
   });
 
-  it('a statement on a node that can write no more', async () => {
+  it('a statement on a node that can no longer write', async () => {
     const bench = losing(1);
     await bench.say();
     bench.refusal = () => (bench.begun.length > 0 ? new PgError('57P03', 'not a member') : undefined);
@@ -350,7 +350,7 @@ describe('a statement that waits in the retry queue', () => {
     return { bench, grant };
   };
 
-  it('is run when it comes', async () => {
+  it('runs when its turn comes', async () => {
     const { bench, grant } = await waiting([send.query('INSERT 1')]);
     // The abort has no effect, because a session in the retry queue holds no locks.
     bench.engine.abort(new PgError('40001', 'too late'));
@@ -371,7 +371,7 @@ describe('a statement that waits in the retry queue', () => {
     }
   });
 
-  it('is given up when the client says that it leaves', async () => {
+  it('is abandoned when the client sends Terminate', async () => {
     const { bench, grant } = await waiting([send.query('INSERT 1')]);
     await bench.say(send.terminate());
     grant();

@@ -8,8 +8,8 @@ beforeAll(loadParser);
 const BEGIN = 'BEGIN ISOLATION LEVEL SERIALIZABLE';
 const SET = 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE';
 
-describe('a SERIALIZABLE block of a node that does not take them', () => {
-  it('begins when they have come', async () => {
+describe('SERIALIZABLE on a node without the lease', () => {
+  it('begins once the lease has arrived', async () => {
     for (const say of [send.query(BEGIN), Buffer.concat([send.run(BEGIN), send.sync()])]) {
       const bench = new Bench();
       bench.lease = 'waiting';
@@ -56,7 +56,7 @@ describe('a SERIALIZABLE block of a node that does not take them', () => {
     await expect.poll(() => bench.say()).toEqual([expect.stringContaining('55P03'), 'Z E']);
   });
 
-  it('does not wait where it only reads, or says another level', async () => {
+  it('does not wait if it is read-only, or sets another level', async () => {
     const bench = new Bench();
     bench.lease = 'waiting';
     expect(await bench.say(send.query(`${BEGIN}, READ ONLY`))).toEqual(['C BEGIN', 'Z T']);

@@ -14,7 +14,7 @@ describe('the plan for a StartupMessage', () => {
     expect(found.type === 'session' && [...found.parameters.keys()]).toEqual(['user', 'database', 'options']);
   });
 
-  it('runs sessions read-only by default, and keeps the client its own value', () => {
+  it("runs sessions read-only by default, and remembers the client's own value", () => {
     const options = (found: StartupPlan): unknown =>
       found.type === 'session' && [found.parameters.get('options'), found.readOnly];
     expect(options(plan({ user: 'u', database: 'app' }))).toEqual([
@@ -34,7 +34,7 @@ describe('the plan for a StartupMessage', () => {
     expect(named.type === 'session' && named.parameters.has('default_transaction_read_only')).toBe(false);
   });
 
-  it('takes the user for the database, and refuses what is not coordinated', () => {
+  it('defaults the database to the user name, and refuses an uncoordinated database', () => {
     expect(plan({ user: 'app' })).toMatchObject({ type: 'session', who: { user: 'app', database: 'app' } });
     const instead = { sqlstate: '0A000', severity: 'FATAL' };
     expect(plan({ user: 'u' })).toMatchObject({ type: 'relay', who: { database: 'u', physical: false }, instead });

@@ -13,7 +13,7 @@ describe('the check for steady growth', () => {
     ['a sawtooth', false, (minute) => 100 * (minute % 3)],
     ['a late peak', false, (minute) => (minute > 43 ? 900 : 100)],
     ['a rise within the noise', false, (minute) => minute / 2],
-  ])('takes %s for growth: %s', (_name, grows, valueAt) => {
+  ])('classifies %s as growth: %s', (_name, grows, valueAt) => {
     const points = Array.from({ length: 450 }, (_, i) => ({ minute: i / 10, value: valueAt(i / 10) }));
     expect(steadyGrowth(points, 10) !== undefined).toBe(grows);
   });

@@ -26,7 +26,7 @@ function read(sql: string): LockStatement {
   return kind.locks;
 }
 
-describe('calls that lock', () => {
+describe('advisory lock calls', () => {
   it.each([
     ['SELECT pg_advisory_lock(5)', 'lock', false, false, ['5']],
     ['select PG_CATALOG.pg_try_advisory_xact_lock_shared( $1 , -2 ) as got', 'try', true, true, ['$1', '- 2']],
@@ -39,7 +39,7 @@ describe('calls that lock', () => {
     expect(calls).toMatchObject([{ effect, shared, transaction, key }]);
   });
 
-  it('take the keys of pg-boss', () => {
+  it('accept the keys of pg-boss', () => {
     const key = "('x' || encode(sha224((current_database() || '.pgboss')::bytea), 'hex'))::bit(64)::bigint";
     expect(read(`SELECT pg_advisory_xact_lock(${key})`).calls).toHaveLength(1);
   });
@@ -56,7 +56,7 @@ describe('calls that lock', () => {
     expect(kind).toMatchObject({ type: 'unsupported', reason: expect.stringContaining('OID') as string });
   });
 
-  it('may be named by what is a name on every node', () => {
+  it('may derive their key from a name that is equal on all nodes', () => {
     expect(read("SELECT pg_advisory_lock(hashtext('t'::regclass::text))").calls).toHaveLength(1);
   });
 
@@ -81,7 +81,7 @@ describe('calls that lock', () => {
     expect(classify(guarded, undefined)).toHaveLength(1);
   });
 
-  it('are known to be carried out, or not', () => {
+  it('are classified by whether they are certain to acquire their locks', () => {
     expect(read('SELECT pg_advisory_lock(1), pg_advisory_xact_lock(2)').onlyTakes).toBe(true);
     expect(read('SELECT pg_advisory_lock(1), pg_advisory_unlock(2)').onlyTakes).toBe(false);
     expect(read('SELECT CASE WHEN false THEN pg_advisory_lock(1) END').onlyTakes).toBe(false);
@@ -117,7 +117,7 @@ describe('calls that lock', () => {
     'SELECT takes_by_oid()',
     "DO $$ BEGIN PERFORM pg_advisory_xact_lock('t'::regclass::int); END $$",
     'WITH x AS (SELECT tableoid::int AS k FROM t) SELECT pg_try_advisory_lock(k) FROM x',
-  ])('may be named by object ids there: %s', (sql) => {
+  ])('may then use OIDs as keys: %s', (sql) => {
     expect(kindOf(sql)).toEqual({ type: 'locking', byOid: true });
   });
 
@@ -128,7 +128,7 @@ describe('calls that lock', () => {
     'DO $$ BEGIN PERFORM takes_and_releases(); END $$',
     'DO $$ BEGIN PERFORM pg_advisory_lock(1); PERFORM pg_advisory_unlock(1); END $$',
     'SELECT pg_advisory_lock(id), pg_advisory_unlock(id) FROM t',
-  ])('are refused where nobody could tell afterwards: %s', (sql) => {
+  ])('are refused if they could not be detected afterwards: %s', (sql) => {
     const kind = kindOf(sql);
     expect(kind.type).toBe('unsupported');
     expect(kind).toHaveProperty('hint', expect.stringContaining('advisory_locks'));
@@ -153,7 +153,7 @@ describe('the classifier', () => {
     hiddenAdvisory: HIDDEN,
   };
 
-  it('has texts with lock functions parsed, and no others', () => {
+  it('parses only the texts with lock functions', () => {
     const classifier = new Classifier(() => names, true);
     for (const name of LOCK_FUNCTIONS) expect(examine(classifier, `SELECT ${name}(1)`), name).toBe('parse');
     for (const sql of ['SELECT takes()', 'SELECT 1 FROM locking_view', 'SELECT "locking_view"'])
@@ -162,7 +162,7 @@ describe('the classifier', () => {
     expect(LOCK_FUNCTIONS).toHaveLength(11);
   });
 
-  it('leaves them alone where they are each node’s own', () => {
+  it('ignores lock functions if advisory locks are local to each node', () => {
     const classifier = new Classifier(() => names);
     expect(examine(classifier, 'SELECT pg_advisory_lock(1)')).toBe('read');
     expect(classify('SELECT pg_advisory_lock(id) FROM t')?.[0].kind.type).not.toBe('unsupported');

@@ -203,7 +203,7 @@ const INSTEAD = [
   ['refresh materialized view concurrently v', 'REFRESH MATERIALIZED VIEW'],
 ] as const;
 
-describe('what becomes of a statement', () => {
+describe('the classification of a statement', () => {
   it.each(REPLAYED)('replayed: %s', (sql) => {
     const fills = /(?:table t|materialized view v) as |^refresh |^select /.test(sql) || undefined;
     expect(kindOf(sql)).toEqual({ type: 'ddl', fills });
@@ -239,11 +239,11 @@ describe('what becomes of a statement', () => {
     expect(kindOf(sql)).toEqual({ type: 'write', certain: true, copyIn: false });
   });
 
-  it.each(INSTEAD)('run otherwise: %s', (sql, tag) => {
+  it.each(INSTEAD)('rewritten: %s', (sql, tag) => {
     expect(kindOf(sql)).toMatchObject({ type: 'write', certain: true, instead: { tag } });
   });
 
-  it('of the rest', () => {
+  it('covers the remaining kinds', () => {
     expect(kindOf('copy t from stdin')).toEqual({ type: 'write', certain: true, copyIn: true });
     for (const sql of ['copy t to stdout', 'copy (select 1) to stdout', 'explain update t set a = 1', 'show all']) {
       expect(kindOf(sql), sql).toEqual({ type: 'read', ...(sql.startsWith('copy') && { runsQuery: true }) });
@@ -257,7 +257,7 @@ describe('what becomes of a statement', () => {
     expect(kindOf('deallocate "P"')).toEqual({ type: 'local', forgets: { what: 'statement', name: 'P' } });
   });
 
-  it('of BEGIN: it becomes READ WRITE unless it says otherwise', () => {
+  it('makes BEGIN READ WRITE unless it specifies otherwise', () => {
     const rewritten = (sql: string): string => {
       const kind = kindOf(sql);
       return kind.type === 'begin' ? `${kind.readWrite} | ${kind.unchanged}` : kind.type;
@@ -270,7 +270,7 @@ describe('what becomes of a statement', () => {
     );
   });
 
-  it('of BEGIN: whether it is SERIALIZABLE and may write', () => {
+  it('shows whether BEGIN is SERIALIZABLE and may write', () => {
     const says = (sql: string) => {
       const kind = kindOf(sql);
       return kind.type === 'begin' ? kind.serializable : kind.type;
@@ -282,7 +282,7 @@ describe('what becomes of a statement', () => {
     expect(says('begin transaction isolation level read committed')).toBe(false);
   });
 
-  it('of the setting that the session hides', () => {
+  it('recognizes changes of default_transaction_read_only', () => {
     const set = (sql: string): unknown => {
       const kind = kindOf(sql);
       return kind.type === 'set-read-only' ? [kind.value, kind.tag, kind.sql] : kind.type;
@@ -301,7 +301,7 @@ describe('what becomes of a statement', () => {
     ]);
   });
 
-  it('is decided for every row of the table by one of these examples', () => {
+  it('has an example here for every row of the table', () => {
     const seen = new Set<string | undefined>(
       [...REPLAYED, ...REFUSED, ...LOCAL, ...JOBS, ...UNANNOUNCED, ...WRITES, ...INSTEAD.map(([sql]) => sql)].map(
         (sql) => parse(sql)?.[0]?.name,
@@ -313,7 +313,7 @@ describe('what becomes of a statement', () => {
   });
 });
 
-describe('what may lock without changing', () => {
+describe('statements that may lock without writing', () => {
   it.each([
     ['LOCK TABLE t', true],
     ['LOCK TABLE t IN SHARE MODE NOWAIT', true],
@@ -337,7 +337,7 @@ describe('the classifier', () => {
   const classifier = new Classifier(() => NAMES);
   const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>() };
 
-  it('gives the place of each statement in a text of any script', () => {
+  it('returns the byte range of each statement in non-ASCII text', () => {
     const text = "select 'é😀' ; -- ü\n begin;commit ";
     const classified = classifier.classify(Buffer.from(text));
     expect(
@@ -346,7 +346,7 @@ describe('the classifier', () => {
     ).toEqual(["select 'é😀'", 'begin', 'commit']);
   });
 
-  it('remembers what turned out to write', () => {
+  it('remembers the statements that turned out to write', () => {
     const text = Buffer.from('select innocent()');
     expect(classifier.examine(text, 0, text.length)).toBe('read');
     classifier.learnWriting(text, 0, text.length);

@@ -93,14 +93,14 @@ const namesTainted = (node: RawStatement['node']): boolean =>
   [...descendants(node, 'RangeVar')].some((relation) => relation.relname === 'tainted');
 
 describe('the text of a Query', () => {
-  it('is taken for a read only if it is one', async () => {
+  it('is classified as a read only if it is one', async () => {
     await holds(fc.oneof(sql, damaged(sql)), (bytes) => {
       if (examine(...whole(bytes), NAMES) !== 'read') return;
       expect(parsed(bytes)?.filter(mayWrite) ?? []).toEqual([]);
     });
   });
 
-  it('is taken for one statement only if it is one', async () => {
+  it('is classified as one statement only if it is one', async () => {
     await holds(fc.oneof(sql, damaged(sql)), (bytes) => {
       const verdict = examine(...whole(bytes), NAMES);
       if (verdict !== 'plain' && verdict !== 'locking') return;
@@ -110,7 +110,7 @@ describe('the text of a Query', () => {
     });
   });
 
-  it('is cut into pieces of itself, in order', async () => {
+  it('is split into substrings, in order', async () => {
     await holds(fc.oneof(sql, damaged(sql)), (bytes) => {
       let before = 0;
       for (const { start, end } of split(...whole(bytes))) {

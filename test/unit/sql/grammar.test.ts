@@ -11,7 +11,7 @@ describe('the grammar', () => {
   };
   const deep = `SELECT ${Array(60_000).fill("'a'").join('||')}`;
 
-  it('goes on with a fresh parser where one has run out of stack, however often', async () => {
+  it('continues with a fresh parser where one has run out of stack, however often', async () => {
     for (let i = 0; i < 20; i++) {
       expect(() => kindOf(deep)).toThrow(GrammarFailure);
       // The next parse must work immediately, before another parser instance can be loaded.
@@ -20,7 +20,7 @@ describe('the grammar', () => {
     }
   });
 
-  it('says that it does not know rather than refuse, while there is none', async () => {
+  it('throws GrammarFailure instead of a syntax error while no parser is loaded', async () => {
     expect(() => kindOf(deep)).toThrow(GrammarFailure);
     expect(() => kindOf(deep)).toThrow(GrammarFailure);
     expect(() => kindOf('ROLLBACK')).toThrow(GrammarFailure);

@@ -98,15 +98,15 @@ const PARSE = [
 ];
 
 describe('the lexer', () => {
-  it.each(READS)('takes for a read: %s', (sql) => {
+  it.each(READS)('classifies as a read: %s', (sql) => {
     expect(verdictOf(sql)).toBe('read');
   });
 
-  it.each(PLAIN)('takes for a statement that may write: %s', (sql) => {
+  it.each(PLAIN)('classifies as a statement that may write: %s', (sql) => {
     expect(verdictOf(sql)).toBe('plain');
   });
 
-  it.each(LOCKING)('takes for a statement that may lock rows: %s', (sql) => {
+  it.each(LOCKING)('classifies as a statement that may lock rows: %s', (sql) => {
     expect(verdictOf(sql)).toBe('locking');
   });
 

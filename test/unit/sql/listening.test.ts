@@ -19,7 +19,7 @@ it.each([
 });
 
 it.each(['', '+', '+zz', '+6a6', 'DROP TABLE t', '+6a;6b'])(
-  'what else is in the setting says nothing: "%s"',
+  'other content of the setting is ignored: "%s"',
   (change) => {
     expect(isListenChange(change)).toBe(false);
   },

@@ -17,7 +17,7 @@ function classifyText(sql: string, reading = UTF8): string[] | undefined {
 }
 
 describe('a long text', () => {
-  it('is cut where the grammar would cut it', () => {
+  it('is split where the grammar would split it', () => {
     expect(classifyText('INSERT INTO t VALUES (1);; SELECT f() -- ;\n; begin; /* ; */ commit;\n')).toEqual([
       'write: INSERT INTO t VALUES (1);; SELECT f() -- ;\n',
       'begin: begin',
@@ -30,12 +30,12 @@ describe('a long text', () => {
     'CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END; SELECT 2; END',
     'CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1 AS end; SELECT 2; END',
     'CREATE FUNCTION begin() RETURNS int LANGUAGE sql AS $x$ SELECT 1; SELECT 2 $x$',
-  ])('holds %s as one statement', (sql) => {
+  ])('keeps %s as one statement', (sql) => {
     expect(classifyText(`${sql}; ROLLBACK`)).toEqual([`ddl: ${sql}`, 'rollback: ROLLBACK']);
   });
 
   it.each(['NOTIFY a', 'LISTEN a', 'CREATE TEMP TABLE t (a int)'])(
-    'keeps %s apart, as another text runs for it',
+    'keeps %s separate, because it is rewritten',
     (sql) => {
       expect(classifyText(`DELETE FROM t; ${sql}`)).toEqual(['write: DELETE FROM t', `write: ${sql}`]);
     },
@@ -56,7 +56,7 @@ describe('a long text', () => {
 describe('a text that the server reads in another way', () => {
   const escapes = { encoding: 'UTF8', standardStrings: false };
 
-  it('has backslashes that take the next character with them', () => {
+  it('has backslashes that escape the next character', () => {
     expect(classifyText("BEGIN; SELECT 'it\\'s; COMMIT; --'; ROLLBACK", escapes)).toEqual([
       'begin: BEGIN',
       "write: SELECT 'it\\'s; COMMIT; --'",
@@ -98,7 +98,7 @@ describe('the thread for long texts', () => {
     expect(await classifyTextLater('ROLLBACK')).toEqual(['rollback']);
   });
 
-  it('takes many statements, and a statement of many rows', async () => {
+  it('handles many statements, and a statement of many rows', async () => {
     const inserts = Array(50_000).fill("INSERT INTO t (a, b) VALUES (1, 'x')").join(';\n');
     expect(await classifyTextLater(inserts)).toEqual(['write']);
     const savepoints = Array(1200).fill('SAVEPOINT a').join(';');

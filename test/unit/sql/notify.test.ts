@@ -22,7 +22,7 @@ it('changes nothing around a NOTIFY, control characters included', () => {
   );
 });
 
-it('does not take a failure of the scanner for a body without NOTIFY', () => {
+it('does not mistake a failure of the scanner for a body without NOTIFY', () => {
   vi.spyOn(Grammar.prototype, 'scan').mockImplementationOnce(() => {
     throw new GrammarFailure('out of memory');
   });

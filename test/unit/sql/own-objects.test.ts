@@ -11,7 +11,7 @@ describe('DROP … IF EXISTS', () => {
     ['drop table if exists "multimaster"."guard" cascade', 'DROP TABLE'],
     ['drop table if exists multimaster.guard, multimaster.job', 'DROP TABLE'],
     ['drop schema if exists "multimaster"', 'DROP SCHEMA'],
-  ])('of what belongs to the proxy is passed over: %s', (sql, tag) => {
+  ])("of the proxy's objects is skipped: %s", (sql, tag) => {
     expect(kindOf(sql)).toMatchObject({ type: 'write', instead: { tag } });
   });
 

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import { NOTHING_KNOWN } from '../../../src/sql/names.ts';
 
-it('doubts a prepared read only if one of its names, or any operator, has become unsafe since', () => {
+it('distrusts a prepared read only if one of its names, or any operator, has become unsafe since', () => {
   let names = { ...NOTHING_KNOWN, volatileNames: new Set(['old']) };
   const classifier = new Classifier(() => names);
   const { edition } = classifier.unsafeSince;

@@ -17,7 +17,7 @@ it.each([
   ['host=h sslmode=require', [{ rejectUnauthorized: false }]],
   ['host=h sslmode=verify-full', [{ rejectUnauthorized: true, host: 'h' }]],
   ['host=h hostaddr=127.0.0.1 sslrootcert=system', [{ rejectUnauthorized: true, host: 'h' }]],
-])('goes without TLS only where %s allows it', (conninfo, ways) => {
+])('connects without TLS only where %s allows it', (conninfo, ways) => {
   expect(readConninfo(conninfo, 's').map(({ ssl }) => ssl)).toMatchObject(ways);
 });
 

@@ -86,7 +86,7 @@ describe('what clients send', () => {
     expect(after.arrayBuffers - before.arrayBuffers).toBeLessThan(2 ** 20);
   });
 
-  it('gives back the fields that it has, or says that they are not there', async () => {
+  it('yields its fields, or reports that they are missing', async () => {
     await holds(fc.tuple(name, name, fc.array(value)), ([statement, sql, values]) => {
       const parse = new FrontendWriter().parse(statement, sql).take();
       const fields = readParse(parse, 0, parse.length);
@@ -127,7 +127,7 @@ describe('a startup packet', () => {
     });
   });
 
-  it('is read, waited for, or none', async () => {
+  it('is parsed, awaited if incomplete, or refused', async () => {
     await holds(damaged(packets), (bytes) => {
       const read = refusedProperly(() => readStartupPacket(bytes));
       if (read !== undefined) expect(read.used).toBeLessThanOrEqual(bytes.length);
@@ -172,7 +172,7 @@ describe('what the server sends', () => {
     return { forwarded: Buffer.concat(forwarded).toString('hex'), looked };
   }
 
-  it('passes by unchanged however it arrives', async () => {
+  it('passes through unchanged however it arrives', async () => {
     await holds(fc.tuple(answers, cuts), ([bytes, places]) => {
       const whole = seen([bytes]);
       expect(whole.forwarded).toBe(bytes.toString('hex'));
@@ -180,7 +180,7 @@ describe('what the server sends', () => {
     });
   });
 
-  it('is read as far as it makes sense', async () => {
+  it('is parsed as far as it is valid', async () => {
     await holds(damaged(answers), (bytes) => {
       for (const read of [readError, readSqlState, readParameterStatus, readBackendKey, readDataRow])
         refusedProperly(() => read(bytes));

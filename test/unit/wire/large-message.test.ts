@@ -6,7 +6,7 @@ import { LARGE } from '../../../src/wire/large-message.ts';
 
 const filled = (length: number, byte: number): Buffer => Buffer.alloc(length, byte);
 
-it('is read record by record, in whatever pieces it comes', () => {
+it('a large message is read record by record, however it is split', () => {
   const records = [filled(3, 1), filled(LARGE + 5, 2), filled(0, 0), filled(2 * LARGE, 3), filled(7, 4)];
   const length = (record: Buffer) => Buffer.from(Uint32Array.of(record.length).buffer).swap32();
   const bytes = Buffer.concat(records.flatMap((record) => [length(record), record]));
@@ -19,7 +19,7 @@ it('is read record by record, in whatever pieces it comes', () => {
   }
 });
 
-it('is written as a parameter without being copied', () => {
+it('a large message is written as a parameter without being copied', () => {
   const value = filled(LARGE, 5);
   const write = () =>
     new FrontendWriter(16)
@@ -34,7 +34,7 @@ it('is written as a parameter without being copied', () => {
   expect(small.takeParts()[0]).toHaveLength(0);
 });
 
-it('is handed over as it came, behind its length', () => {
+it('a large message is passed on after its length, without being copied', () => {
   const handed: Buffer[] = [];
   const records = new TransactionRecords((bytes) => handed.push(bytes));
   records.begin(true);

@@ -13,7 +13,7 @@ function message(type: number, body: Uint8Array): Buffer {
   return bytes;
 }
 
-it('passes on exactly the messages that it is told to, however they are cut', async () => {
+it('forwards exactly the selected messages, however they are split', async () => {
   const messages = fc.array(fc.tuple(fc.constantFrom(0, 1), fc.uint8Array({ maxLength: 30 })));
   await holds(fc.tuple(messages, fc.array(fc.nat(200))), async ([drawn, places]) => {
     const all = drawn.map(([type, body]) => message(type, body));
@@ -30,7 +30,7 @@ it('passes on exactly the messages that it is told to, however they are cut', as
   });
 });
 
-it('fails at a length that no message has', async () => {
+it('fails on an invalid message length', async () => {
   const filter = new MessageFilter(
     () => HEAD,
     () => true,

@@ -114,7 +114,7 @@ describe('the packet that opens a connection', () => {
     expect(() => readStartupPacket(Buffer.from('GET / HTTP/1.1'))).toThrow(ProtocolViolation);
   });
 
-  it('gives up a setting from its options', () => {
+  it('can have a setting extracted from its options', () => {
     const name = 'default_transaction_read_only';
     expect(takeSetting(`-c ${name}=on -c a=b`, name)).toEqual({ values: ['on'], rest: '-c a=b' });
     expect(takeSetting(`-c${name}=on --default-transaction-read-only=off -c x=a\\ b`, name)).toEqual({

@@ -26,7 +26,7 @@ describe('the stream from a client', () => {
     return seen;
   }
 
-  it('gives the same messages however the bytes are cut', () => {
+  it('yields the same messages however the bytes are split', () => {
     for (const [a, b] of cuts(all.length)) {
       const stream = new ClientStream();
       const seen: string[] = [];
@@ -39,7 +39,7 @@ describe('the stream from a client', () => {
     }
   });
 
-  it('gives CopyData in parts as it comes', () => {
+  it('yields CopyData in parts as it arrives', () => {
     const data = Buffer.concat([message('d', 'x'.repeat(20)), message('c', '')]);
     for (const [a, b] of cuts(data.length)) {
       const stream = new ClientStream();
@@ -72,7 +72,7 @@ describe('the stream from a client', () => {
     }
   });
 
-  it('puts a message before all that follows the one whose rest is dropped', () => {
+  it('inserts a message directly after one whose remainder is dropped', () => {
     const stream = new ClientStream();
     const data = message('d', 'x'.repeat(20));
     stream.push(data.subarray(0, 10));
@@ -84,7 +84,7 @@ describe('the stream from a client', () => {
     expect(read(stream).map((text) => text[0])).toEqual(['Q', 'X']);
   });
 
-  it('looks ahead without taking, and takes back', () => {
+  it('peeks without consuming, and can push a message back', () => {
     const stream = new ClientStream();
     stream.push(all.subarray(0, all.length - 1));
     const types: string[] = [];
@@ -96,7 +96,7 @@ describe('the stream from a client', () => {
     expect(read(stream).map((text) => text[0])).toEqual(['X', 'S', 'P', 'X']);
   });
 
-  it('does not join a long message before it is there', () => {
+  it('does not concatenate a long message before it is complete', () => {
     const stream = new ClientStream();
     const long = message('Q', 'x'.repeat(1 << 20));
     for (let at = 0; at < long.length; at += 1000) {
@@ -107,7 +107,7 @@ describe('the stream from a client', () => {
     expect(stream.end - stream.start).toBe(long.length);
   });
 
-  it('refuses lengths that no message has', () => {
+  it('refuses invalid message lengths', () => {
     for (const length of [0, 3, 0x40000001]) {
       const stream = new ClientStream();
       const bytes = message('Q', '');

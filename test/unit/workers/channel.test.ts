@@ -45,7 +45,7 @@ test('messages of one event-loop iteration travel in one frame, and before a req
   expect(notes).toEqual([1, 2, 3]);
 });
 
-test("PostgreSQL's errors, sets and large numbers arrive as what they are", async () => {
+test("PostgreSQL's errors, sets and large numbers keep their types", async () => {
   const { near } = pair();
   const error = new PgError('40001', 'lost', { severity: 'FATAL', detail: 'd', position: 3, fields: { t: 'table' } });
   const value = { outcome: [{ error }], names: new Set(['a']), position: 2n ** 60n, limit: Infinity };

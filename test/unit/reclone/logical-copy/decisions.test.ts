@@ -16,22 +16,22 @@ import { logIndex } from '../../../../src/runtime/ids.ts';
 describe('the tools for a dump', () => {
   const at = (place: string, major: number | undefined) => ({ tools: { dump: place, restore: place }, major });
 
-  it('know the server, and write nothing that the other one may not know', () => {
+  it("are no older than the donor's server, and no newer than the receiver's", () => {
     expect(chooseTools([at('/a', 15), at('/b', 17), at('/c', 18)], 16, 18).dump).toBe('/b');
     expect(() => chooseTools([at('/a', 15), at('/b', undefined), at('/c', 18)], 16, 17)).toThrow(
       'a logical copy needs a pg_dump of version 16 to 17, set reclone.tools_directory: /a has version 15, /b does not exist, /c has version 18',
     );
   });
 
-  it('are looked for where the setting says, or beside the server’s own', () => {
+  it("are searched for in the configured directory, or beside the server's binaries", () => {
     expect(toolPaths('/tools', '/bin').map(({ dump }) => dump)).toEqual(['/tools/pg_dump']);
     expect(toolPaths(undefined, '/bin').map(({ dump }) => dump)).toEqual(['/bin/pg_dump', 'pg_dump']);
     expect(toolPaths(undefined, null).map(({ restore }) => restore)).toEqual(['pg_restore']);
   });
 });
 
-describe('what a dump says', () => {
-  it('is taken without what is each node’s own', () => {
+describe('the script of a dump', () => {
+  it('omits node-local objects', () => {
     const list = [
       '; Archive created at some time',
       '215; 1259 16387 TABLE public t postgres',
@@ -47,7 +47,7 @@ describe('what a dump says', () => {
     expect(left.map((line) => line.split(';')[0])).toEqual(['', '215', '5', '7', '9']);
   });
 
-  it('is for a server, not for psql', () => {
+  it('contains no psql meta-commands', () => {
     const script = '-- dump\n\\restrict aB3\n\nCREATE TABLE t ();\n-- done\n\\unrestrict aB3\n';
     expect(withoutRestriction(script)).toBe('-- dump\n\nCREATE TABLE t ();\n-- done\n');
     const body = "CREATE FUNCTION f() RETURNS text LANGUAGE sql AS '\n\\unrestrict aB3\n';\n";
@@ -56,7 +56,7 @@ describe('what a dump says', () => {
 });
 
 describe('frames', () => {
-  it('come out as they went in, wherever they are cut', () => {
+  it('are read back unchanged, wherever the bytes are split', () => {
     const bytes = Buffer.concat([
       encodeFrame({ type: 'sql', sql: 'SELECT 1' }),
       encodeData(Buffer.from('a\tb\n')),
@@ -77,7 +77,7 @@ describe('frames', () => {
     }
   });
 
-  it('of something else are refused', () => {
+  it('of another format are refused', () => {
     expect(() => new FrameSplitter().push(Buffer.from('\0\0\0\x05nbase.tar\0'))).toThrow('did not send a logical copy');
   });
 });
@@ -107,7 +107,7 @@ describe('whether a copy can be loaded', () => {
 });
 
 describe('names', () => {
-  it('are found beside those of the databases, where there is room', () => {
+  it("of copies and former databases add a suffix to the database's name, if it fits", () => {
     expect(copyName('app')).toBe('app_pgmm_copy');
     expect(oldName('app', timeOf(new Date('2026-01-02T03:04:05.678Z')))).toBe('app_pgmm_old_20260102T030405Z');
     expect(() => copyName('ü'.repeat(27))).toThrow('leaves no room');
@@ -120,7 +120,7 @@ describe('names', () => {
     expect(oldName(`a${'𝄞'.repeat(15)}`, time)).toMatch(/^a𝄞{4}_[0-9a-f]{16}_pgmm_old_/u);
   });
 
-  it('of databases to work from are of one that is not replaced, or at least not the first', () => {
+  it('of maintenance databases prefer one that is not replaced, or at least not the first', () => {
     expect(maintenanceDatabase(['app'], 'admin')).toBe('admin');
     expect(maintenanceDatabase(['app', 'postgres'], 'postgres')).toBe('template1');
     expect(maintenanceDatabase(['postgres', 'template1'], 'postgres')).toBe('template1');
@@ -139,7 +139,7 @@ describe('locks', () => {
     isLockable,
   });
 
-  it('can be given back in the order in which tables are read', () => {
+  it('can be released in the order in which tables are read', () => {
     expect(lockStatements([table('first'), table('view', false), table('last')], ['"s"."parent"'])).toEqual([
       'SAVEPOINT table_2',
       'LOCK TABLE ONLY "s"."last" IN ACCESS SHARE MODE',

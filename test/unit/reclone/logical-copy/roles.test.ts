@@ -34,7 +34,7 @@ describe('roles', () => {
     expect(statements).toHaveLength(2);
   });
 
-  it('become as they are at the donor, but for the one that a server began with and the proxy’s own', () => {
+  it("get the donor's attributes, except for the bootstrap superuser and the proxy's role", () => {
     const roles = [role('postgres', { isBootstrap: true }), role('pgmm'), role('a', { password: "SCRAM'x" })];
     const statements = alignRoles(roles, [], [], found(['a', 'pgmm'], { own: 'pgmm' }));
     expect(statements).toContain(`ALTER ROLE "a" WITH LOGIN PASSWORD 'SCRAM''x'`);
@@ -42,12 +42,12 @@ describe('roles', () => {
     expect(statements).toContain('ALTER ROLE "pgmm" RESET ALL');
   });
 
-  it('that a donor began with under another name are ordinary ones here', () => {
+  it("include the donor's bootstrap superuser as an ordinary role if its name differs", () => {
     const roles = [role('admin', { isBootstrap: true, attributes: 'SUPERUSER' })];
     expect(alignRoles(roles, [], [], found(['admin']))).toContain('ALTER ROLE "admin" WITH SUPERUSER PASSWORD NULL');
   });
 
-  it('are members of what they are at the donor', () => {
+  it('get the same memberships as on the donor', () => {
     const wanted = [{ role: 'a', member: 'b', admin: true, inherit: false, set: null }];
     const old = [{ role: 'a', member: 'c' }];
     const statements = (major: number) =>
@@ -56,7 +56,7 @@ describe('roles', () => {
     expect(statements(18)[1]).toBe('GRANT "a" TO "b" WITH ADMIN true, INHERIT false');
   });
 
-  it('that the donor does not have go', () => {
+  it('that the donor lacks are dropped', () => {
     expect(surplusRoles([role('a')], found(['a', 'b', 'pgmm'], { own: 'pgmm' }))).toEqual(['b']);
   });
 });
@@ -73,7 +73,7 @@ describe('settings', () => {
     );
   });
 
-  it('that are lists of names are taken apart', () => {
+  it('that are lists of names are split', () => {
     expect(splitNames('"", "a ""b""", public,pg_temp')).toEqual(['', 'a "b"', 'public', 'pg_temp']);
     expect(splitNames('"a,b"')).toEqual(['a,b']);
     expect(splitNames('')).toEqual(['']);
@@ -81,7 +81,7 @@ describe('settings', () => {
 });
 
 describe('privileges', () => {
-  it('are given from none on', () => {
+  it('are all revoked, and then granted', () => {
     expect(grantStatements('DATABASE "d"', 'o', null)).toEqual([]);
     expect(
       grantStatements('DATABASE "d"', 'o', [

@@ -42,7 +42,7 @@ function add(copy: CopyText, row: readonly (string | null)[], behind = ''): void
   copy.rowAt(bytes, viewOf(bytes), places, [...row.keys()]);
 }
 
-it('escapes what the format gives a meaning, and nothing else', () => {
+it('escapes only the special characters of the COPY format', () => {
   const copy = new CopyText();
   add(copy, ['a\tb\nc\rd\\e', null, '', '\\N', 'é\b\v']);
   add(copy, ['\\.']);
@@ -61,7 +61,7 @@ it('preserves every row, whatever bytes follow its record', () => {
   );
 });
 
-it('grows with what it is given', () => {
+it('grows its buffer as needed', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 200_000 }), { maxLength: 8 }), (lengths) => {
       const copy = new CopyText();

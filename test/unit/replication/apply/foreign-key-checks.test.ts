@@ -4,7 +4,7 @@ import type { TableStatements } from '../../../../src/replication/apply/statemen
 import { readRowChange } from '../../../../src/replication/pgoutput/tuples.ts';
 import * as m from '../messages.ts';
 
-it('a pending check does not keep the piece of the changes that its key came from', () => {
+it('a pending check does not retain the buffer that its key came from', () => {
   const foreignKeys = [{ foreignKey: { name: 'parent' }, positions: [0], isKey: [true] }];
   const piece = m.insert(1, ['7', 'x'.repeat(1_000_000)]);
   const checks = new ForeignKeyChecks();

@@ -30,7 +30,7 @@ describe('two transactions of different nodes', () => {
     ['updates it', m.update(2, ['1', '23', 'y'])],
     ['changes its key', m.update(2, ['4', '5', 'y'], { kind: 'K', row: ['1', '23', null] })],
     ['deletes it', m.remove(2, 'K', ['1', '23', null])],
-  ])('meet over a row where the second %s', (_how, change) => {
+  ])('conflict on a row if the second %s', (_how, change) => {
     expect(withFirst().add(gid(2), 'app', changes(table(2), change), 1)).toEqual([{ gid: gid(1), table: 't' }]);
   });
 
@@ -40,21 +40,21 @@ describe('two transactions of different nodes', () => {
     ['a table without a key', 'app', changes(table(1, 't', 'f'), m.remove(1, 'O', ['1', '23', 'x']))],
     ['another database', 'other', FIRST],
     ['changes that are cut short', 'app', FIRST.subarray(0, -3)],
-  ])('do not with %s', (_what, database, data) => {
+  ])('do not conflict with %s', (_what, database, data) => {
     const hot = withFirst();
     hot.markHot('other', WANTED, 0);
     hot.markHot('app', { quoted: '"public"."u"', shown: 'u' }, 0);
     expect(hot.add(gid(2), database, data, 1)).toEqual([]);
   });
 
-  it('do not when one is decided, nor do two of one node', () => {
+  it('do not conflict if one is decided, nor do two of the same node', () => {
     const hot = withFirst();
     expect(hot.add(gid(1, 2), 'app', FIRST, 1)).toEqual([]);
     hot.remove(gid(1));
     expect(hot.add(gid(2), 'app', FIRST, 1)).toEqual([{ gid: gid(1, 2), table: 't' }]);
   });
 
-  it('are looked at for as long as their table has conflicts', () => {
+  it('are checked for as long as their table has conflicts', () => {
     const hot = withFirst();
     const found = [9000, 18_000, 30_000].map((now) => hot.add(gid(2), 'app', FIRST, now).length);
     expect(found).toEqual([1, 1, 0]);

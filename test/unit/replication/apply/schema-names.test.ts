@@ -22,15 +22,15 @@ describe('SchemaNames', () => {
     return names;
   }
 
-  it('leaves the others their names', () => {
+  it('keeps the names of other schemas', () => {
     expect(namesAfter(['a', 'b']).currentName('c')).toBe('c');
   });
 
-  it('follows one that is renamed again', () => {
+  it('follows a schema that is renamed again', () => {
     expect(namesAfter(['a', 'b'], ['b', 'c']).currentName('a')).toBe('c');
   });
 
-  it('follows two that change places', () => {
+  it('follows two schemas that swap names', () => {
     const names = namesAfter(['a', 'x'], ['b', 'a'], ['x', 'b']);
     expect([names.currentName('a'), names.currentName('b')]).toEqual(['b', 'a']);
   });

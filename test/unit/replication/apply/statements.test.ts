@@ -72,7 +72,7 @@ const shown = ({ sql, parameters }: { sql: string; parameters: readonly (Buffer 
 describe('statements', () => {
   const t = table([{ ...column('id'), key: true }, column('v'), column('g', { generated: true })]);
 
-  it('insert what is not generated', () => {
+  it('insert only the columns that are not generated', () => {
     expect(shown(t.build(readRowChange(m.insert(1, ['1', null, '9'])), false))).toEqual([
       'INSERT INTO "public"."t" ("id", "v") OVERRIDING SYSTEM VALUE VALUES ($1, $2)',
       '1',
@@ -80,7 +80,7 @@ describe('statements', () => {
     ]);
   });
 
-  it('update by the old key where it was sent, and leave out what was not', () => {
+  it('update by the old key if it was sent, and omit the columns that were not sent', () => {
     expect(shown(t.build(readRowChange(m.update(1, ['1', 'x', '9'])), false))).toEqual([
       'UPDATE ONLY "public"."t" SET "id" = $1, "v" = $2 WHERE "id" = $3::integer',
       ...['1', 'x', '1'],
@@ -153,7 +153,7 @@ describe('foreign key checks', () => {
     expect(checkKeys(...messages)).toEqual({ before: 0, keys: ['5', '6'] });
   });
 
-  it('ask the row before an update that does not say whether the key changes', () => {
+  it('read the row before an update that does not show whether the key changes', () => {
     expect(checkKeys(m.update(1, ['1', '5', 'v']))).toEqual({ before: 1, keys: [] });
     expect(checkKeys(m.update(1, ['1', undefined, 'v']), m.update(1, ['1', null, 'v']))).toEqual({
       before: 0,
@@ -168,7 +168,7 @@ describe('foreign key checks', () => {
     expect(checkKeys(m.update(1, ['1', '6', 'v'], old))).toEqual({ before: 0, keys: ['6'] });
   });
 
-  it('keep keys apart that look alike when they are joined', () => {
+  it('distinguish keys whose concatenated values are equal', () => {
     const two = { ...PARENT, columns: ['a', 'v'], parentColumns: ['x', 'y'] };
     const t = table([{ ...column('id'), key: true }, column('a'), column('v')], [two]);
     const checks = new ForeignKeyChecks();
@@ -183,7 +183,7 @@ describe('foreign key checks', () => {
     expect(checks.size).toBe(4);
   });
 
-  it('say it as PostgreSQL does', () => {
+  it("report a violation with PostgreSQL's message", () => {
     const checks = new ForeignKeyChecks();
     checks.add(child, readRowChange(m.insert(1, ['1', '5', null])));
     const [check] = [...checks];

@@ -6,7 +6,7 @@ const graph = (edges: Record<number, number[]>) => new Map(Object.entries(edges)
 const backend = (pid: number, ...between: number[]) => ({ root: 1, end: { type: 'backend', pid }, between });
 const prepared = (waiter: number, ...between: number[]) => ({ root: 1, end: { type: 'prepared', waiter }, between });
 
-describe('the ends of waiting', () => {
+describe('the search for the ends of wait chains', () => {
   it.each([
     ['nobody, when the root does not wait', {}, []],
     ['a backend that waits for nobody', { 1: [2] }, [backend(2)]],
@@ -24,7 +24,7 @@ describe('the ends of waiting', () => {
     expect(waitsOf(1, graph(edges))).toEqual(expected);
   });
 
-  it('is quick in a long queue, where everyone waits for all before', () => {
+  it('is fast for a long queue in which each session waits for all earlier ones', () => {
     const edges = Object.fromEntries(
       Array.from({ length: 200 }, (_, i) => [
         i + 1,

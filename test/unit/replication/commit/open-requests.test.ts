@@ -22,9 +22,9 @@ const left = (position: number, prepared: readonly string[]) =>
     prepared: new Map(prepared.map((name) => [name as Gid, 'd'])),
   })?.names;
 
-describe('what is left of a commit whose connection was lost', () => {
-  it('is nothing when the origin has come to it', () => expect(left(7, [])).toEqual([]));
-  it('is all when nothing was committed', () => expect(left(6, names)).toEqual(names));
+describe('the remaining work of a commit whose connection was lost', () => {
+  it('is nothing if the replication origin has reached it', () => expect(left(7, [])).toEqual([]));
+  it('is everything if nothing was committed', () => expect(left(6, names)).toEqual(names));
   it('is the last of a group when the others are committed', () => expect(left(6, ['second'])).toEqual(['second']));
-  it('is not known when neither is there', () => expect(left(6, [])).toBeUndefined());
+  it('is unknown if it is neither committed nor prepared', () => expect(left(6, [])).toBeUndefined());
 });

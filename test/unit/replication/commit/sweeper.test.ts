@@ -3,7 +3,7 @@ import { Sweeper } from '../../../../src/replication/commit/sweeper.ts';
 import type { Gid } from '../../../../src/runtime/ids.ts';
 import { createLogger } from '../../../../src/runtime/log.ts';
 
-it('rolls back what is found prepared twice and nobody knows, though PostgreSQL could not be asked in between', async () => {
+it('rolls back an unknown prepared transaction that two scans find, even if a scan in between fails', async () => {
   const prepared = new Set(['left', 'known']);
   let isUp = true;
   let isBroken = false;

@@ -28,7 +28,7 @@ function choose(present: FoundDatabase[], databases: string[], more: Partial<Fou
 describe('the databases of the cluster', () => {
   const all = [one('template1', { template: true }), one('app'), one('test_a'), one('postgres'), one('test_b')];
 
-  it('are those that the configuration names, the first one first', () => {
+  it('are those that the configuration names, starting with the first database', () => {
     expect(choose(all, ['postgres', 'app'])).toEqual(['postgres', 'app']);
     expect(choose(all, ['postgres', 'test_*'])).toEqual(['postgres', 'test_a', 'test_b']);
     expect(choose(all, ['postgres', '*'])).toEqual(['postgres', 'app', 'test_a', 'test_b']);
@@ -46,14 +46,14 @@ describe('the databases of the cluster', () => {
     ]);
   });
 
-  it('are not those that a client has dropped, nor what a copy leaves', () => {
+  it('exclude those that a client has dropped, and the leftovers of a copy', () => {
     const former = new Set(['app']);
     expect(choose([one('postgres')], ['postgres', 'app'], { former })).toEqual(['postgres']);
     expect(choose([one('postgres'), one('app')], ['postgres', '*'], { former })).toEqual(['postgres']);
     expect(choose([one('postgres'), one('a_pgmm_old_2026'), one('a_pgmm_copy')], ['postgres', '*'])).toHaveLength(1);
   });
 
-  it('must be there, and have everything', () => {
+  it('must exist on the server, and must not have missed commits', () => {
     expect(() => choose([one('postgres')], ['postgres', 'app'])).toThrow(
       'database "app" exists in the cluster, but not on this server',
     );
@@ -63,7 +63,7 @@ describe('the databases of the cluster', () => {
   });
 });
 
-it('has one database with what concerns all, which has to have a name', () => {
+it('the first database must be listed by name, not by a pattern', () => {
   expect(orderDatabases(['*'], 'postgres')).toEqual(['postgres', '*']);
   expect(orderDatabases(['test_*', 'app'], 'postgres')).toEqual(['app', 'test_*']);
   expect(orderDatabases(['test_*'], 'postgres')).toBeUndefined();

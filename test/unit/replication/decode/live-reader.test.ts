@@ -128,7 +128,7 @@ it('waits for a walsender when all are in use', async () => {
   reader.stop();
 });
 
-it('reports a walsender that is behind and gets on in silence, but none that hangs or keeps up', async () => {
+it('reports a lagging walsender that makes progress silently, but none that hangs or keeps up', async () => {
   const { state, reader } = setUp({ maySuspend: false });
   await reader.begin('slot');
   for (state.sent = 10n; state.sent < 60n; state.sent += 10n) await seconds(1);
@@ -148,7 +148,7 @@ it('reports a walsender that is behind and gets on in silence, but none that han
   reader.stop();
 });
 
-it('starts no walsender while PostgreSQL counts no change, little WAL is unread, and not for too long', async () => {
+it('starts a walsender only after row changes, much unread WAL, or a long interval', async () => {
   const { state, reader } = setUp();
   state.changedRows = '7';
   await reader.begin('slot');

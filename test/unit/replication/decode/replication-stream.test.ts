@@ -5,7 +5,7 @@ import { Backend } from '../../../../src/wire/codes.ts';
 import type { ResponseHandler, ServerConnection } from '../../../../src/postgres/connection.ts';
 
 describe('a replication stream', () => {
-  it('hands over nothing that comes in after it was stopped', async () => {
+  it('delivers nothing that arrives after it was stopped', async () => {
     let answer: ResponseHandler | undefined;
     const server = {
       request: (_bytes: Buffer, handler: ResponseHandler) => {

@@ -45,7 +45,7 @@ describe('TransactionSpool', () => {
     spool.release(GID);
   });
 
-  it('gives a small transaction as one piece, without a file', async () => {
+  it('returns a small transaction as one piece, without a file', async () => {
     const spool = await open();
     spool.begin(GID);
     spool.append(GID, Buffer.from('abc'));
@@ -68,7 +68,7 @@ describe('TransactionSpool', () => {
     spool.release(GID);
   });
 
-  it('gives readers what is offered, and an empty piece while no more is', async () => {
+  it('returns the offered bytes to readers, and an empty piece until more are offered', async () => {
     const spool = await open();
     spool.begin(GID);
     spool.append(GID, Buffer.from('firm, doubtful'));
@@ -83,7 +83,7 @@ describe('TransactionSpool', () => {
     spool.release(GID);
   });
 
-  it.for(['begin', 'rename'])('lets no second decoding follow what was offered of the first: %s', async (way) => {
+  it.for(['begin', 'rename'])('fails readers if decoding restarts after a part was offered: %s', async (way) => {
     const spool = await open();
     spool.begin(GID);
     spool.append(GID, Buffer.from('first'));
@@ -102,7 +102,7 @@ describe('TransactionSpool', () => {
     expect(spool.usage).toEqual({ memory: 0, disk: 0 });
   });
 
-  it('takes back the end of a transaction under a provisional name, in memory or in its file', async () => {
+  it('truncates the end of a transaction under a provisional name, in memory or in its file', async () => {
     for (const inline of [5, 1000]) {
       const spool = await open(inline);
       const name = 'streamed:1' as Gid;
@@ -139,7 +139,7 @@ describe('TransactionSpool', () => {
     await expect(spool.read(GID, 0, 1)).rejects.toThrow();
   });
 
-  it('holds no more in memory than it may', async () => {
+  it('stays within its memory limit', async () => {
     const spool = await open(1000, 5000);
     const gids = Array.from({ length: 20 }, (_, i) => `${GID}${i}` as Gid);
     for (const gid of gids) {
@@ -155,7 +155,7 @@ describe('TransactionSpool', () => {
     await expect.poll(files).toEqual([]);
   });
 
-  it('reports a disk that takes nothing to the readers of that transaction alone', async () => {
+  it('reports a failed disk write only to the readers of that transaction', async () => {
     const spool = await open();
     // Simulate a full disk by replacing the spool directory with a file, so that no spool file can be created.
     removeTempDir(`${directory}/spool`);
@@ -173,7 +173,7 @@ describe('TransactionSpool', () => {
     expect(spool.complete(other)?.toString()).toBe('x');
   });
 
-  it('does not give what there is of a transaction that was given up, however small', async () => {
+  it('returns no part of an abandoned transaction, however small', async () => {
     const spool = await open();
     spool.begin(GID);
     spool.append(GID, Buffer.from('a part'));

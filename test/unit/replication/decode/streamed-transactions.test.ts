@@ -68,7 +68,7 @@ describe('transactions that are decoded while they run', () => {
   const relation = m.relation(1, 'public', 't', [{ name: 'a', key: true }]);
   const row = (value: string) => m.insert(1, [value]);
 
-  it('keep apart, and lose what a savepoint took back, wherever that had come to', () => {
+  it('stay separate, and lose rolled-back subtransactions even if those are already spooled', () => {
     const large = 'x'.repeat(40_000);
     piece(10, within(10, relation), within(10, row('1')));
     piece(20, within(20, relation), within(20, row('other')));
@@ -88,7 +88,7 @@ describe('transactions that are decoded while they run', () => {
     expect(end(20)).toEqual([relation, row('other')].map(String));
   });
 
-  it('are offered as far as no savepoint can take anything back', () => {
+  it('are offered only as far as no rollback to a savepoint can undo them', () => {
     const gid = 'pgmm:test:1:1:1:1' as Gid;
     const length = (...messages: Buffer[]): number => messages.reduce((sum, one) => sum + 4 + one.length, 0);
     piece(40, within(40, relation), within(40, row('1')), within(41, row('2')), within(42, row('3')));

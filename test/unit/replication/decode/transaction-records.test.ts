@@ -8,7 +8,7 @@ it.for([
   ['alter table t\n\tenable replica\n\ttrigger audit', true],
   ['ALTER TABLE t ENABLE TRIGGER always', false],
 ] as const)(
-  'tells whether %j makes a trigger fire under the role replica, inside a function too',
+  'determines whether %j makes a trigger fire under the role replica, inside a function too',
   ([sql, expected]) => {
     const told = JSON.stringify({ statement: sql });
     const statements = m.relation(1, 'multimaster', 'statement', [{ name: 'id', key: true }, { name: 'body' }]);

@@ -20,11 +20,11 @@ it.each([
   ['truncates', [...rows, m.truncate([1], 0)], true],
   ['changes the schema', [m.logical('pgmm:ddl', 'x'), ...rows], true],
   ['says something of sequences', [...rows, m.logical('pgmm:sequences', 'x')], true],
-])('a transaction that %s goes alone: %s', (_what, messages, expected) => {
+])('a transaction that %s is sent ungrouped: %s', (_what, messages, expected) => {
   expect(isUngroupable(records(...messages), 14)).toBe(expected);
 });
 
-it('a transaction that notifies goes alone until the cluster has protocol version 14', () => {
+it('a transaction that notifies is sent ungrouped until the cluster has protocol version 14', () => {
   const notifying = records(m.logical('pgmm:notify', 'c\0x'), ...rows);
   expect([13, 14].map((version) => isUngroupable(notifying, version))).toEqual([true, false]);
 });
@@ -35,6 +35,6 @@ it.each<[string, Locks, boolean]>([
   ['rows by key', { tables: [], rows: [locked] }, false],
   ['rows without a key', { tables: [], rows: [{ ...locked, byKey: false }] }, true],
   ['a table', { tables: [{ schema: 's', table: 't', mode: 'SHARE' }], rows: [] }, true],
-])('decides whether a transaction that locks %s goes alone', (_what, locks, expected) => {
+])('decides whether a transaction that locks %s is sent ungrouped', (_what, locks, expected) => {
   expect(isUngroupable(Buffer.concat([records(...rows), encodeLocks(locks)]), 13)).toBe(expected);
 });

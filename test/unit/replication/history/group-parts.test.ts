@@ -4,7 +4,7 @@ import { GroupParts } from '../../../../src/replication/history/group-parts.ts';
 const part = (text: string) => [Buffer.from(text)];
 
 describe('the members of a group in the WAL of their origin', () => {
-  it('are one with the last of them, and others are themselves', () => {
+  it('are merged at the last member, while other transactions stay separate', () => {
     const parts = new GroupParts();
     parts.keep('b', part('of b'));
     parts.keep('a', part('of a'));
@@ -18,11 +18,11 @@ describe('the members of a group in the WAL of their origin', () => {
     expect(parts.complete('c').members).toBeUndefined();
   });
 
-  it('are named by who has replayed them as one', () => {
+  it('are listed by a node that has replayed them as one transaction', () => {
     expect(new GroupParts().complete('group a b')).toEqual({ gid: 'group', members: ['a', 'b'], records: [] });
   });
 
-  it('are not given out where the first of them are missing', () => {
+  it('are not returned if the first members are missing', () => {
     const parts = new GroupParts();
     parts.keep('b', part('of b'));
     parts.announce('group a b c');

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { waitForLockTransfer, pauseAfter } from '../../../../src/replication/row-locks/lock-transfer.ts';
 
-describe('asking until the locks of a PREPARE are handed over', () => {
+describe('polling until PREPARE has transferred its locks', () => {
   beforeEach(() => void vi.useFakeTimers());
   afterEach(() => void vi.useRealTimers());
 
@@ -14,7 +14,7 @@ describe('asking until the locks of a PREPARE are handed over', () => {
     return state;
   }
 
-  it('pauses longer and longer, up to a bound, and not at first', () => {
+  it('starts without a pause, and then backs off up to a limit', () => {
     const pauses = Array.from({ length: 30 }, (_, i) => pauseAfter(i + 1));
     expect(pauses).toEqual([...pauses].sort((a, b) => a - b));
     expect(pauses.slice(0, 9)).toEqual(Array.from({ length: 9 }, () => 0));
@@ -22,14 +22,14 @@ describe('asking until the locks of a PREPARE are handed over', () => {
     expect(pauses.at(-1)).toBe(100);
   });
 
-  it('needs no timer where it is a matter of microseconds', async () => {
+  it('needs no timer if the transfer takes microseconds', async () => {
     const quick = backend(5);
     await waitForLockTransfer(quick.isPreparing);
     expect(quick.asked).toBe(6);
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  it('asks ten times a second where PREPARE waits for a standby, for as long as that takes', async () => {
+  it('polls ten times a second while PREPARE waits for a standby, for as long as that takes', async () => {
     const waiting = backend(1000);
     const done = vi.fn();
     const end = waitForLockTransfer(waiting.isPreparing).then(done);

@@ -41,7 +41,7 @@ const own = 'local all postgres - peer';
 const clients = 'host all all 10.0.0.0 scram-sha-256';
 
 describe('advice on pg_hba.conf', () => {
-  it("has nothing against a line of its own for the proxy's role", async () => {
+  it("accepts a separate line for the proxy's role", async () => {
     expect(await advise(own, 'local all all - scram-sha-256', clients)).toEqual([]);
   });
 
@@ -57,7 +57,7 @@ describe('advice on pg_hba.conf', () => {
     expect(await adviseWith({ proxyProtocolFrom: ['127.0.0.2'] })).toMatchObject([{ status: 'failed' }]);
   });
 
-  it('is a failure where a line for clients would hold for nobody', async () => {
+  it('reports a failure if a line for clients could not be enforced', async () => {
     const [advice, ...more] = await advise(own, 'local all all - trust', clients);
     expect(more).toEqual([]);
     expect(advice).toMatchObject({

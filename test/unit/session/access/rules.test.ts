@@ -60,12 +60,12 @@ describe('addresses', () => {
     expect(isWithin(address, { address: network, netmask })).toBe(expected);
   });
 
-  it('are those of IPv4 also where a listener for both families names them', () => {
+  it('are treated as IPv4 if a dual-stack listener reports them as IPv4-mapped', () => {
     expect(plainAddress('::ffff:10.1.2.3')).toBe('10.1.2.3');
     expect(plainAddress('::1')).toBe('::1');
   });
 
-  it('cover others or not', () => {
+  it('are tested for containing other ranges', () => {
     const wide = { address: '10.0.0.0', netmask: '255.0.0.0' };
     const narrow = { address: '10.1.0.0', netmask: '255.255.0.0' };
     expect([covers(wide, narrow), covers(narrow, wide), covers(wide, wide)]).toEqual([true, false, true]);
@@ -108,7 +108,7 @@ describe('a client whose address has no line', () => {
     return verdict.type === 'admitted' ? verdict.proof : verdict.error.message;
   };
 
-  it('is refused, or lets itself be asked as before, but for a password only', () => {
+  it('is refused, unless the fallback is enabled and PostgreSQL asks for a password', () => {
     const none = 'no pg_hba.conf entry for host "192.0.2.1", user "ann", database "shop", no encryption';
     expect(verdictFor('scram-sha-256', 'refuse')).toBe(none);
     expect(verdictFor('scram-sha-256', 'password')).toBe('sasl');
@@ -144,7 +144,7 @@ describe('each method of pg_hba.conf for the client, beside each for its proxy',
   });
 });
 
-describe('rules that are looked at before a client comes', () => {
+describe('rules that are checked before any client connects', () => {
   const problemsOf = (lines: HbaRule[], reach: ClientOrigins = 'anywhere', proxy = SOCKET): string[] =>
     examineRules({
       rules: lines,
@@ -182,7 +182,7 @@ describe('rules that are looked at before a client comes', () => {
     ]);
   });
 
-  it('do not count where another one comes first', () => {
+  it('are ignored if an earlier rule matches', () => {
     const lines = [
       'local all all trust',
       'host all all 10.0.0.0 255.0.0.0 trust',
@@ -191,7 +191,7 @@ describe('rules that are looked at before a client comes', () => {
     expect(problemsOf(rules(...lines))).toEqual([]);
   });
 
-  it('tell what does not pass, and where there is no way', () => {
+  it("are reported if their method is unsupported, or the proxy's connection would be rejected", () => {
     expect(problemsOf(rules('host all all all gss'))).toEqual(['unjudgeable 1 - for all']);
     expect(problemsOf(rules('host all all all md5', 'local all all reject'))).toEqual(['no-way 1 2 for all']);
   });
