@@ -9,6 +9,7 @@ const LAYERS = [
     'subscriptions/',
     'workers/',
     'jobs/',
+    'join/',
     'backup/',
     'comparison/',
     'repair/',

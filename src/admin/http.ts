@@ -5,7 +5,7 @@ import { TLSSocket } from 'node:tls';
 import type { TlsFiles } from '../runtime/tls-files.ts';
 import { buildStatusResponse } from './answer.ts';
 import type { EventLog } from './events.ts';
-import { NEEDS_OPERATOR, NeedsOperator, type Invitations } from './invitation.ts';
+import { NEEDS_OPERATOR, NeedsOperator, type Invitations } from '../join/invitation.ts';
 import type { Metrics } from './metrics.ts';
 import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';

@@ -1,7 +1,7 @@
 import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
-import { readyForBounds } from '../sql/sequence-bounds.ts';
-import { storesRole } from '../sql/stores-role.ts';
+import { readyForBounds } from '../sql/sequences/sequence-bounds.ts';
+import { storesRole } from '../sql/schema/stores-role.ts';
 import { beginEffects } from './effects.ts';
 import { signed, verified } from './signature.ts';
 import { SLOT } from './sql/constants.ts';

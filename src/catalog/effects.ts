@@ -1,6 +1,6 @@
 // The proxy's calls of sql/ddl/effects.sql, which records what a schema statement has done.
-import { parse } from '../sql/parser.ts';
-import { isOneOf, type StatementType } from '../sql/tree.ts';
+import { parse } from '../sql/text/parser.ts';
+import { isOneOf, type StatementType } from '../sql/text/tree.ts';
 
 /** The statements that fire no event trigger although their objects can vary; see sql/ddl/unreported-effects.sql. */
 const SUBJECTS: Partial<Record<StatementType, 'roles' | 'ownership'>> = {

@@ -1,6 +1,6 @@
 import { PgError } from '../runtime/errors.ts';
 import { quote, textOf as asText } from '../runtime/sql-text.ts';
-import type { JobAction } from '../sql/jobs.ts';
+import type { JobAction } from '../sql/jobs/jobs.ts';
 import type { Action } from './action.ts';
 import { changeDatabase, createDatabase, dropDatabase } from './database-actions.ts';
 import { detach } from './detach.ts';

@@ -2,7 +2,7 @@
 // usually finished, and must restore the previous mark.
 
 import { quote, textOf } from '../runtime/sql-text.ts';
-import { parse } from '../sql/parser.ts';
+import { parse } from '../sql/text/parser.ts';
 import { listIn, type JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 

@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import { quote } from '../runtime/sql-text.ts';
-import type { SharedObject } from '../sql/jobs.ts';
+import type { SharedObject } from '../sql/jobs/jobs.ts';
 import type { Action } from './action.ts';
 import { checkChange, checkCopy, checkDrop } from './database-checks.ts';
 import { terminateAllSessions, vacate, waitUntilUnused } from './database-sessions.ts';

@@ -1,6 +1,6 @@
 import { DETACH_REFUSED } from '../catalog/sql/constants.ts';
 import { PgError } from '../runtime/errors.ts';
-import { withoutConcurrently, type JobStatement } from '../sql/jobs.ts';
+import { withoutConcurrently, type JobStatement } from '../sql/jobs/jobs.ts';
 import { findForClient } from './index-name.ts';
 import { isSuperuser, qualify, runRestricted, type JobClient, type Run } from './index-trial.ts';
 import type { JobCommand } from './job.ts';

@@ -1,7 +1,7 @@
 import { OWN_SEARCH_PATH, PINNED_SETTINGS } from '../postgres/own-session.ts';
 import { PgError } from '../runtime/errors.ts';
-import { readIndexStatement, type IndexStatement } from '../sql/index-statement.ts';
-import { withTable } from '../sql/jobs.ts';
+import { readIndexStatement, type IndexStatement } from '../sql/jobs/index-statement.ts';
+import { withTable } from '../sql/jobs/jobs.ts';
 import { isSuperuser, noSuchRelation, qualify, tryIndex, type Relation } from './index-trial.ts';
 import type { JobCommand } from './job.ts';
 import type { WorkSession } from './work-session.ts';

@@ -1,5 +1,5 @@
 import type { AnnouncedDdl } from '../ports/schema.ts';
-import { withIndexName, type JobStatement } from '../sql/jobs.ts';
+import { withIndexName, type JobStatement } from '../sql/jobs/jobs.ts';
 import { noSuchRelation, qualify, tryIndex, type JobClient, type Relation, type Run } from './index-trial.ts';
 
 /** PostgreSQL's limit for names, in bytes. */

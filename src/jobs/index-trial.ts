@@ -6,7 +6,7 @@ import { asPgError } from '../postgres/errors.ts';
 import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import { onOtherTable } from '../sql/jobs.ts';
+import { onOtherTable } from '../sql/jobs/jobs.ts';
 
 /** Runs a statement with the proxy's role and settings. */
 export type Run = <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]) => Promise<Row[]>;

@@ -1,6 +1,6 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { NodeId } from '../runtime/ids.ts';
-import type { JobStatement } from '../sql/jobs.ts';
+import type { JobStatement } from '../sql/jobs/jobs.ts';
 import type { JobFailure, JobGoal, JobReport } from './core/next-step.ts';
 
 /** The command that every node runs. It is stored as JSON in multimaster.job, possibly by an older proxy. */

@@ -1,5 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
-import type { JobStatement, SharedObject } from '../sql/jobs.ts';
+import type { JobStatement, SharedObject } from '../sql/jobs/jobs.ts';
 import type { Job } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';
 

@@ -1,6 +1,6 @@
 import { PgError } from '../runtime/errors.ts';
 import { textOf } from '../runtime/sql-text.ts';
-import type { Sweep } from '../sql/jobs.ts';
+import type { Sweep } from '../sql/jobs/jobs.ts';
 import type { WorkSession } from './work-session.ts';
 
 const VERSION = `pg_catalog.current_setting('server_version_num')::pg_catalog.int4`;

@@ -1,5 +1,5 @@
 import { literal, quote } from '../runtime/sql-text.ts';
-import { scan } from '../sql/parser.ts';
+import { scan } from '../sql/text/parser.ts';
 import type { Action } from './action.ts';
 import { sharedOf } from './database-actions.ts';
 import type { WorkSession } from './work-session.ts';

@@ -1,5 +1,5 @@
 import type { Gid, NodeId } from '../runtime/ids.ts';
-import type { ForeseenLocks, StrongMode } from '../sql/lock-modes.ts';
+import type { ForeseenLocks, StrongMode } from '../sql/schema/lock-modes.ts';
 import type { NameUse } from '../sql/name-use.ts';
 
 /** A statement that is about to lock tables, in a transaction that uses the write lease. */

@@ -1,6 +1,6 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
-import type { JobStatement } from '../sql/jobs.ts';
+import type { JobStatement } from '../sql/jobs/jobs.ts';
 import type { NamedSequence } from '../sql/scopes/sequences.ts';
 
 /** A schema statement, with the context that other nodes need to replay it. */

@@ -40,7 +40,7 @@ import type { HbaAccessCheck } from '../session/access/access-check.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { JobCenter } from '../jobs/job-center.ts';
 import type { Listener } from '../session/frontend/listener.ts';
-import { loadParser } from '../sql/parser.ts';
+import { loadParser } from '../sql/text/parser.ts';
 import type { Subscriptions } from '../subscriptions/subscriptions.ts';
 import { WorkerPool } from '../workers/pool.ts';
 import type { Referee } from '../consensus/referee/referee.ts';

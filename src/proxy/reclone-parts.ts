@@ -22,7 +22,7 @@ import { BaseBackup } from '../reclone/base-backup/base-backup.ts';
 import { readTablespaces, TABLESPACES, type Tablespace } from '../reclone/base-backup/tablespaces.ts';
 import { IncompatibleServer } from '../reclone/copy-source.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import { COPY_READER } from '../replication/apply/process-kinds.ts';
+import { COPY_READER } from '../replication/apply/locks/process-kinds.ts';
 import { LogicalCopy } from '../reclone/logical-copy/logical-copy.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import type { LibpqEnvironment } from '../reclone/logical-copy/schema-dump.ts';

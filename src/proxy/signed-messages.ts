@@ -1,7 +1,7 @@
 import { DdlMessages } from '../catalog/ddl-message.ts';
 import { encodeUnprepared } from '../catalog/unprepared-message.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
-import { withoutRows } from '../sql/without-rows.ts';
+import { withoutRows } from '../sql/schema/without-rows.ts';
 
 /**
  * Returns the functions that encode the signed WAL messages for schema statements and unprepared transactions. They

@@ -10,7 +10,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { SessionEvent } from '../session/context.ts';
 import { Reception } from '../session/frontend/reception.ts';
 import { NOTHING_KNOWN } from '../sql/names.ts';
-import { loadParser } from '../sql/parser.ts';
+import { loadParser } from '../sql/text/parser.ts';
 import { DESCRIPTORS } from '../workers/calls.ts';
 import type { Settings, ToCore } from '../workers/calls.ts';
 import { RemoteCommits } from '../workers/remote/commits.ts';

@@ -5,7 +5,7 @@ import type { Comparison } from '../comparison/comparison.ts';
 import { operation, required } from '../comparison/verify/service.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { errorCode } from '../postgres/errors.ts';
-import { REPAIR_WRITER } from '../replication/apply/process-kinds.ts';
+import { REPAIR_WRITER } from '../replication/apply/locks/process-kinds.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import { UNKNOWN_OID } from '../replication/decode/undecodable.ts';
 import { removeDurably } from '../runtime/durable-file.ts';

@@ -8,14 +8,14 @@ import type { WordHashes } from '../sql/side-effects.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './features/advisory-locks/session-locks.ts';
-import { CallState, type Gate } from './features/gate.ts';
+import { CallState, type Gate } from './features/transactions/gate.ts';
 import { fixedStatement, statement } from './backend/injected.ts';
 import type { Style } from './backend/injected.ts';
 import type { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Commits, LockCarrier, PossibleLocks } from '../ports/commits.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { Backend } from './backend/backend.ts';
-import { ReadState } from './features/read-state.ts';
+import { ReadState } from './features/reads/read-state.ts';
 import { ClientSegment, InjectedSegment } from './backend/segments.ts';
 import type { Skip } from './backend/segments.ts';
 import type { ServerLink } from './backend/server-link.ts';
@@ -23,7 +23,7 @@ import type { ClientText } from './backend/statements.ts';
 import { Transaction } from './transaction.ts';
 import { SessionModes } from './modes.ts';
 import { RetryState } from './query/retry-state.ts';
-import { SequenceFailures } from './features/sequence-state.ts';
+import { SequenceFailures } from './features/sequences/sequence-state.ts';
 import type { HeaderRefusal } from '../wire/proxy-header.ts';
 import { Activity } from './activity.ts';
 import { TransactionPhase } from './phase.ts';
@@ -86,7 +86,7 @@ export interface ContextParts {
   readonly statementRetries: number;
   /** The maximum bytes of a statement, and of its reply, that are buffered so that the statement can be retried. */
   readonly retryBytes: number;
-  /** The value of `session.readmission_timeout`; see features/readmission.ts. */
+  /** The value of `session.readmission_timeout`; see session/features/reads/readmission.ts. */
   readonly readmissionTimeout?: number | undefined;
   readonly walAudit?: WalAudit | undefined;
   readonly storedXids?: XidPolicy | undefined;

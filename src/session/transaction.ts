@@ -5,10 +5,10 @@ import type { HashedSideEffects, WordHashes } from '../sql/side-effects.ts';
 import type { InjectedSegment } from './backend/segments.ts';
 import { FastPath } from './commit/fast-path.ts';
 import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts';
-import { SchemaChanges } from './features/ddl-state.ts';
-import { TransactionLease } from './features/lease-state.ts';
-import { CachedSearchPath } from './features/search-path-state.ts';
-import { SequenceTurnState } from './features/sequence-state.ts';
+import { SchemaChanges } from './features/schema/ddl-state.ts';
+import { TransactionLease } from './features/lease/lease-state.ts';
+import { CachedSearchPath } from './features/lease/search-path-state.ts';
+import { SequenceTurnState } from './features/sequences/sequence-state.ts';
 
 /** Facts that stay true until the transaction ends, even after ROLLBACK TO SAVEPOINT. */
 type Mark =
@@ -27,7 +27,7 @@ type Mark =
    * not reveal this.
    */
   | 'unpreparable'
-  /** The transaction contains LISTEN or UNLISTEN (features/listening.ts). */
+  /** The transaction contains LISTEN or UNLISTEN (session/features/notifications/listening.ts). */
   | 'listens'
   /** The client has asked for the gid. */
   | 'gid revealed';

@@ -2,7 +2,7 @@ import { createRequire } from 'node:module';
 import { Worker } from 'node:worker_threads';
 import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
-import type { LexicalSettings } from './reading.ts';
+import type { LexicalSettings } from './text/reading.ts';
 
 /** Tells the background thread which functions and relations of a database may write or lock. */
 export interface NamesMessage {

@@ -1,6 +1,6 @@
 import type { DeleteStmt, DoStmt, InsertStmt, MergeStmt, UpdateStmt } from '@pgsql/types';
 import { DDL, POSSIBLE_WRITE, unsupported, WRITE, type StatementKind } from './kinds.ts';
-import { contains, scalarsIn, unwrapAll } from './tree.ts';
+import { contains, scalarsIn, unwrapAll } from './text/tree.ts';
 
 /** The per-database catalogs that store the schema. Changes to shared catalogs are detected at COMMIT. */
 export const CATALOGS: readonly string[] = `aggregate am amop amproc attrdef attribute cast class collation constraint

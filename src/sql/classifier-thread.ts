@@ -1,11 +1,11 @@
 import { parentPort } from 'node:worker_threads';
 import type { Answer, NamesMessage, ReleaseMessage, Request } from './background.ts';
-import { NOTHING_HIDDEN } from './advisory.ts';
+import { NOTHING_HIDDEN } from './advisory-locks/advisory.ts';
 import { classifyLong } from './classify-long.ts';
 import type { KnownNames } from './classify-long.ts';
 import type { Statement } from './classify.ts';
 import { hashNames } from './names.ts';
-import { loadParser } from './parser.ts';
+import { loadParser } from './text/parser.ts';
 
 /** The entry point of the thread that classifies long or deeply nested texts; see background.ts. */
 

@@ -1,17 +1,17 @@
-import type { HiddenLocks } from './advisory.ts';
+import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classify } from './classify.ts';
 import type { Statement } from './classify.ts';
-import { countCharacters } from './encodings.ts';
-import type { Charset } from './grammar.ts';
+import { countCharacters } from './text/encodings.ts';
+import type { Charset } from './text/grammar.ts';
 import { POSSIBLE_WRITE, WRITE, isPlainWrite } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { examine } from './lexer.ts';
 import type { NameHashes } from './names.ts';
-import { mayBeAccepted } from './parser.ts';
-import { charsetOf, lenient, readable } from './reading.ts';
-import type { LexicalSettings } from './reading.ts';
-import { split } from './split.ts';
-import type { Piece } from './split.ts';
+import { mayBeAccepted } from './text/parser.ts';
+import { charsetOf, lenient, readable } from './text/reading.ts';
+import type { LexicalSettings } from './text/reading.ts';
+import { split } from './text/split.ts';
+import type { Piece } from './text/split.ts';
 
 export interface KnownNames {
   readonly hashes: NameHashes;

@@ -3,12 +3,12 @@
  *
  * To add a kind of statement:
  *
- * 1. Give its node type a rule in `RULES` below, or in `DDL_RULES` (ddl.ts) if it changes the schema. The compiler
+ * 1. Give its node type a rule in `RULES` below, or in `DDL_RULES` (sql/schema/ddl.ts) if it changes the schema. The compiler
  *    requires a rule for every statement type of `@pgsql/types`. A type without a rule is refused at run time.
  * 2. Let the rule return a `StatementKind` (kinds.ts). If you add a variant to that type, handle it in the session,
  *    starting at session/query/route.ts. Also review the predicates in kinds.ts and every `default:` branch over kinds,
  *    which the compiler does not flag: `takesSnapshot` and `needsTransaction` silently return false for a new variant.
- * 3. If the statement blocks the writers of a table, add its locks to table-locks.ts.
+ * 3. If the statement blocks the writers of a table, add its locks to sql/schema/table-locks.ts.
  * 4. If it fires no event trigger, add it to `UNCAPTURED_STATEMENTS` (catalog/nested-statement.ts).
  * 5. If it locks nothing, add it to `LOCKS_NOTHING` (scopes/statements.ts). By default its scope is the whole database.
  * 6. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
@@ -18,13 +18,13 @@
  * DELETE or MERGE that needs special handling must make that lexer return `parse`.
  */
 import type { CopyStmt, DeclareCursorStmt, ExplainStmt, VariableShowStmt } from '@pgsql/types';
-import { classifyLocks, RELEASED } from './advisory.ts';
-import type { HiddenLocks } from './advisory.ts';
+import { classifyLocks, RELEASED } from './advisory-locks/advisory.ts';
+import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
-import { DDL_RULES, fillTable, TEMPORARY } from './ddl.ts';
-import { withEnabledSubscriptions } from './enabled-subscriptions.ts';
+import { DDL_RULES, fillTable, TEMPORARY } from './schema/ddl.ts';
+import { withEnabledSubscriptions } from './jobs/enabled-subscriptions.ts';
 import type { StatementKind } from './kinds.ts';
-import { clusterJob, reindexJob, vacuumJob } from './jobs.ts';
+import { clusterJob, reindexJob, vacuumJob } from './jobs/jobs.ts';
 import {
   asJob,
   COPY_IN,
@@ -38,20 +38,20 @@ import {
   mayCall,
   unsupported,
 } from './kinds.ts';
-import { listenLater, unlistenLater } from './listening.ts';
-import type { Routine } from './lock-modes.ts';
-import { notify, withoutNotify } from './notify.ts';
-import type { Charset } from './grammar.ts';
-import { parseBytes } from './parser.ts';
-import type { RawStatement } from './parser.ts';
-import { mayEndTransactions } from './procedure-text.ts';
-import { hasComputedBound, asNestedStatement } from './partition-bounds.ts';
-import { isTemporaryReleasing } from './releasing-routines.ts';
+import { listenLater, unlistenLater } from './notifications/listening.ts';
+import type { Routine } from './schema/lock-modes.ts';
+import { notify, withoutNotify } from './notifications/notify.ts';
+import type { Charset } from './text/grammar.ts';
+import { parseBytes } from './text/parser.ts';
+import type { RawStatement } from './text/parser.ts';
+import { mayEndTransactions } from './text/procedure-text.ts';
+import { hasComputedBound, asNestedStatement } from './schema/partition-bounds.ts';
+import { isTemporaryReleasing } from './advisory-locks/releasing-routines.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
-import { foreseeLocks } from './table-locks.ts';
-import { temporaryFunction } from './temporary-functions.ts';
-import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
+import { foreseeLocks } from './schema/table-locks.ts';
+import { temporaryFunction } from './temporary/temporary-functions.ts';
+import { namesTemporarySchema, temporaryRelation } from './temporary/temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
 import {
   applyRule,
@@ -64,7 +64,7 @@ import {
   type StatementNode,
   type StatementRules,
   type StatementType,
-} from './tree.ts';
+} from './text/tree.ts';
 
 export interface Statement {
   readonly kind: StatementKind;

@@ -1,5 +1,5 @@
 import type { Rewrite } from './kinds.ts';
-import { Words } from './words.ts';
+import { Words } from './text/words.ts';
 
 export const CLUSTER_FUNCTIONS: readonly string[] = [
   'pg_cancel_backend',

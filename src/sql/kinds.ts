@@ -1,5 +1,5 @@
-import type { JobStatement } from './jobs.ts';
-import type { ForeseenLocks } from './lock-modes.ts';
+import type { JobStatement } from './jobs/jobs.ts';
+import type { ForeseenLocks } from './schema/lock-modes.ts';
 
 /** One call of an advisory lock function. */
 export interface LockCall {

@@ -1,5 +1,5 @@
 import { CATALOGS, STATISTICS } from './catalog-writes.ts';
-import { SUBENABLED } from './enabled-subscriptions.ts';
+import { SUBENABLED } from './jobs/enabled-subscriptions.ts';
 import { hashName } from './hash-name.ts';
 import type { NameHashes } from './names.ts';
 

@@ -1,7 +1,7 @@
 import type { Node, ObjectType, RangeVar } from '@pgsql/types';
-import { parse } from './parser.ts';
-import { applyRule, descendants, isOneOf, objectName, stringOf, stringsOf, unwrapAll } from './tree.ts';
-import type { StatementRules } from './tree.ts';
+import { parse } from './text/parser.ts';
+import { applyRule, descendants, isOneOf, objectName, stringOf, stringsOf, unwrapAll } from './text/tree.ts';
+import type { StatementRules } from './text/tree.ts';
 
 /**
  * The names on which a schema statement may depend, and those whose meaning it changes. This is a prediction from the

@@ -1,11 +1,11 @@
 import type { Lsn } from '../runtime/ids.ts';
-import type { HiddenLocks } from './advisory.ts';
-import { LOCK_FUNCTIONS } from './advisory.ts';
+import type { HiddenLocks } from './advisory-locks/advisory.ts';
+import { LOCK_FUNCTIONS } from './advisory-locks/advisory.ts';
 import { hashName } from './hash-name.ts';
-import type { Routine } from './lock-modes.ts';
+import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
 import { CLUSTER_FUNCTIONS } from './cluster-functions.ts';
-import type { SequenceNames } from './last-value.ts';
+import type { SequenceNames } from './sequences/last-value.ts';
 import { NO_STORED_XIDS, SNAPSHOT_FUNCTIONS, type StoredXids } from './stored-xids.ts';
 import type { SchemaEffects } from './session-effects.ts';
 

@@ -1,4 +1,4 @@
-import { Words } from './words.ts';
+import { Words } from './text/words.ts';
 
 /**
  * The limit on `repeatedWords` for a text that is parsed on the main thread. A parse tree with this many duplicated

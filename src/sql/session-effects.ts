@@ -1,6 +1,6 @@
 // Predicts what SQL can do to its session. A router needs this, because PostgreSQL does not list custom settings, and
 // because querying the state after every transaction would be too slow.
-import { Words } from './words.ts';
+import { Words } from './text/words.ts';
 
 /** The bits of a set of effects. */
 export const Effect = {

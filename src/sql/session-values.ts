@@ -1,5 +1,5 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
-import { scan } from './parser.ts';
+import { scan } from './text/parser.ts';
 
 /** A part of a schema statement whose value depends on the session that runs it. */
 export interface SessionValue {

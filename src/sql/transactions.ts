@@ -1,7 +1,7 @@
 import type { Node, TransactionStmt, VariableSetKind, VariableSetStmt } from '@pgsql/types';
 import type { Serializes, StatementKind } from './kinds.ts';
 import { CHECK_SETTING, POSSIBLE_WRITE, READ_SETTING, SETTING } from './kinds.ts';
-import { unwrap } from './tree.ts';
+import { unwrap } from './text/tree.ts';
 
 /** Classifies BEGIN, COMMIT and the other transaction control statements. */
 export function classifyTransaction({ kind, options = [], chain = false, gid = '' }: TransactionStmt): StatementKind {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { SLOT } from '../catalog/sql/constants.ts';
-import { tableName } from '../replication/apply/statements.ts';
+import { tableName } from '../replication/apply/rows/statements.ts';
 import { copyOut } from '../reclone/logical-copy/copy-stream.ts';
 import { Message, readLsn, readRelation, readRelationId, readTruncate } from '../replication/pgoutput/messages.ts';
 import type { Relation } from '../replication/pgoutput/messages.ts';

@@ -3,7 +3,7 @@ import type { WorkSession } from '../jobs/work-session.ts';
 import { asPgError } from '../postgres/errors.ts';
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import type { SubscriptionStatement } from '../sql/jobs.ts';
+import type { SubscriptionStatement } from '../sql/jobs/jobs.ts';
 import { definitionSql, requireSuperuser, type Definition } from './definition.ts';
 import { Publisher } from './publisher.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';

@@ -1,4 +1,4 @@
-import { tableName } from '../replication/apply/statements.ts';
+import { tableName } from '../replication/apply/rows/statements.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import type { KeepaliveSettings } from '../runtime/sockets.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';

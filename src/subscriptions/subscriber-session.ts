@@ -10,7 +10,7 @@ import type { Commits } from '../ports/commits.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { Sequences } from '../ports/schema.ts';
 import { readAllocations } from '../catalog/sequence-message.ts';
-import { valuesLost } from '../session/features/sequences.ts';
+import { valuesLost } from '../session/features/sequences/sequences.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 

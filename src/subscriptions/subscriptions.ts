@@ -9,7 +9,7 @@ import { asPgError } from '../postgres/errors.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
-import type { JobStatement } from '../sql/jobs.ts';
+import type { JobStatement } from '../sql/jobs/jobs.ts';
 import { SubscriptionCommand, type CommandOptions } from './command.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
 import { SubscriptionWorker } from './worker.ts';

@@ -17,7 +17,7 @@ import type { AnnouncedDdl, JobWait, SequenceGrant, SequenceMover, Sequences, Sh
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { SchemaCursor } from '../sql/scopes/schema.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
-import type { JobStatement } from '../sql/jobs.ts';
+import type { JobStatement } from '../sql/jobs/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
 import type { RoutingStatus } from '../wire/router-messages.ts';

@@ -1,7 +1,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { joinToken } from '../../src/admin/handover.ts';
+import { joinToken } from '../../src/join/welcome.ts';
 import { fetchHandover } from '../../src/cli/join/members.ts';
 import { PATIENT } from '../support/cluster.ts';
 import { Inserters } from '../support/inserters.ts';

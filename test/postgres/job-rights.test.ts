@@ -9,7 +9,7 @@ import type { JobCommand } from '../../src/jobs/job.ts';
 import { WorkSession, type WorkSessionOptions } from '../../src/jobs/work-session.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { classify } from '../../src/sql/classify.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 

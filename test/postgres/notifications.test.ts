@@ -1,6 +1,6 @@
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { RULE_COLUMN } from '../../src/sql/notify.ts';
+import { RULE_COLUMN } from '../../src/sql/notifications/notify.ts';
 import { TestCluster } from '../support/cluster.ts';
 import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';

@@ -12,7 +12,7 @@ import {
   WHOLE_DATABASE,
   type Scope,
 } from '../../src/sql/core/scopes.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import type { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
 import { SchemaCopy } from '../../src/sql/scopes/schema-copy.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';

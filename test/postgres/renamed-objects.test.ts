@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { DEFERS_TRIGGERS } from '../../src/catalog/sql/fragments.ts';
-import { truncate } from '../../src/replication/apply/truncate.ts';
+import { truncate } from '../../src/replication/apply/rows/truncate.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { WITNESS } from './witness.ts';

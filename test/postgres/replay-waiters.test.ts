@@ -3,7 +3,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { IDENTITY_VALUES, ROLE_CHANGED } from '../../src/catalog/sql/constants.ts';
 import { DDL_PREFIX } from '../../src/postgres/message-prefixes.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplicationPair } from './replication-pair.ts';
 

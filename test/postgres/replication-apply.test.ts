@@ -2,12 +2,12 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest
 import type pg from 'pg';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import type { ApplyResult } from '../../src/replication/apply/apply-session.ts';
-import { findBlockers } from '../../src/replication/apply/blockers.ts';
+import { findBlockers } from '../../src/replication/apply/locks/blockers.ts';
 import { TransactionReplay } from '../../src/replication/apply/transaction-replay.ts';
 import { holdOrigin } from '../../src/replication/commit/origins.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { ReplicationPair } from './replication-pair.ts';

@@ -4,7 +4,7 @@ import { checksumRecord } from '../../src/commit/checksum.ts';
 import type { SignatureSecrets } from '../../src/catalog/signature.ts';
 import { formatGid } from '../../src/commit/gid.ts';
 import { ApplySession } from '../../src/replication/apply/apply-session.ts';
-import { runsScript } from '../../src/replication/apply/extension-scripts.ts';
+import { runsScript } from '../../src/replication/apply/schema/extension-scripts.ts';
 import type { ApplyResult, ApplySessionOptions } from '../../src/replication/apply/apply-session.ts';
 import type { RecordSource } from '../../src/replication/apply/pieces.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';

@@ -1,7 +1,7 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { DDL_PREFIX } from '../../src/postgres/message-prefixes.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplicationPair } from './replication-pair.ts';
 

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { lockedRelations } from '../../src/catalog/model/locked-relations.ts';
 import type { SchemaModel } from '../../src/catalog/model/schema-model.ts';
 import { mayChangeRoles } from '../../src/replication/decode/role-statements.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { SchemaCopy } from '../../src/sql/scopes/schema-copy.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { loadModel, loadSafety, PlainCopy } from '../support/schema-model.ts';

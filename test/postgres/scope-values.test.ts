@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { literal } from '../../src/runtime/sql-text.ts';
 import { missingScopes, Overlap, overlapOfAll, type Scope } from '../../src/sql/core/scopes.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import type { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
 import { SchemaCopy } from '../../src/sql/scopes/schema-copy.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';

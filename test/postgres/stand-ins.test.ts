@@ -2,11 +2,11 @@ import { pino } from 'pino';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import type { ApplyResult } from '../../src/replication/apply/apply-session.ts';
-import { roomForStandIns } from '../../src/replication/apply/stand-in-sessions.ts';
-import { StandIns } from '../../src/replication/apply/stand-ins.ts';
+import { roomForStandIns } from '../../src/replication/apply/locks/stand-in-sessions.ts';
+import { StandIns } from '../../src/replication/apply/locks/stand-ins.ts';
 import { encodeLocks } from '../../src/replication/row-locks/lock-record.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { ReplicationPair } from './replication-pair.ts';
 

@@ -1,11 +1,11 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
-import { resolveLocks } from '../../src/replication/apply/table-users.ts';
+import { resolveLocks } from '../../src/replication/apply/locks/table-users.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { classify } from '../../src/sql/classify.ts';
-import { STRONG_MODES } from '../../src/sql/lock-modes.ts';
-import { loadParser } from '../../src/sql/parser.ts';
+import { STRONG_MODES } from '../../src/sql/schema/lock-modes.ts';
+import { loadParser } from '../../src/sql/text/parser.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 let server: TestPostgres;

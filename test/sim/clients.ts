@@ -53,7 +53,7 @@ class Client {
   /** The start time of a SERIALIZABLE transaction, and the log index that its node had committed by then. */
   #serializable: { readonly since: number; readonly seen: LogIndex } | undefined;
   /**
-   * Whether the transaction models a lock on whole tables (session/features/exclusive.ts). Such a transaction gets its
+   * Whether the transaction models a lock on whole tables (session/features/schema/exclusive.ts). Such a transaction gets its
    * gid at the start, and loses conflicts only to older transactions.
    */
   #isExclusive = false;

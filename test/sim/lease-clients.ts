@@ -215,7 +215,7 @@ export class LeaseClients {
     else this.enter(locker.gid, () => this.#lock(locker));
   }
 
-  /** Models session/features/step-back.ts. */
+  /** Models session/features/lease/step-back.ts. */
   #attempt(locker: Locker): void {
     this.claim(locker.gid, [WHOLE_TABLE], () => {
       const claim = this.#claims.get(locker.gid)!;

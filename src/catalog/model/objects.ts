@@ -1,5 +1,5 @@
 // The kinds of objects in the schema model, other than relations.
-import { wordsOf } from '../../sql/advisory.ts';
+import { wordsOf } from '../../sql/advisory-locks/advisory.ts';
 import type { Role, RoutineParameter } from '../../sql/scopes/schema.ts';
 import { IS_VOLATILE, MAY_WRITE, OPERATOR_AND_CAST_FUNCTIONS } from '../compiled-functions.ts';
 import { NOT_BUILT_IN } from '../sql/fragments.ts';

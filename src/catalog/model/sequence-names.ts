@@ -1,5 +1,5 @@
 import { Multimap } from '../../runtime/multimap.ts';
-import type { SequenceNames } from '../../sql/last-value.ts';
+import type { SequenceNames } from '../../sql/sequences/last-value.ts';
 import type { Definitions } from './objects.ts';
 import type { RelationDefinition } from './relations.ts';
 

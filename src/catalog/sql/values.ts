@@ -19,8 +19,8 @@ import {
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory.ts';
-import { keptAsNotice } from '../../sql/event-triggers.ts';
+import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory-locks/advisory.ts';
+import { keptAsNotice } from '../../sql/schema/event-triggers.ts';
 import { ACTIVITY_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';

@@ -1,6 +1,6 @@
 import type pg from 'pg';
-import { withoutNotify } from '../../sql/notify.ts';
-import { loadParser, parse } from '../../sql/parser.ts';
+import { withoutNotify } from '../../sql/notifications/notify.ts';
+import { loadParser, parse } from '../../sql/text/parser.ts';
 import { warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 

@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { SchemaModel } from '../../catalog/model/schema-model.ts';
-import { loadParser } from '../../sql/parser.ts';
+import { loadParser } from '../../sql/text/parser.ts';
 import { describeStoredXids, NO_STORED_XIDS, XID_RISK } from '../../sql/stored-xids.ts';
 import { ok, warning, type CheckResult } from './result.ts';
 

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { Invitation } from '../../admin/invitation.ts';
+import type { Invitation } from '../../join/invitation.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import type { NodeConfig } from '../../config/schema.ts';
 import { nodeId } from '../../runtime/ids.ts';
@@ -7,7 +7,7 @@ import { addressesOf, ownAddress } from '../init/addresses.ts';
 import type { WrittenConfig } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
 import { fetchHandover, fetchInvitation } from './members.ts';
-import { joinToken, type Handover } from '../../admin/handover.ts';
+import { joinToken, type Handover } from '../../join/welcome.ts';
 import type { Limits } from '../../standby/limits.ts';
 
 export interface JoinOptions extends MachineOptions {

@@ -7,14 +7,14 @@ import {
   NEEDS_OPERATOR,
   type Invitation,
   type SignedInvitation,
-} from '../../admin/invitation.ts';
+} from '../../join/invitation.ts';
 import { formatNodeIds } from '../../cluster/messages.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
 import { adminOf } from '../status/ask.ts';
-import { handoverQuery, unseal, type Handover, type SealedHandover } from '../../admin/handover.ts';
+import { handoverQuery, unseal, type Handover, type SealedHandover } from '../../join/welcome.ts';
 
 const TIMEOUT = 5000;
 /**

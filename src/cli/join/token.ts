@@ -1,4 +1,4 @@
-import { joinToken } from '../../admin/handover.ts';
+import { joinToken } from '../../join/welcome.ts';
 import type { Config } from '../../config/schema.ts';
 import { httpAddress } from '../status/ask.ts';
 

@@ -1,7 +1,7 @@
 // Makes a streaming standby of a node's server a node itself (docs/internals/recovery.md).
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Handover } from '../../admin/handover.ts';
+import type { Handover } from '../../join/welcome.ts';
 import { IdentityFile, newIdentity } from '../../cluster/identity/identity.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';

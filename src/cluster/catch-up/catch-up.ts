@@ -3,7 +3,7 @@ import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
 import type { Holder } from '../../commit/core/participant.ts';
 import type { ErrorReport } from '../../commit/core/types.ts';
 import type { RecordSource } from '../../replication/apply/pieces.ts';
-import { CHECK_VIOLATION } from '../../replication/apply/waived-checks.ts';
+import { CHECK_VIOLATION } from '../../replication/apply/rows/waived-checks.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';

@@ -1,4 +1,4 @@
-import type { Handover } from '../../admin/handover.ts';
+import type { Handover } from '../../join/welcome.ts';
 import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import { readPortableSettings } from '../../postgres/server-profile.ts';

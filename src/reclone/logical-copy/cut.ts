@@ -1,7 +1,7 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { errorCode } from '../../postgres/errors.ts';
-import { COPY_READER } from '../../replication/apply/process-kinds.ts';
+import { COPY_READER } from '../../replication/apply/locks/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { PausedRead } from '../../replication/commit/commit-pauses.ts';
 import { listTables, readEmptyTables, readTables, type SourceTable } from './contents.ts';

@@ -23,7 +23,7 @@ import {
   SUPERUSERS_ONLY,
   UNBLOCK,
 } from './restore-guard.ts';
-import { loadParser } from '../../sql/parser.ts';
+import { loadParser } from '../../sql/text/parser.ts';
 import { grantStatements, missingRoles } from './roles.ts';
 import { inOwnTransactions, statementsOf } from './script.ts';
 import type { TargetServer } from './target-server.ts';

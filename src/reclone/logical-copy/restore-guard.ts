@@ -2,8 +2,8 @@ import type { Constraint } from '@pgsql/types';
 import { COPY_BLOCKED } from '../../catalog/sql/constants.ts';
 import { fragment } from '../../catalog/sql/library.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
-import { parseBytes, type RawStatement } from '../../sql/parser.ts';
-import { descendants, fieldsOf, stringsOf } from '../../sql/tree.ts';
+import { parseBytes, type RawStatement } from '../../sql/text/parser.ts';
+import { descendants, fieldsOf, stringsOf } from '../../sql/text/tree.ts';
 
 /**
  * Keeps the code of ordinary roles from running while a superuser restores a logical copy. Only index builds and

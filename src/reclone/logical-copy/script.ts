@@ -1,4 +1,4 @@
-import { split } from '../../sql/split.ts';
+import { split } from '../../sql/text/split.ts';
 import { createdExtension } from './extensions.ts';
 
 /** The approximate length of a query string of `inOwnTransactions`. */

@@ -6,8 +6,8 @@ import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions, type NextAttempt } from './apply-session.ts';
 import type { RecordSource } from './pieces.ts';
-import { StandInSessions } from './stand-in-sessions.ts';
-import type { StandIns } from './stand-ins.ts';
+import { StandInSessions } from './locks/stand-in-sessions.ts';
+import type { StandIns } from './locks/stand-ins.ts';
 
 export interface ApplyPoolOptions extends ApplySessionOptions {
   readonly standIns: Pick<StandIns, 'take' | 'forget'>;

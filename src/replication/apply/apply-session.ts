@@ -11,19 +11,19 @@ import { CommitStatements, type GroupMembers } from '../commit/commit-statements
 import type { ReplicaEvents } from '../events.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
-import { CachedTypes, NewTypes } from './new-types.ts';
+import { CachedTypes, NewTypes } from './schema/new-types.ts';
 import { bufferOf, pieces, type RecordSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import type { ReplayMode } from './replay-context.ts';
-import { RolePipeline } from './role-pipeline.ts';
-import { ReplayRole } from './role.ts';
+import { RolePipeline } from './roles/role-pipeline.ts';
+import { ReplayRole } from './roles/role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
-import type { SignedStatements } from './signed-statements.ts';
-import type { TableCache } from './statements.ts';
-import { PLAN_LOOKUP } from './table-info.ts';
+import type { SignedStatements } from './schema/signed-statements.ts';
+import type { TableCache } from './rows/statements.ts';
+import { PLAN_LOOKUP } from './rows/table-info.ts';
 import { divergence, TransactionReplay } from './transaction-replay.ts';
 import { VerifiedChanges } from './verified-changes.ts';
-import { WaivedChecks } from './waived-checks.ts';
+import { WaivedChecks } from './rows/waived-checks.ts';
 
 /** The state with which another session continues the attempts to replay a transaction. */
 export interface NextAttempt {
@@ -67,7 +67,7 @@ export interface ApplySessionOptions {
 
 /**
  * The settings of an apply session. They override the defaults of the database and the role, so that those cannot
- * affect the replayed rows. Lock waits are monitored from another connection (replay-watch.ts).
+ * affect the replayed rows. Lock waits are monitored from another connection (replication/apply/locks/replay-watch.ts).
  */
 export const APPLY_SETTINGS = {
   session_replication_role: 'replica',

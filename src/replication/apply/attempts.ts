@@ -1,7 +1,7 @@
 import { GENERATED_DIFFERS } from '../../catalog/sql/constants.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Batching } from './bulk/bulk-changes.ts';
-import type { RowWriter } from './role.ts';
+import type { RowWriter } from './roles/role.ts';
 
 /** How one attempt replays a transaction. */
 export interface Attempt {

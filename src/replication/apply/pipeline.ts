@@ -5,7 +5,7 @@ import { readDataRow } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
-import type { Statement } from './statements.ts';
+import type { Statement } from './rows/statements.ts';
 
 /** Called with the number of rows that the statement changed or returned. */
 export type RowCheck = (rows: number) => void;

@@ -1,10 +1,10 @@
 import type { Batching } from './bulk/bulk-changes.ts';
-import type { NewTypes } from './new-types.ts';
-import type { RolePipeline } from './role-pipeline.ts';
-import type { ReplayRole } from './role.ts';
-import type { SchemaRename } from './schema-names.ts';
-import type { TableCache } from './statements.ts';
-import type { WaivedChecks } from './waived-checks.ts';
+import type { NewTypes } from './schema/new-types.ts';
+import type { RolePipeline } from './roles/role-pipeline.ts';
+import type { ReplayRole } from './roles/role.ts';
+import type { SchemaRename } from './schema/schema-names.ts';
+import type { TableCache } from './rows/statements.ts';
+import type { WaivedChecks } from './rows/waived-checks.ts';
 
 /** A schema statement of the origin. */
 export interface ReplayedDdl {

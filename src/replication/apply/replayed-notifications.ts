@@ -1,6 +1,6 @@
 import { NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import { isNotification } from '../notifications.ts';
-import type { Statement } from './statements.ts';
+import type { Statement } from './rows/statements.ts';
 
 /** The message between the notifications of two transactions, in the WAL of a node that has replayed their group. */
 const SEPARATOR = '\0';

@@ -2,11 +2,11 @@ import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { cancelledResult } from './apply-pool.ts';
 import type { ApplyResult } from './apply-session.ts';
 import type { DatabasesInUse } from '../databases/databases-in-use.ts';
-import { HotRows, type RowConflict } from './hot-rows.ts';
+import { HotRows, type RowConflict } from './locks/hot-rows.ts';
 import type { Replay } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
 import { isPlaceholder } from './pieces.ts';
-import { ReplayWatch, type ReplayWatchOptions } from './replay-watch.ts';
+import { ReplayWatch, type ReplayWatchOptions } from './locks/replay-watch.ts';
 
 export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
   readonly node: NodeId;

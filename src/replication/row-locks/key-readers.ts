@@ -4,7 +4,7 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
-import { tableName } from '../apply/statements.ts';
+import { tableName } from '../apply/rows/statements.ts';
 import { byteRows, type ByteRow } from './byte-rows.ts';
 import type { RowLocks } from './lock-record.ts';
 import { formatCtid, type Ctid } from './locked-file.ts';
@@ -91,7 +91,7 @@ let preparedReaders = 0;
 
 /**
  * Reads the keys of a table without user code, by prepared statements that query no catalog. Like a replay
- * (replication/apply/access-checks.ts), each read first locks the table and confirms its description. The read fails
+ * (replication/apply/roles/access-checks.ts), each read first locks the table and confirms its description. The read fails
  * if the lock is not free, or if the description is out of date.
  */
 export class PreparedKeyReader {

@@ -3,7 +3,7 @@ import { isAsynchronous } from '../../wire/server-stream.ts';
 import type { Outbox } from '../outbox.ts';
 import { ClientSegment } from './segments.ts';
 
-/** A client's statement that the proxy may cancel and run again (features/step-back.ts). */
+/** A client's statement that the proxy may cancel and run again (session/features/lease/step-back.ts). */
 export class AttemptSegment extends ClientSegment {
   readonly #client: Outbox;
   /**

@@ -10,7 +10,7 @@ export type BackendControl = Pick<BackendSocket, 'destroy' | 'cancelWhile'>;
 /** The kind of a backend's cursors WITH HOLD: 'writing' if the query of any of them may write. */
 export type HoldableCursors = 'reading' | 'writing';
 
-/** The temporary tables of a backend; see session/features/temporary-tables.ts. */
+/** The temporary tables of a backend; see session/features/temporary/temporary-tables.ts. */
 class TemporaryState {
   /** The statement that the proxy sent to set up the backend's temporary schema. */
   opened: InjectedSegment | undefined;

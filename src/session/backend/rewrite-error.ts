@@ -1,5 +1,5 @@
 import type { Rewrite } from '../../sql/kinds.ts';
-import { charactersOf } from '../../sql/source.ts';
+import { charactersOf } from '../../sql/text/source.ts';
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
 /** Matches an error's internal query (field q) if the proxy built that query by prefixing the client's text. */

@@ -1,5 +1,5 @@
 import { ACTIVITY_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
-import { RULE_COLUMN } from '../../sql/notify.ts';
+import { RULE_COLUMN } from '../../sql/notifications/notify.ts';
 import {
   isFatal,
   parameterStatus,
@@ -19,7 +19,7 @@ import { Outbox } from '../outbox.ts';
 import { ClientSegment, InjectedSegment, PassSegment } from './segments.ts';
 import { isOwnDebugging, withoutOwnCalls } from './own-calls.ts';
 import type { Segment } from './segments.ts';
-import { Senders } from '../features/notifications.ts';
+import { Senders } from '../features/notifications/notifications.ts';
 import type { Statements } from './statements.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';

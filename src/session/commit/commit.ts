@@ -9,17 +9,17 @@ import { answered, answeredOrLost, refused } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { releaseLocks } from '../features/advisory-locks/taking.ts';
 import { confirmLocks } from '../features/advisory-locks/unforeseen.ts';
-import { staysUnprepared, beginUnprepared } from '../features/unprepared.ts';
-import type { UnpreparedInSession } from '../features/unprepared.ts';
-import { allocateLateSequences } from '../features/final-check.ts';
-import { dueListening, listenAndDeliver } from '../features/listening.ts';
-import { clientPrepareRefusal } from '../features/client-prepare-refusal.ts';
-import { cursorRefusal } from '../features/read-only-cursors.ts';
-import { reportToken } from '../features/reads.ts';
-import { renewBlocks, completeAllocations } from '../features/sequences.ts';
-import { admitSerializable } from '../features/serializable.ts';
-import { sendSharedObjects } from '../features/shared-objects.ts';
-import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary-tables.ts';
+import { staysUnprepared, beginUnprepared } from '../features/transactions/unprepared.ts';
+import type { UnpreparedInSession } from '../features/transactions/unprepared.ts';
+import { allocateLateSequences } from '../features/transactions/final-check.ts';
+import { dueListening, listenAndDeliver } from '../features/notifications/listening.ts';
+import { clientPrepareRefusal } from '../features/transactions/client-prepare-refusal.ts';
+import { cursorRefusal } from '../features/transactions/read-only-cursors.ts';
+import { reportToken } from '../features/reads/reads.ts';
+import { renewBlocks, completeAllocations } from '../features/sequences/sequences.ts';
+import { admitSerializable } from '../features/lease/serializable.ts';
+import { sendSharedObjects } from '../features/schema/shared-objects.ts';
+import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary/temporary-tables.ts';
 import { awaitDecoder, mayBeLarge } from './decoder-backlog.ts';
 import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
@@ -27,7 +27,7 @@ import { failureOf, abortWith, rollBack, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 import { redactDetail, showsRow } from './violation.ts';
 import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
-import { awaitReadmission, awaitsReadmission, refuseWrite, WAS_OUTSIDE_CLUSTER } from '../features/readmission.ts';
+import { awaitReadmission, awaitsReadmission, refuseWrite, WAS_OUTSIDE_CLUSTER } from '../features/reads/readmission.ts';
 
 /**
  * Commits the open transaction, for which `probe` has already been sent. A transaction that wrote nothing gets a plain

@@ -13,10 +13,10 @@ import { SelectList, type NamedRow } from '../backend/select-list.ts';
 import type { Context } from '../context.ts';
 import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
-import { fireLockingTriggers, finalCheckExpression } from '../features/final-check.ts';
-import { allocationExpression } from '../features/sequences.ts';
+import { fireLockingTriggers, finalCheckExpression } from '../features/transactions/final-check.ts';
+import { allocationExpression } from '../features/sequences/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
-import { sendOnCommit } from '../features/temporary-tables.ts';
+import { sendOnCommit } from '../features/temporary/temporary-tables.ts';
 import type { Modes } from '../modes.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { answered, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
-import { showPrepared } from './two-phase.ts';
+import { showPrepared } from './transactions/two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
 import { waitForResult } from '../wait.ts';

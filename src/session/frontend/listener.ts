@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { loadParser } from '../../sql/parser.ts';
+import { loadParser } from '../../sql/text/parser.ts';
 import { LocalConnectionCounters } from '../access/limits.ts';
 import { ClientPort, type ClientAddress } from './client-port.ts';
 import type { ListenerTls } from './client-tls.ts';

@@ -1,5 +1,5 @@
-import { RELEASED } from '../../sql/advisory.ts';
-import { commitsInternally, type JobStatement } from '../../sql/jobs.ts';
+import { RELEASED } from '../../sql/advisory-locks/advisory.ts';
+import { commitsInternally, type JobStatement } from '../../sql/jobs/jobs.ts';
 import { rewriteOf, isSetting, locksTables, POSSIBLE_WRITE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
@@ -16,18 +16,18 @@ import type { BatchSender } from './batch-sender.ts';
 import type { ClientText, Demand, Prepared } from '../backend/statements.ts';
 import { ALREADY_IN_TRANSACTION, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import type { Block, Forward } from './block.ts';
-import { examineCall, runCall } from '../features/call.ts';
+import { examineCall, runCall } from '../features/transactions/call.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
-import { keepListening } from '../features/listening.ts';
-import { awaitReadLevel } from '../features/reads.ts';
+import { keepListening } from '../features/notifications/listening.ts';
+import { awaitReadLevel } from '../features/reads/reads.ts';
 import { reportBeforeExecute } from '../features/session-state.ts';
-import { becomeSerializable, recordSnapshotImport } from '../features/serializable.ts';
+import { becomeSerializable, recordSnapshotImport } from '../features/lease/serializable.ts';
 import {
   concernsTemporary,
   recordSessionEffects,
   openIfNeeded,
   openTemporarySchema,
-} from '../features/temporary-tables.ts';
+} from '../features/temporary/temporary-tables.ts';
 import { recordDefaultLevel } from './effects.ts';
 import {
   concernsSession,
@@ -38,12 +38,12 @@ import {
   mayTakeHiddenLocks,
   routeLease,
 } from './route.ts';
-import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease.ts';
-import { checkOptimistic } from '../features/removed-keys.ts';
-import { isContended, runContended } from '../features/step-back.ts';
-import { sequencesFor } from '../features/sequence-order.ts';
+import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease/lease.ts';
+import { checkOptimistic } from '../features/lease/removed-keys.ts';
+import { isContended, runContended } from '../features/lease/step-back.ts';
+import { sequencesFor } from '../features/sequences/sequence-order.ts';
 import { continuesPipeline, executesOnce, repliesBeforeSync } from './look-ahead.ts';
-import { refuseWrite } from '../features/readmission.ts';
+import { refuseWrite } from '../features/reads/readmission.ts';
 
 /**
  * Runs the statements of a batch (the extended-protocol messages up to a Sync), each according to its kind. First opens

@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import type { JobStatement } from '../../sql/jobs.ts';
+import type { JobStatement } from '../../sql/jobs/jobs.ts';
 import type { FinishPrepared, LockStatement } from '../../sql/kinds.ts';
 import { commandComplete, errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
@@ -9,13 +9,13 @@ import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText, Demand } from '../backend/statements.ts';
-import { runDdl } from '../features/ddl.ts';
+import { runDdl } from '../features/schema/ddl.ts';
 import { beginChained, commitExplicit, endDoomed, restoreChainedModes } from '../commit/explicit.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { failTransaction, abortBlock } from './fail.ts';
-import { runJob } from '../features/job.ts';
-import { awaitTables, isMigration } from '../features/migrations.ts';
-import { finishPrepared, prepareTransaction } from '../features/two-phase.ts';
+import { runJob } from '../features/jobs/job.ts';
+import { awaitTables, isMigration } from '../features/schema/migrations.ts';
+import { finishPrepared, prepareTransaction } from '../features/transactions/two-phase.ts';
 
 const NO_TRANSACTION = new PgError('25P01', 'there is no transaction in progress', { severity: 'WARNING' });
 export const ALREADY_IN_TRANSACTION = new PgError('25001', 'there is already a transaction in progress', {

@@ -1,8 +1,8 @@
 import { CANCELLED, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { ProgressNotices } from '../frontend/progress-notices.ts';
-import { mayMeetRemoval } from '../features/removed-keys.ts';
-import { valuesMoved } from '../features/sequences.ts';
+import { mayMeetRemoval } from '../features/lease/removed-keys.ts';
+import { valuesMoved } from '../features/sequences/sequences.ts';
 import { retry, type Retryable } from './retry.ts';
 
 /**

@@ -5,7 +5,7 @@ import { waitFor, watch } from '../wait.ts';
 import { Analysis } from '../analysis.ts';
 import { recordClassification } from './effects.ts';
 import { watchedIn } from './node-state.ts';
-import { readable } from '../../sql/reading.ts';
+import { readable } from '../../sql/text/reading.ts';
 import type { Statement } from '../../sql/classify.ts';
 import type { ClassifyState } from './classify-state.ts';
 

@@ -1,5 +1,5 @@
 import type { Classifier } from '../../sql/classifier.ts';
-import type { LexicalSettings } from '../../sql/reading.ts';
+import type { LexicalSettings } from '../../sql/text/reading.ts';
 import type { TableNames } from '../../sql/scopes/plan.ts';
 import type { XidPolicy } from '../../sql/stored-xids.ts';
 import type { Statements } from '../backend/statements.ts';

@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { RELEASED } from '../../sql/advisory.ts';
+import { RELEASED } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { isAsciiSafe } from '../../sql/encodings.ts';
+import { isAsciiSafe } from '../../sql/text/encodings.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import {
   POSSIBLE_WRITE,
@@ -17,9 +17,9 @@ import {
   takesSnapshot,
   unsupported,
 } from '../../sql/kinds.ts';
-import { charsetOf, readable } from '../../sql/reading.ts';
-import { callsReleasing } from '../../sql/releasing-routines.ts';
-import { split } from '../../sql/split.ts';
+import { charsetOf, readable } from '../../sql/text/reading.ts';
+import { callsReleasing } from '../../sql/advisory-locks/releasing-routines.ts';
+import { split } from '../../sql/text/split.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
 import { refused } from '../context.ts';
 import { localPositions, watchedIn, withPositions, xidProblem } from './node-state.ts';

@@ -4,8 +4,8 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
-import { mayEndReadOnly, recordAccessMode } from '../features/lease.ts';
-import { setsLocalTimeout } from '../features/local-timeouts.ts';
+import { mayEndReadOnly, recordAccessMode } from '../features/lease/lease.ts';
+import { setsLocalTimeout } from '../features/lease/local-timeouts.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');

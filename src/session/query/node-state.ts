@@ -1,13 +1,13 @@
 // Recognizes the statements that read state of which each server has its own: sequence positions and transaction IDs.
 import { PgError } from '../../runtime/errors.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { GrammarFailure } from '../../sql/grammar.ts';
+import { GrammarFailure } from '../../sql/text/grammar.ts';
 import { mayCall } from '../../sql/kinds.ts';
-import { withClusterPositions } from '../../sql/last-value.ts';
-import { charsetOf, readable } from '../../sql/reading.ts';
+import { withClusterPositions } from '../../sql/sequences/last-value.ts';
+import { charsetOf, readable } from '../../sql/text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../../sql/repeated-words.ts';
 import { findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
-import { Words } from '../../sql/words.ts';
+import { Words } from '../../sql/text/words.ts';
 import type { ClassifyState } from './classify-state.ts';
 
 /** The longest statement to rewrite, in bytes. All sessions of the process wait meanwhile. */

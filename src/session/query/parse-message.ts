@@ -9,7 +9,7 @@ import { eraseProxyMark } from './proxy-mark.ts';
 import { mayHaveAlias, UNKNOWN, type Prepared } from '../backend/statements.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
-import { withDenials } from '../../sql/advisory.ts';
+import { withDenials } from '../../sql/advisory-locks/advisory.ts';
 import { changesReads, rewriteOf, isCommitOrPrepare, mayCommit } from '../../sql/kinds.ts';
 import { checksOf } from '../backend/replication-role.ts';
 import { classifyLater } from './classify-later.ts';

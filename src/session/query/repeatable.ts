@@ -1,6 +1,6 @@
 import { isPlainWrite, locksTables } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
-import { split } from '../../sql/split.ts';
+import { split } from '../../sql/text/split.ts';
 import { UNREPEATABLE } from '../../sql/unrepeatable.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context } from '../context.ts';
@@ -47,7 +47,7 @@ export function isRepeatable(context: Context, bytes: Buffer, start: number, end
 
 const QUERY_OR_CALL = /^(?:\(|(?:insert|update|delete|merge|select|with|call|do|execute)\b)/i;
 
-/** Whether a statement may be rolled back to a savepoint and run again (features/step-back.ts). */
+/** Whether a statement may be rolled back to a savepoint and run again (session/features/lease/step-back.ts). */
 export function canStepBack(context: Context, { kind, source }: Demand): boolean {
   const { lease, schema } = context.transaction;
   if (source === undefined || !isPlainWrite(kind) || context.statementRetries === 0) return false;

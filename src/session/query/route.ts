@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { LOCK_OIDS } from '../../sql/advisory.ts';
+import { LOCK_OIDS } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isSetting, locksTables, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';

@@ -1,8 +1,8 @@
 import { PgError } from '../../runtime/errors.ts';
-import { RELEASED, withoutCalls } from '../../sql/advisory.ts';
+import { RELEASED, withoutCalls } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { countCharacters } from '../../sql/encodings.ts';
-import type { JobStatement } from '../../sql/jobs.ts';
+import { countCharacters } from '../../sql/text/encodings.ts';
+import type { JobStatement } from '../../sql/jobs/jobs.ts';
 import {
   changesReads,
   rewriteOf,
@@ -19,7 +19,7 @@ import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginsSerializable, refused, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
-import { recordSnapshotImport } from '../features/serializable.ts';
+import { recordSnapshotImport } from '../features/lease/serializable.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -28,21 +28,21 @@ import type { ClientSegment } from '../backend/segments.ts';
 import type { Demand } from '../backend/statements.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { releasesUnseen } from './classify.ts';
-import { examineCall, runCall } from '../features/call.ts';
+import { examineCall, runCall } from '../features/transactions/call.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
-import { exclusive } from '../features/exclusive.ts';
+import { exclusive } from '../features/schema/exclusive.ts';
 import { statementWords } from './effects.ts';
 import { failTransaction } from './fail.ts';
-import { keepListening } from '../features/listening.ts';
-import { awaitReadLevel } from '../features/reads.ts';
+import { keepListening } from '../features/notifications/listening.ts';
+import { awaitReadLevel } from '../features/reads/reads.ts';
 import { withCopyData } from './wrapped.ts';
 import { recordSkippedChecks, reportBeforeChange, reportBeforeReset } from '../features/session-state.ts';
-import { recordSessionEffects, openIfNeeded } from '../features/temporary-tables.ts';
+import { recordSessionEffects, openIfNeeded } from '../features/temporary/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
-import { leaseFor, leaseForSerializable, mayEndReadOnly, recordAccessMode } from '../features/lease.ts';
-import { isContended, runContended } from '../features/step-back.ts';
-import { sequencesFor } from '../features/sequence-order.ts';
+import { leaseFor, leaseForSerializable, mayEndReadOnly, recordAccessMode } from '../features/lease/lease.ts';
+import { isContended, runContended } from '../features/lease/step-back.ts';
+import { sequencesFor } from '../features/sequences/sequence-order.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',

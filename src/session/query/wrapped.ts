@@ -15,12 +15,12 @@ import type { Probe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { abortBlock } from './fail.ts';
 import { recordSkippedChecks } from '../features/session-state.ts';
-import { openIfNeeded } from '../features/temporary-tables.ts';
+import { openIfNeeded } from '../features/temporary/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
-import { leaseFor } from '../features/lease.ts';
-import { isContended, runContended } from '../features/step-back.ts';
-import { sequencesFor } from '../features/sequence-order.ts';
-import { refuseWrite } from '../features/readmission.ts';
+import { leaseFor } from '../features/lease/lease.ts';
+import { isContended, runContended } from '../features/lease/step-back.ts';
+import { sequencesFor } from '../features/sequences/sequence-order.ts';
+import { refuseWrite } from '../features/reads/readmission.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */

@@ -37,7 +37,7 @@ export interface Scope {
   readonly isOptional?: boolean;
   /**
    * Makes the arbiter refuse the request, and name the table, if another node's open transaction may have deleted such
-   * a row or changed its key (session/features/removed-keys.ts).
+   * a row or changed its key (session/features/lease/removed-keys.ts).
    *
    * - `before grant`: checked when the request could be granted.
    * - `after wait`: the same, but the request is never granted. Without a removal, the refusal names no table.

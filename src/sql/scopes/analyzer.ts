@@ -1,11 +1,11 @@
 import { lruCache } from '../../runtime/lru.ts';
 import { WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Scope } from '../core/scopes.ts';
-import { GrammarFailure } from '../grammar.ts';
-import type { Charset } from '../grammar.ts';
-import { parseBytes } from '../parser.ts';
-import { charsetOf } from '../reading.ts';
-import type { LexicalSettings } from '../reading.ts';
+import { GrammarFailure } from '../text/grammar.ts';
+import type { Charset } from '../text/grammar.ts';
+import { parseBytes } from '../text/parser.ts';
+import { charsetOf } from '../text/reading.ts';
+import type { LexicalSettings } from '../text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
 import { catchesLockTimeout, UNREPEATABLE } from '../unrepeatable.ts';
 import type { Database } from './database.ts';

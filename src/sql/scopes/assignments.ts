@@ -1,5 +1,5 @@
 import type { InsertStmt, MergeWhenClause, Node, ResTarget, SelectStmt } from '@pgsql/types';
-import { stringsOf, unwrap, unwrapAll } from '../tree.ts';
+import { stringsOf, unwrap, unwrapAll } from '../text/tree.ts';
 import type { Conflict } from './effects.ts';
 import { grouped } from './tables.ts';
 import type { Table } from './tables.ts';

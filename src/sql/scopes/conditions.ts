@@ -1,5 +1,5 @@
 import type { Node, RangeVar } from '@pgsql/types';
-import { stringsOf, tagged, unwrap } from '../tree.ts';
+import { stringsOf, tagged, unwrap } from '../text/tree.ts';
 import { caselessName } from './schema.ts';
 import type { Table } from './tables.ts';
 import { caseOf, oneOf, termOf } from './terms.ts';

@@ -1,10 +1,10 @@
 // Recognizes the EXECUTE statements of PL/pgSQL that only read (docs/internals/scopes.md).
 import type { Node } from '@pgsql/types';
 import { plainLiteral } from '../../runtime/sql-text.ts';
-import { parse, tokens } from '../parser.ts';
-import { findWord } from '../plpgsql.ts';
+import { parse, tokens } from '../text/parser.ts';
+import { findWord } from '../text/plpgsql.ts';
 import { repeatedWords } from '../repeated-words.ts';
-import { descendants, stringsOf, tagged, unwrap } from '../tree.ts';
+import { descendants, stringsOf, tagged, unwrap } from '../text/tree.ts';
 import type { Budget } from './budget.ts';
 
 /** The placeholder for an identifier that is known only at run time. It may name any object. */

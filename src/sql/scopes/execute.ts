@@ -1,6 +1,6 @@
 /** Lets the analysis of scopes see through the SQL command EXECUTE. All texts are decoded as Latin-1, byte for byte. */
-import { split } from '../split.ts';
-import { Words, type WordKind } from '../words.ts';
+import { split } from '../text/split.ts';
+import { Words, type WordKind } from '../text/words.ts';
 
 /** The longest text to expand or produce. An argument that is used many times could make the result very long. */
 export const MAX_EXPANDED = 64 * 1024;

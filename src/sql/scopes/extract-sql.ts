@@ -1,5 +1,5 @@
-import { findWord, splitBody } from '../plpgsql.ts';
-import { Words } from '../words.ts';
+import { findWord, splitBody } from '../text/plpgsql.ts';
+import { Words } from '../text/words.ts';
 
 /** The SQL that a PL/pgSQL body may run, collected from all of its branches. */
 export interface ExtractedSql {

@@ -1,5 +1,5 @@
 import { LONG_LIST } from '../core/scopes.ts';
-import { Words } from '../words.ts';
+import { Words } from '../text/words.ts';
 import { MAX_PARSED } from './schema.ts';
 
 /** The most rows of a VALUES list that are merged, and the most values of a column in the resulting scopes. */

@@ -1,8 +1,8 @@
 import { Multimap } from '../../runtime/multimap.ts';
-import { parse } from '../parser.ts';
-import type { RawStatement } from '../parser.ts';
+import { parse } from '../text/parser.ts';
+import type { RawStatement } from '../text/parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
-import { descendants, stringOf } from '../tree.ts';
+import { descendants, stringOf } from '../text/tree.ts';
 import type { Budget } from './budget.ts';
 import { ANY_NAME, withDynamicReads } from './dynamic-sql.ts';
 import { extractSql } from './extract-sql.ts';

@@ -1,5 +1,5 @@
 import type { FuncCall } from '@pgsql/types';
-import { stringOf, unwrap, type StatementNode } from '../tree.ts';
+import { stringOf, unwrap, type StatementNode } from '../text/tree.ts';
 import type { Role, Routine } from './schema.ts';
 import type { Table } from './tables.ts';
 

@@ -1,6 +1,6 @@
 // Finds the sequences from which a statement may take values. A missed or wrong one affects only the order of values.
 import type { FuncCall, Node } from '@pgsql/types';
-import { stringOf, tagged } from '../tree.ts';
+import { stringOf, tagged } from '../text/tree.ts';
 import type { Database, Manner } from './database.ts';
 import type { Uses } from './schema.ts';
 import type { SearchPath } from './search-path.ts';

@@ -1,6 +1,6 @@
-import { readable } from '../reading.ts';
-import type { LexicalSettings } from '../reading.ts';
-import { Words } from '../words.ts';
+import { readable } from '../text/reading.ts';
+import type { LexicalSettings } from '../text/reading.ts';
+import { Words } from '../text/words.ts';
 import { mergeRows, type MergedRows } from './merged-rows.ts';
 import { MAX_PARSED } from './schema.ts';
 

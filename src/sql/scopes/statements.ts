@@ -17,9 +17,9 @@ import type {
   WithClause,
 } from '@pgsql/types';
 import type { Scope, ScopeMode } from '../core/scopes.ts';
-import type { RawStatement } from '../parser.ts';
-import { maintainedTables, mayAddLocking, mayBeTemporary } from '../temporary-scopes.ts';
-import { createdRelation } from '../temporary-tables.ts';
+import type { RawStatement } from '../text/parser.ts';
+import { maintainedTables, mayAddLocking, mayBeTemporary } from '../temporary/temporary-scopes.ts';
+import { createdRelation } from '../temporary/temporary-tables.ts';
 import {
   bodyIn,
   childrenOf,
@@ -34,7 +34,7 @@ import {
   type StatementNode,
   type StatementType,
   type Subtree,
-} from '../tree.ts';
+} from '../text/tree.ts';
 import { changesOf, conflictOf, isLimited, newRowOf, newRowsOf, targetsIn } from './assignments.ts';
 import { aliasOf, ANY_ROWS, equatedIn, narrowed, selectionOf } from './conditions.ts';
 import { ANY_NAME } from './dynamic-sql.ts';
@@ -114,7 +114,7 @@ export function planOf(statements: readonly RawStatement[], database: Database, 
 const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
   schemaname === undefined ? queries.get(relname) : undefined;
 
-/** Only a client's SELECT is redirected to the cluster's last_value (sql/last-value.ts). Others need a handover. */
+/** Only a client's SELECT is redirected to the cluster's last_value (sql/sequences/last-value.ts). Others need a handover. */
 const readsLocalPosition = ({ source, statement }: Context): boolean => !source.isShape || 'relation' in statement;
 
 /** Whether EXPLAIN executes anything. EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */

@@ -1,7 +1,7 @@
 // The scopes of statements that concern whole tables, but block none of their writers (docs/internals/scopes.md).
 import type { RefreshMatViewStmt } from '@pgsql/types';
 import { FILL, VIEW_REPLACE } from '../core/scopes.ts';
-import type { StatementNode } from '../tree.ts';
+import type { StatementNode } from '../text/tree.ts';
 import { ANY_NAME } from './dynamic-sql.ts';
 import type { Database, Manner } from './database.ts';
 import type { Effects } from './effects.ts';

@@ -1,5 +1,5 @@
 import type { A_Const, FuncCall, Node } from '@pgsql/types';
-import { stringOf, stringsOf, tagged, unwrap } from '../tree.ts';
+import { stringOf, stringsOf, tagged, unwrap } from '../text/tree.ts';
 import type { Budget } from './budget.ts';
 import { FRESH_FUNCTIONS } from './schema.ts';
 import type { ValueKind } from './schema.ts';

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { LONG_LIST } from '../core/scopes.ts';
-import type { LexicalSettings } from '../reading.ts';
+import type { LexicalSettings } from '../text/reading.ts';
 import { Budget } from './budget.ts';
 import type { ValueKind } from './schema.ts';
 import type { Shape } from './shape.ts';

@@ -1,6 +1,6 @@
 /** The values that a routine's body gets from its caller: the arguments, or NEW and OLD. */
 import type { Alias, Node, RangeVar } from '@pgsql/types';
-import { unwrap, unwrapAll } from '../tree.ts';
+import { unwrap, unwrapAll } from '../text/tree.ts';
 import type { Budget } from './budget.ts';
 import type { Body } from './routines.ts';
 import type { Routine, ValueKind } from './schema.ts';

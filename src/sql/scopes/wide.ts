@@ -1,5 +1,5 @@
-import { readable, type LexicalSettings } from '../reading.ts';
-import { Words } from '../words.ts';
+import { readable, type LexicalSettings } from '../text/reading.ts';
+import { Words } from '../text/words.ts';
 
 /** Why a statement asks for the whole database or a whole table. docs/how-to/tuning.md has the advice for each. */
 export type WideReason =

@@ -11,7 +11,7 @@ import { decryptReport, encryptReport } from '../../../src/cluster/secrets/repor
 import { SecretChange } from '../../../src/cluster/secrets/secret-change.ts';
 import { PROTOCOL_VERSION, SECRET_CHANGES_SINCE } from '../../../src/commit/core/protocol-version.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
-import { SignedStatements } from '../../../src/replication/apply/signed-statements.ts';
+import { SignedStatements } from '../../../src/replication/apply/schema/signed-statements.ts';
 import { logIndex, nodeId, type Epoch, type NodeId } from '../../../src/runtime/ids.ts';
 import { freePort } from '../../support/free-ports.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';

@@ -2,7 +2,7 @@ import { beforeAll, expect, it, vi } from 'vitest';
 import type { JobCommand } from '../../../src/jobs/job.ts';
 import { createTablespace } from '../../../src/jobs/tablespace-actions.ts';
 import type { WorkSession } from '../../../src/jobs/work-session.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 
 beforeAll(() => loadParser());
 

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
 import { sessionsOf } from '../../../src/replication/apply/session-messages.ts';
-import { SentRows } from '../../../src/replication/apply/sent-rows.ts';
+import { SentRows } from '../../../src/replication/apply/rows/sent-rows.ts';
 import { isUngroupable } from '../../../src/replication/decode/ungroupable.ts';
 import { FrameSplitter, encodeData, encodeFrame } from '../../../src/reclone/logical-copy/frames.ts';
 import { readLogicalMessage, readRelation, readTruncate } from '../../../src/replication/pgoutput/messages.ts';

@@ -4,7 +4,7 @@ import { lsn } from '../../../src/runtime/ids.ts';
 import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { errorResponse } from '../../../src/wire/backend-messages.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench, shorten } from './bench.ts';
 

@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench, shorten } from './bench.ts';
 

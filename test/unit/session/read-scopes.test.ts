@@ -2,8 +2,8 @@ import { expect, it, vi } from 'vitest';
 import type { Claims } from '../../../src/ports/lease.ts';
 import { Analysis } from '../../../src/session/analysis.ts';
 import type { Context } from '../../../src/session/context.ts';
-import { mayHaveBecomeWrite } from '../../../src/session/features/read-scopes.ts';
-import * as names from '../../../src/session/features/temporary-names.ts';
+import { mayHaveBecomeWrite } from '../../../src/session/features/lease/read-scopes.ts';
+import * as names from '../../../src/session/features/temporary/temporary-names.ts';
 
 it.each([true, false])('a harmless read waits for the schema model only if its refresh is deferred: %s', (isDeferred) => {
   const analyzer = { sequencesOf: () => [], scopesOf: () => [] };

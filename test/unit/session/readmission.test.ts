@@ -2,7 +2,7 @@ import { afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished,
 import { PgError } from '../../../src/runtime/errors.ts';
 import { Context } from '../../../src/session/context.ts';
 import { LOCKS_LOST, SessionLocks } from '../../../src/session/features/advisory-locks/session-locks.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench } from './bench.ts';
 

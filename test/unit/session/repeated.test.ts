@@ -2,7 +2,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
 import type { CommitOutcome } from '../../../src/ports/commits.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { errorResponse } from '../../../src/wire/backend-messages.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench, shorten } from './bench.ts';

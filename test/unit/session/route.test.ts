@@ -6,7 +6,7 @@ import type { Classified } from '../../../src/session/query/classify.ts';
 import { routeExecute, routeFunctionCall, routeQuery } from '../../../src/session/query/route.ts';
 import type { RouteState } from '../../../src/session/query/route.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import type { TransactionStatus } from '../../../src/wire/codes.ts';
 import type { Lsn } from '../../../src/runtime/ids.ts';
 import { UnsafeSince } from '../../../src/sql/unsafe-since.ts';

@@ -1,5 +1,5 @@
 import { afterEach, beforeAll, expect, it, vi } from 'vitest';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { ACKNOWLEDGMENT } from '../../../src/wire/router-messages.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench } from './bench.ts';

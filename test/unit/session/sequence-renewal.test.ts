@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { SequenceAllocations } from '../../../src/catalog/sequence-message.ts';
 import type { Context } from '../../../src/session/context.ts';
-import { renewBlocks } from '../../../src/session/features/sequences.ts';
+import { renewBlocks } from '../../../src/session/features/sequences/sequences.ts';
 import { Activity } from '../../../src/session/activity.ts';
 
 beforeEach(() => void vi.useFakeTimers());

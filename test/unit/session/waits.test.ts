@@ -10,7 +10,7 @@ import { CANCELLED } from '../../../src/session/context.ts';
 import { RetryState } from '../../../src/session/query/retry-state.ts';
 import { Transaction } from '../../../src/session/transaction.ts';
 import type { WaitReason } from '../../../src/session/wait-reasons.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { send } from '../../postgres/session-raw.ts';
 import { Bench } from './bench.ts';
 

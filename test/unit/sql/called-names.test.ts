@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { calledNames } from '../../../src/sql/releasing-routines.ts';
+import { calledNames } from '../../../src/sql/advisory-locks/releasing-routines.ts';
 
 it.each([
   ['SELECT Run(1), s."Other" (2), "name", $1, a$b()', ['run', 'Other', 'a$b']],

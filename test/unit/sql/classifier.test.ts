@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
 import { Classifier } from '../../../src/sql/classifier.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 
 const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>() };
 

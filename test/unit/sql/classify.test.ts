@@ -1,9 +1,9 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import { classify } from '../../../src/sql/classify.ts';
-import { DDL_RULES } from '../../../src/sql/ddl.ts';
+import { DDL_RULES } from '../../../src/sql/schema/ddl.ts';
 import type { StatementKind } from '../../../src/sql/kinds.ts';
-import { loadParser, parse } from '../../../src/sql/parser.ts';
+import { loadParser, parse } from '../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
 
@@ -143,7 +143,7 @@ const REPLAYED = [
 /** Statements that are refused with 0A000. */
 const REFUSED = ["security label on large object 1 is 'x'", 'create event trigger e on login execute function f()'];
 
-/** Statements that run as jobs. jobs.test.ts checks the details. */
+/** Statements that run as jobs. test/unit/sql/jobs/jobs.test.ts checks the details. */
 const JOBS = [
   'create database d',
   'drop database d',

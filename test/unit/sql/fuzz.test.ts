@@ -2,12 +2,12 @@ import fc from 'fast-check';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { classify, type Statement } from '../../../src/sql/classify.ts';
 import { classifyLong } from '../../../src/sql/classify-long.ts';
-import { GrammarFailure } from '../../../src/sql/grammar.ts';
+import { GrammarFailure } from '../../../src/sql/text/grammar.ts';
 import { examine } from '../../../src/sql/lexer.ts';
 import { hashNames } from '../../../src/sql/names.ts';
-import { loadParser, parseBytes, type RawStatement } from '../../../src/sql/parser.ts';
-import { split } from '../../../src/sql/split.ts';
-import { contains, descendants, isOneOf } from '../../../src/sql/tree.ts';
+import { loadParser, parseBytes, type RawStatement } from '../../../src/sql/text/parser.ts';
+import { split } from '../../../src/sql/text/split.ts';
+import { contains, descendants, isOneOf } from '../../../src/sql/text/tree.ts';
 import { damaged, holds, refusedProperly } from '../../support/fuzz.ts';
 
 beforeAll(loadParser);

@@ -2,7 +2,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { examine } from '../../../src/sql/lexer.ts';
 import type { Verdict } from '../../../src/sql/lexer.ts';
 import { hashNames } from '../../../src/sql/names.ts';
-import { loadParser, parse } from '../../../src/sql/parser.ts';
+import { loadParser, parse } from '../../../src/sql/text/parser.ts';
 
 const names = hashNames({
   volatileNames: new Set(['risky', 'Quoted']),

@@ -3,7 +3,7 @@ import { Classifier } from '../../../src/sql/classifier.ts';
 import type { Statement } from '../../../src/sql/classify.ts';
 import { classifyLong } from '../../../src/sql/classify-long.ts';
 import { hashNames } from '../../../src/sql/names.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
 

@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
 import { nameUse } from '../../../src/sql/name-use.ts';
-import { loadParser } from '../../../src/sql/parser.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
 

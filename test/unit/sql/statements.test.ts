@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { classify } from '../../../src/sql/classify.ts';
 import type { StatementKind } from '../../../src/sql/kinds.ts';
-import { loadParser, parse } from '../../../src/sql/parser.ts';
+import { loadParser, parse } from '../../../src/sql/text/parser.ts';
 import { blocksOf, read } from '../docs/pages.ts';
 
 beforeAll(loadParser);

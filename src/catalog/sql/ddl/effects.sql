@@ -1,7 +1,7 @@
 -- Records the _effects_ of a schema statement: which objects PostgreSQL has defined, dropped or granted. The same text
 -- can have other effects in a replay, because no lock covers an absent object, the contents of a schema, or the search
 -- path. The same functions therefore run on both sides. The origin sends its result after the statement, and the
--- replaying proxy compares the two (replication/apply/statement-effects.ts, which also describes the format).
+-- replaying proxy compares the two (replication/apply/schema/statement-effects.ts, which also describes the format).
 --
 -- The state is in these settings:
 --

@@ -1,6 +1,6 @@
 -- Implements REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's implementation uses a temporary table, so its
 -- transaction cannot be prepared. This version deletes and inserts only the rows that differ, and does not block
--- readers on any node. The other nodes receive ordinary row changes (replication/apply/filled-views.ts).
+-- readers on any node. The other nodes receive ordinary row changes (replication/apply/schema/filled-views.ts).
 
 -- @install
 
@@ -44,7 +44,7 @@ DECLARE
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  -- Allow calls only from the top level (sql/ddl.ts) or from a top-level DO block. The ownership check below tests the
+  -- Allow calls only from the top level (sql/schema/ddl.ts) or from a top-level DO block. The ownership check below tests the
   -- session's role, but another function or a security-restricted operation may be running as a different role.
   GET DIAGNOSTICS called = PG_CONTEXT;
   called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');

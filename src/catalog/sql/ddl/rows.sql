@@ -6,7 +6,7 @@
 --   statement is inserted into `replayed_statement` and deleted at once, so that it appears in the WAL.
 -- - `send_rows` replaces all rows of a relation. A message names the relation, and then a scratch table is truncated,
 --   filled with the rows and dropped. Replay applies the truncation and the inserts to the named relation
---   (replication/apply/sent-rows.ts), so the WAL of the other nodes shows them as changes of that relation.
+--   (replication/apply/rows/sent-rows.ts), so the WAL of the other nodes shows them as changes of that relation.
 
 -- @install
 

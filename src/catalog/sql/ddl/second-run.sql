@@ -1,7 +1,7 @@
 -- Handles schema statements whose replay on another node would have a different result than on the origin:
 --
 -- - Rows and defaults are sent after the statement (rewrite.sql).
--- - Partition bounds are sent with the statement (sql/partition-bounds.ts).
+-- - Partition bounds are sent with the statement (sql/schema/partition-bounds.ts).
 -- - All other cases are refused.
 
 -- @install

@@ -1,4 +1,4 @@
--- Stores a transaction's LISTEN and UNLISTEN statements until COMMIT (sql/listening.ts). They are kept in a setting, so
+-- Stores a transaction's LISTEN and UNLISTEN statements until COMMIT (sql/notifications/listening.ts). They are kept in a setting, so
 -- a rollback to a savepoint undoes them.
 --
 -- RESET ALL also clears the setting, and would lose the statements silently. To detect that, each statement takes a

@@ -1,5 +1,5 @@
 -- Functions that replay changes as an ordinary role, for tables whose use can run a user's code. The caller is
--- replication/apply/role-pipeline.ts.
+-- replication/apply/roles/role-pipeline.ts.
 
 -- @install
 

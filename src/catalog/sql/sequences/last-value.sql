@@ -1,5 +1,5 @@
 -- The position of a sequence in the whole cluster. The session redirects a query's reads of sequences to these objects
--- (sql/last-value.ts).
+-- (sql/sequences/last-value.ts).
 
 -- @install
 

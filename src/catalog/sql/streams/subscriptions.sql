@@ -37,7 +37,7 @@ FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND
 $view$);
 
 -- Whether the user has enabled a subscription. The proxy substitutes this function for pg_subscription.subenabled in
--- clients' queries (sql/enabled-subscriptions.ts).
+-- clients' queries (sql/jobs/enabled-subscriptions.ts).
 CREATE OR REPLACE FUNCTION multimaster.is_enabled(subscription oid, subenabled boolean) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT is_enabled.subenabled OR EXISTS (

@@ -156,7 +156,7 @@ BEGIN
 END
 $function$;
 
--- Records the command tag that PostgreSQL would return for CREATE TABLE AS. sql/temporary-tables.ts uses the tag.
+-- Records the command tag that PostgreSQL would return for CREATE TABLE AS. sql/temporary/temporary-tables.ts uses the tag.
 CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT set_config('multimaster.tag_of_filled',
@@ -344,7 +344,7 @@ $function$;
 
 -- Whether the relation is an emulated temporary table on which VACUUM could use parallel workers, which requires two or
 -- more indexes. If so, raises the warning that PostgreSQL gives for a true temporary table, and the caller disables the
--- workers (session/features/parallel-vacuum.ts).
+-- workers (session/features/jobs/parallel-vacuum.ts).
 CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,6 +1,6 @@
 -- PostgreSQL cannot prepare a transaction that has declared a cursor WITH HOLD. These functions copy the cursor's rows
 -- into a table before PREPARE TRANSACTION, so that the session can declare it again afterwards
--- (session/features/kept-cursors.ts).
+-- (session/features/transactions/kept-cursors.ts).
 
 -- @install
 

@@ -1,5 +1,5 @@
 import { Message } from '../../pgoutput/messages.ts';
-import type { TableStatements } from '../statements.ts';
+import type { TableStatements } from '../rows/statements.ts';
 import { Inserts, type Run } from './inserts.ts';
 import { KeyedChanges } from './keyed-changes.ts';
 import { KeylessChanges } from './keyless-changes.ts';

@@ -1,4 +1,4 @@
-import type { Statement, TableStatements } from '../statements.ts';
+import type { Statement, TableStatements } from '../rows/statements.ts';
 import { ArrayText } from './array-text.ts';
 import { insertMany } from './many-rows.ts';
 

@@ -3,8 +3,8 @@ import { LARGE } from '../../../wire/large-message.ts';
 import { damagedMessage, Message } from '../../pgoutput/messages.ts';
 import { TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
-import { CopyText } from '../copy-text.ts';
-import type { TableStatements } from '../statements.ts';
+import { CopyText } from '../rows/copy-text.ts';
+import type { TableStatements } from '../rows/statements.ts';
 import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { Message } from '../../pgoutput/messages.ts';
 import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
-import type { TableStatements } from '../statements.ts';
+import type { TableStatements } from '../rows/statements.ts';
 import { ArrayText } from './array-text.ts';
 import { changeByKey } from './many-rows.ts';
 import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';

@@ -1,8 +1,8 @@
 import { Message } from '../../pgoutput/messages.ts';
 import type { TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
-import { CopyText } from '../copy-text.ts';
-import type { TableStatements } from '../statements.ts';
+import { CopyText } from '../rows/copy-text.ts';
+import type { TableStatements } from '../rows/statements.ts';
 import { ArrayText } from './array-text.ts';
 import { changeByImage, columnInfo, indexedColumn } from './many-rows.ts';
 import { forEachImage, RowImages, type RowImage } from './row-images.ts';

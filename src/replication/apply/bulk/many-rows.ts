@@ -1,7 +1,7 @@
 import { quote } from '../../../runtime/sql-text.ts';
-import type { PlacedForeignKey } from '../placed-foreign-key.ts';
-import type { TableStatements } from '../statements.ts';
-import type { ColumnInfo } from '../table-info.ts';
+import type { PlacedForeignKey } from '../foreign-keys/placed-foreign-key.ts';
+import type { TableStatements } from '../rows/statements.ts';
+import type { ColumnInfo } from '../rows/table-info.ts';
 
 /**
  * Builds statements that apply many changes to one table. The values are passed as one array parameter for each column.

@@ -1,5 +1,5 @@
 import type { RowChange } from '../../pgoutput/tuples.ts';
-import type { Statement, TableStatements } from '../statements.ts';
+import type { Statement, TableStatements } from '../rows/statements.ts';
 
 /** Receives the statements that batches produce, in execution order. */
 export interface BulkSink {

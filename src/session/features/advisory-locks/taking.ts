@@ -1,6 +1,6 @@
 import type { AcquireOptions } from '../../../ports/locks.ts';
 import { isTaking, type LockCall, type LockStatement } from '../../../sql/kinds.ts';
-import { DENIED_SETTING, keysSql } from '../../../sql/advisory.ts';
+import { DENIED_SETTING, keysSql } from '../../../sql/advisory-locks/advisory.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { errorResponse, noticeResponse } from '../../../wire/backend-messages.ts';
 import { answered, settled, CANCELLED } from '../../context.ts';
@@ -15,7 +15,7 @@ import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, unlockDisowned } from './unforeseen.ts';
 import { toMilliseconds, waitFor } from '../../wait.ts';
-import { refuseWrite } from '../readmission.ts';
+import { refuseWrite } from '../reads/readmission.ts';
 
 /** The indexes of the statement's pg_try_advisory_* calls that the cluster has denied, or an ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };

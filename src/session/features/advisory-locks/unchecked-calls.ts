@@ -5,7 +5,7 @@
 
 import { textOf } from '../../../runtime/sql-text.ts';
 import { mayCall, type StatementKind } from '../../../sql/kinds.ts';
-import { calledNames } from '../../../sql/releasing-routines.ts';
+import { calledNames } from '../../../sql/advisory-locks/releasing-routines.ts';
 import type { Context } from '../../context.ts';
 
 /** Records the functions that a statement is about to call, except those known to release no advisory locks. */

@@ -1,6 +1,6 @@
 import { PgError } from '../../../runtime/errors.ts';
-import { mayCallLockFunction } from '../../../sql/advisory.ts';
-import { releasingRoutine } from '../../../sql/releasing-routines.ts';
+import { mayCallLockFunction } from '../../../sql/advisory-locks/advisory.ts';
+import { releasingRoutine } from '../../../sql/advisory-locks/releasing-routines.ts';
 import { answered, refused } from '../../context.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -8,7 +8,7 @@ import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
-import { refuseWrite } from '../readmission.ts';
+import { refuseWrite } from '../reads/readmission.ts';
 
 /**
  * Prepares for a statement that may take "unforeseen" advisory locks. These are locks whose keys cannot be read from

@@ -1,5 +1,5 @@
 import { LARGE_OBJECT_OIDS } from '../../../sql/names.ts';
-import { readable } from '../../../sql/reading.ts';
+import { readable } from '../../../sql/text/reading.ts';
 import { addSetting, Effect, findEffects, HIDDEN_STATE, UNKNOWN_CODE } from '../../../sql/session-effects.ts';
 import { withEffects, writeKey, type SchemaEffects, type TextEffects } from '../../../sql/session-effects.ts';
 import { Frontend } from '../../../wire/codes.ts';

@@ -1,9 +1,9 @@
 // Reads the state of a session for its router. All names are schema-qualified, because the client controls search_path.
 import { literal } from '../../../runtime/sql-text.ts';
-import { split } from '../../../sql/split.ts';
+import { split } from '../../../sql/text/split.ts';
 import type { SessionState } from '../../../wire/router-messages.ts';
 import { answeredOrLost, type Context, type Coroutine } from '../../context.ts';
-import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from '../read-state.ts';
+import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from '../reads/read-state.ts';
 
 export interface StateQuery {
   /** The names of the custom settings that the session may have. */

@@ -1,7 +1,7 @@
 import { beforeAll, expect, it } from 'vitest';
 import { guardPostData } from '../../../../src/reclone/logical-copy/restore-guard.ts';
 import { statementsOf } from '../../../../src/reclone/logical-copy/script.ts';
-import { loadParser } from '../../../../src/sql/parser.ts';
+import { loadParser } from '../../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
 

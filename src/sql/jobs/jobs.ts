@@ -1,0 +1,233 @@
+import type {
+  AlterTableStmt,
+  ClusterStmt,
+  DefElem,
+  DropStmt,
+  IndexStmt,
+  PartitionCmd,
+  ReindexStmt,
+  VacuumStmt,
+} from '@pgsql/types';
+import { scan } from '../text/parser.ts';
+import { quote } from '../../runtime/sql-text.ts';
+import { objectName, quotedName, stringOf, stringsOf, unwrap, unwrapAll } from '../text/tree.ts';
+
+/**
+ * The kinds of job. A job is a statement that each node runs separately (src/jobs). It cannot be replicated in a
+ * prepared transaction, because it is not allowed in a transaction block, commits internally, or rewrites tables. These
+ * names are stored in tables of schema multimaster, so existing names must not change.
+ */
+export type JobAction =
+  /** CREATE INDEX CONCURRENTLY. */
+  | 'create-index'
+  /** DROP INDEX CONCURRENTLY. */
+  | 'drop-index'
+  /** ALTER TABLE … DETACH PARTITION … CONCURRENTLY. */
+  | 'detach-partition'
+  /** REINDEX … CONCURRENTLY. */
+  | 'reindex'
+  /** VACUUM FULL, CLUSTER and plain REINDEX, whose locks block all writers. */
+  | 'rewrite'
+  | 'create-database'
+  | 'drop-database'
+  /** ALTER DATABASE … RENAME TO or SET TABLESPACE, during which no session may be connected to the database. */
+  | 'change-database'
+  | 'create-tablespace'
+  | 'drop-tablespace';
+
+/** The tables that a job processes one by one when its statement applies to a whole database or schema. */
+export interface Sweep {
+  readonly over: 'tables' | 'clustered' | 'catalogs';
+  readonly schema?: string;
+  /** The database that the statement names, if any. It must be the session's database. */
+  readonly database?: string;
+}
+
+/**
+ * The database or tablespace that a job acts on, with the statement's options. This object is stored in tables of
+ * schema multimaster, so existing fields must not change.
+ */
+export interface SharedObject {
+  /** The unquoted name, as the catalogs store it. */
+  readonly name: string;
+  /** The name after RENAME TO. */
+  readonly newName?: string;
+  /** The database that CREATE DATABASE copies; template1 by default. */
+  readonly template?: string;
+  readonly ifExists?: boolean;
+  /** Whether DROP DATABASE has the option FORCE. */
+  readonly force?: boolean;
+  /**
+   * The cluster's permanent identifier for a new database, which survives renaming
+   * (replication/databases/known-databases.ts).
+   */
+  readonly key?: string;
+  /** The directory in CREATE TABLESPACE. */
+  readonly location?: string;
+}
+
+/**
+ * A statement that starts a subscription or contacts its publisher. The client's proxy does that work instead of
+ * PostgreSQL (src/subscriptions).
+ */
+export interface SubscriptionStatement {
+  readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
+  readonly name: string;
+  /** The rewritten statement that PostgreSQL runs. It does not contact the publisher. */
+  readonly sql: string;
+  readonly copiesData?: boolean;
+  readonly createsSlot?: boolean;
+  readonly hasFailover?: boolean;
+  readonly enables?: boolean;
+}
+
+export interface JobStatement {
+  /** The kind of job. `subscription` and `parallel-vacuum` run only on the client's node, outside the job queue. */
+  readonly action: JobAction | 'subscription' | 'parallel-vacuum';
+  /** The command tag for CommandComplete. */
+  readonly tag: string;
+  /** The quoted, possibly qualified name of the table. For DROP INDEX it names the index, and for DETACH the parent. */
+  readonly target?: string;
+  /** The name of the new index, if the statement gives one. For DETACH, the name of the partition. */
+  readonly name?: string;
+  /** For VACUUM, CLUSTER and REINDEX: the command to run on each table, to which the table's name is appended. */
+  readonly each?: string;
+  readonly targets?: readonly string[];
+  readonly sweep?: Sweep;
+  /** Set if the job concerns a database or a tablespace as a whole. */
+  readonly shared?: SharedObject;
+  readonly subscription?: SubscriptionStatement;
+  /** Whether the statement may appear in a transaction block, where it runs as an ordinary schema statement. */
+  readonly inBlocks: boolean;
+  /** SQL that the session runs before the statement in a transaction block. */
+  readonly prelude?: string;
+}
+
+/** Whether PostgreSQL always splits the statement into several transactions, assuming that no table is temporary. */
+export const commitsInternally = ({ action, tag, sweep }: JobStatement): boolean =>
+  ['create-index', 'reindex', 'detach-partition'].includes(action) || tag === 'VACUUM' || sweep !== undefined;
+
+export function createIndexJob(node: IndexStmt): JobStatement {
+  const name = node.idxname ?? '';
+  const target = quotedName(node.relation);
+  return { action: 'create-index', tag: 'CREATE INDEX', target, ...(name !== '' && { name }), inBlocks: false };
+}
+
+export function dropIndexJob({ objects }: DropStmt): JobStatement {
+  const target = objectName(objects?.at(0)).map(quote).join('.');
+  return { action: 'drop-index', tag: 'DROP INDEX', target, inBlocks: false };
+}
+
+export function detachJob(table: AlterTableStmt, command: PartitionCmd): JobStatement {
+  const target = quotedName(table.relation);
+  const name = quotedName(command.name);
+  return { action: 'detach-partition', tag: 'ALTER TABLE', target, name, inBlocks: false };
+}
+
+/** Whether a Boolean option of VACUUM or REINDEX is on. An option without a value is on. */
+function isOn(options: readonly DefElem[], name: string): boolean {
+  const option = options.findLast(({ defname }) => defname === name);
+  if (option === undefined) return false;
+  const integer = unwrap(option.arg, 'Integer');
+  if (integer !== undefined) return (integer.ival ?? 0) !== 0;
+  return !['off', 'false', 'no', '0'].includes(stringOf(option.arg).toLowerCase());
+}
+
+/** Formats options as a parenthesized SQL list, omitting the options named in `without`. */
+function formatOptions(options: readonly DefElem[], without: readonly string[] = []): string {
+  const parts = options.flatMap(({ defname = '', arg }) => {
+    if (without.includes(defname)) return [];
+    const [integer, word] = [unwrap(arg, 'Integer'), stringOf(arg)];
+    if (integer !== undefined) return `${defname} ${integer.ival ?? 0}`;
+    return word === '' ? defname : `${defname} ${quote(word)}`;
+  });
+  return parts.length === 0 ? '' : ` (${parts.join(', ')})`;
+}
+
+/**
+ * Returns the job for VACUUM FULL, or for VACUUM (PARALLEL) of named tables (session/features/jobs/parallel-vacuum.ts).
+ * Returns undefined for ANALYZE and other forms of VACUUM, which concern only the local server.
+ */
+export function vacuumJob(node: VacuumStmt): JobStatement | undefined {
+  const options = unwrapAll(node.options, 'DefElem');
+  const isFull = isOn(options, 'full');
+  if (!node.is_vacuumcmd || !(isFull || isOn(options, 'parallel'))) return undefined;
+  const each = `VACUUM${formatOptions(options)}`;
+  const targets = unwrapAll(node.rels, 'VacuumRelation').map((target) => {
+    const columns = stringsOf(target.va_cols).map(quote);
+    return `${quotedName(target.relation)}${columns.length === 0 ? '' : ` (${columns.join(', ')})`}`;
+  });
+  const base = { action: 'rewrite', tag: 'VACUUM', each, inBlocks: false } as const;
+  if (!isFull) return targets.length === 0 ? undefined : { ...base, action: 'parallel-vacuum', targets };
+  return targets.length === 0 ? { ...base, sweep: { over: 'tables' } } : { ...base, targets };
+}
+
+export function clusterJob(node: ClusterStmt): JobStatement {
+  const each = `CLUSTER${formatOptions(unwrapAll(node.params, 'DefElem'))}`;
+  const base = { action: 'rewrite', tag: 'CLUSTER', each } as const;
+  if (node.relation === undefined) return { ...base, sweep: { over: 'clustered' }, inBlocks: false };
+  const index = node.indexname ?? '';
+  const target = `${quotedName(node.relation)}${index === '' ? '' : ` USING ${quote(index)}`}`;
+  return { ...base, targets: [target], inBlocks: true };
+}
+
+export function reindexJob(node: ReindexStmt): JobStatement {
+  const options = unwrapAll(node.params, 'DefElem');
+  const kind = node.kind === 'REINDEX_OBJECT_INDEX' ? 'INDEX' : 'TABLE';
+  const relation = node.relation && quotedName(node.relation);
+  const tag = 'REINDEX';
+  if (isOn(options, 'concurrently'))
+    return { action: 'reindex', tag, ...(relation !== undefined && { target: relation }), inBlocks: false };
+  const each = `REINDEX${formatOptions(options, ['concurrently'])} ${kind}`;
+  const base = { action: 'rewrite', tag, each } as const;
+  if (relation !== undefined) return { ...base, targets: [relation], inBlocks: true };
+  const name = node.name ?? '';
+  const place = node.kind === 'REINDEX_OBJECT_SCHEMA' ? { schema: name } : name === '' ? {} : { database: name };
+  const over = node.kind === 'REINDEX_OBJECT_SYSTEM' ? 'catalogs' : 'tables';
+  return { ...base, sweep: { over, ...place }, inBlocks: false };
+}
+
+/**
+ * Turns off CONCURRENTLY in a statement. The key word is replaced by spaces, so positions in the text are unchanged
+ * unless the statement has an option list.
+ */
+export function withoutConcurrently(sql: string): string {
+  const tokens = scan(sql);
+  const close = tokens.at(1)?.text === '(' ? tokens.find((token) => token.text === ')') : undefined;
+  const word = tokens.find(({ text, start }) => text.toLowerCase() === 'concurrently' && start > (close?.start ?? 0));
+  const plain =
+    word === undefined ? sql : `${sql.slice(0, word.start)}${' '.repeat(word.end - word.start)}${sql.slice(word.end)}`;
+  // The appended option overrides any CONCURRENTLY already in the list, because PostgreSQL uses the last value.
+  return close === undefined ? plain : `${plain.slice(0, close.start)}, CONCURRENTLY false${plain.slice(close.start)}`;
+}
+
+/** Inserts an index name into `CREATE INDEX CONCURRENTLY ON …`. */
+export function withIndexName(sql: string, name: string): string {
+  const { end } = concurrentlyIn(sql);
+  return `${sql.slice(0, end)} ${quote(name)}${sql.slice(end)}`;
+}
+
+/**
+ * Rewrites CREATE INDEX CONCURRENTLY as a plain CREATE INDEX on another table, to see which name PostgreSQL chooses.
+ */
+export function onOtherTable(sql: string, table: string): string {
+  const { start, end } = concurrentlyIn(sql);
+  return withTable(`${sql.slice(0, start)}${sql.slice(end)}`, table);
+}
+
+/** Replaces the table name in a CREATE INDEX. */
+export function withTable(sql: string, table: string): string {
+  const tokens = scan(sql);
+  const word = (index: number) => tokens.at(index)?.text.toLowerCase();
+  const on = tokens.findIndex((_, index) => word(index) === 'on');
+  const first = on + (word(on + 1) === 'only' ? (word(on + 2) === '(' ? 3 : 2) : 1);
+  let last = first;
+  while (word(last + 1) === '.') last += 2;
+  return `${sql.slice(0, tokens[first].start)}${table}${sql.slice(tokens[last].end)}`;
+}
+
+function concurrentlyIn(sql: string): { start: number; end: number } {
+  const found = scan(sql).find(({ text }) => text.toLowerCase() === 'concurrently');
+  if (found === undefined) throw new Error('CREATE INDEX without CONCURRENTLY');
+  return found;
+}
