@@ -165,7 +165,7 @@ export class AdminServer {
       case '/handover':
       case '/invitation': {
         const { invitations } = this.#options;
-        const invitation = path === '/handover' ? await invitations?.handOver(query) : invitations?.invite(query);
+        const invitation = path === '/handover' ? await invitations?.welcome(query) : invitations?.invite(query);
         if (invitation === undefined) send(response, 403, 'text/plain', "this request requires the cluster's secret\n");
         else sendJson(response, 200, invitation);
         return;

@@ -1,6 +1,6 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Config, NodeConfig } from '../config/schema.ts';
-import { verifyHandoverQuery, seal, type Handover, type SealedHandover } from './welcome.ts';
+import { verifyWelcomeQuery, seal, type Welcome, type SealedWelcome } from './welcome.ts';
 
 /** The settings that move connection pools to other nodes, in milliseconds. */
 export type PoolTimes = Partial<Pick<Config['session'], 'drainDelay' | 'drainTimeout' | 'readmissionTimeout'>>;
@@ -67,7 +67,7 @@ export const NEEDS_OPERATOR = 507;
 
 const newChallenge = (): string => randomBytes(16).toString('hex');
 
-type ReadSetup = () => Promise<Omit<Handover, 'secret'>>;
+type ReadSetup = () => Promise<Omit<Welcome, 'secret'>>;
 
 /** Handles the requests that `pgmm join` sends to a running node. */
 export class Invitations {
@@ -120,9 +120,9 @@ export class Invitations {
    * Returns the cluster's secret and PostgreSQL's configuration, encrypted for a new node. A witness has no PostgreSQL,
    * and sends only the secret. Returns undefined unless the query proves a valid join token.
    */
-  async handOver(query: string): Promise<SealedHandover | undefined> {
+  async welcome(query: string): Promise<SealedWelcome | undefined> {
     const { secret } = this.#config.cluster;
-    const token = verifyHandoverQuery(secret, query);
+    const token = verifyWelcomeQuery(secret, query);
     if (token === undefined) return undefined;
     return seal(token, { secret, settings: [], hostLines: [], ...(await this.#readSetup?.()) });
   }

@@ -3,7 +3,7 @@ import type { CopiedSettings } from '../config/copied-settings.ts';
 import type { NamedValues } from '../postgres/server-profile.ts';
 
 /** The confidential data that a member sends, encrypted, to a new node that has a join token. */
-export interface Handover {
+export interface Welcome {
   readonly secret: string;
   readonly settings: NamedValues;
   /** The lines of pg_hba.conf for TCP connections. */
@@ -14,7 +14,7 @@ export interface Handover {
   readonly server?: { readonly systemIdentifier: string; readonly limits: Readonly<Record<string, number>> };
 }
 
-export interface SealedHandover {
+export interface SealedWelcome {
   readonly iv: string;
   readonly content: string;
   readonly tag: string;
@@ -36,14 +36,14 @@ export const joinToken = (secret: string, now: number = Date.now()): string =>
   tokenUntil(secret, String(Math.floor(now / 1000) + TOKEN_LIFETIME));
 
 /** Returns the query string with which a new node proves that it has a join token, without sending the token. */
-export const handoverQuery = (token: string): string =>
+export const welcomeQuery = (token: string): string =>
   new URLSearchParams({ expiry: token.split('.')[0], proof: mac(token, 'proof').toString('hex') }).toString();
 
 /**
- * Verifies a query string from `handoverQuery`, and returns the join token that was used to create it. Returns
+ * Verifies a query string from `welcomeQuery`, and returns the join token that was used to create it. Returns
  * undefined if the proof is wrong or the token has expired.
  */
-export function verifyHandoverQuery(secret: string, query: string, now: number = Date.now()): string | undefined {
+export function verifyWelcomeQuery(secret: string, query: string, now: number = Date.now()): string | undefined {
   const parameters = new URLSearchParams(query);
   const expiry = parameters.get('expiry') ?? '';
   const token = tokenUntil(secret, expiry);
@@ -52,10 +52,10 @@ export function verifyHandoverQuery(secret: string, query: string, now: number =
   return isRight && Number(expiry) * 1000 > now ? token : undefined;
 }
 
-export function seal(token: string, handover: Handover): SealedHandover {
+export function seal(token: string, welcome: Welcome): SealedWelcome {
   const iv = randomBytes(12);
   const cipher = createCipheriv(CIPHER, mac(token, 'key'), iv);
-  const content = Buffer.concat([cipher.update(JSON.stringify(handover)), cipher.final()]);
+  const content = Buffer.concat([cipher.update(JSON.stringify(welcome)), cipher.final()]);
   return { iv: iv.toString('hex'), content: content.toString('hex'), tag: cipher.getAuthTag().toString('hex') };
 }
 
@@ -63,8 +63,8 @@ export function seal(token: string, handover: Handover): SealedHandover {
  * Decrypts the secret and settings that were sent to a new node. Throws unless they were encrypted with `token`, which
  * proves that the sender knows the cluster's secret or the token.
  */
-export function unseal(token: string, { iv, content, tag }: SealedHandover): Handover {
+export function unseal(token: string, { iv, content, tag }: SealedWelcome): Welcome {
   const cipher = createDecipheriv(CIPHER, mac(token, 'key'), Buffer.from(iv, 'hex'), { authTagLength: 16 });
   cipher.setAuthTag(Buffer.from(tag, 'hex'));
-  return JSON.parse(Buffer.concat([cipher.update(content, 'hex'), cipher.final()]).toString()) as Handover;
+  return JSON.parse(Buffer.concat([cipher.update(content, 'hex'), cipher.final()]).toString()) as Welcome;
 }

@@ -10,7 +10,7 @@ import { GrammarFailure } from './text/grammar.ts';
 import type { Charset } from './text/grammar.ts';
 import { isAsciiSafe } from './text/encodings.ts';
 import { examine } from './lexer.ts';
-import type { Verdict } from './lexer.ts';
+import type { LexicalKind } from './lexer.ts';
 import { hashNames, isIncomplete } from './names.ts';
 import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
 import { HashedSideEffects } from './side-effects.ts';
@@ -127,7 +127,7 @@ export class Classifier {
       .some((hash) => watched.has(hash) || sequences.has(hash));
   }
 
-  examine(bytes: Buffer, start: number, end: number): Verdict {
+  examine(bytes: Buffer, start: number, end: number): LexicalKind {
     // The text is too long even for the lexer. `classify` will defer it to the background thread.
     if (end - start > MAX_EXAMINED) return 'parse';
     const names = this.#names();

@@ -11,7 +11,7 @@ import type { NameHashes } from './names.ts';
  * - `locking`: like `plain`, but may have a locking clause.
  * - `parse`: only the parser can classify the text.
  */
-export type Verdict = 'read' | 'plain' | 'locking' | 'parse';
+export type LexicalKind = 'read' | 'plain' | 'locking' | 'parse';
 
 const START = new Uint8Array(256);
 const WORD = new Uint8Array(256);
@@ -65,7 +65,7 @@ const [FROM, JOIN, TABLE, WHERE, BY] = ['from', 'join', 'table', 'where', 'by'].
  * takes less than a microsecond. A write must never be classified as a read, so every doubtful text gets `parse`. The
  * hash of each name and key word is appended to `words`; the list is incomplete if the verdict is `parse`.
  */
-export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes, words?: number[]): Verdict {
+export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes, words?: number[]): LexicalKind {
   let at = start;
   let first = 0;
   let statements = 0;

@@ -4,7 +4,7 @@ import { lengthAt } from './codes.ts';
 const HEADER = 5;
 
 /** Whether to forward a message. `before` is sent ahead of the message, or in its place if the message is dropped. */
-export type Verdict = boolean | { readonly before: Buffer; readonly passes: boolean };
+export type FilterAction = boolean | { readonly before: Buffer; readonly passes: boolean };
 
 /**
  * Filters the protocol messages in one direction of a connection. `decide` receives up to the first `headBytes` bytes
@@ -13,14 +13,14 @@ export type Verdict = boolean | { readonly before: Buffer; readonly passes: bool
  */
 export class MessageFilter extends Transform {
   readonly #headBytes: () => number;
-  readonly #decide: (head: Buffer) => Verdict;
+  readonly #decide: (head: Buffer) => FilterAction;
   /** The buffered beginning of a message, which is still too short to pass to `decide`. */
   #head: Buffer = Buffer.alloc(0);
   /** The number of bytes of the current message that remain to be forwarded or dropped. */
   #left = 0;
   #isPassed = true;
 
-  constructor(headBytes: () => number, decide: (head: Buffer) => Verdict) {
+  constructor(headBytes: () => number, decide: (head: Buffer) => FilterAction) {
     super();
     this.#headBytes = headBytes;
     this.#decide = decide;

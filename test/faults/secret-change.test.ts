@@ -2,7 +2,7 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { joinToken } from '../../src/join/welcome.ts';
-import { fetchHandover } from '../../src/cli/join/members.ts';
+import { fetchWelcome } from '../../src/cli/join/members.ts';
 import { PATIENT } from '../support/cluster.ts';
 import { Inserters } from '../support/inserters.ts';
 import { Machine, SECRET, startAll } from '../support/machine.ts';
@@ -84,8 +84,8 @@ describe("a change of the cluster's secret", () => {
   });
 
   it('invalidates the join tokens of the old secret', async () => {
-    await expect(fetchHandover(all[0].admin, joinToken(SECRET))).rejects.toThrow();
-    expect(await fetchHandover(all[0].admin, joinToken(secret(1)))).toMatchObject({ secret: secret(1) });
+    await expect(fetchWelcome(all[0].admin, joinToken(SECRET))).rejects.toThrow();
+    expect(await fetchWelcome(all[0].admin, joinToken(secret(1)))).toMatchObject({ secret: secret(1) });
   });
 
   it('happens twice while a node is absent, which catches up once it has the latest secret', async () => {

@@ -6,8 +6,8 @@ import { nodeId } from '../../runtime/ids.ts';
 import { addressesOf, ownAddress } from '../init/addresses.ts';
 import type { WrittenConfig } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
-import { fetchHandover, fetchInvitation } from './members.ts';
-import { joinToken, type Handover } from '../../join/welcome.ts';
+import { fetchWelcome, fetchInvitation } from './members.ts';
+import { joinToken, type Welcome } from '../../join/welcome.ts';
 import type { Limits } from '../../standby/limits.ts';
 
 export interface JoinOptions extends MachineOptions {
@@ -22,7 +22,7 @@ export interface JoinOptions extends MachineOptions {
 }
 
 /** All the information that a member sends to a joining node. */
-export interface JoinInfo extends Handover {
+export interface JoinInfo extends Welcome {
   readonly invitation: Invitation;
 }
 
@@ -32,11 +32,11 @@ export async function fetchJoinInfo({ member, secretFile, token, config }: JoinO
   if (secretFile !== undefined) {
     const secret = readFileSync(secretFile, 'utf8').trim();
     const invitation = await fetchInvitation(member, secret);
-    return { secret, settings: [], hostLines: [], ...(await fetchHandover(member, joinToken(secret))), invitation };
+    return { secret, settings: [], hostLines: [], ...(await fetchWelcome(member, joinToken(secret))), invitation };
   }
-  const handover = await fetchHandover(member, token!);
-  if (handover === undefined) throw new Error(`${member} runs an earlier version: use --secret-file`);
-  return { ...handover, invitation: await fetchInvitation(member, handover.secret) };
+  const welcome = await fetchWelcome(member, token!);
+  if (welcome === undefined) throw new Error(`${member} runs an earlier version: use --secret-file`);
+  return { ...welcome, invitation: await fetchInvitation(member, welcome.secret) };
 }
 
 /**

@@ -14,7 +14,7 @@ import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
 import { adminOf } from '../status/ask.ts';
-import { handoverQuery, unseal, type Handover, type SealedHandover } from '../../join/welcome.ts';
+import { welcomeQuery, unseal, type Welcome, type SealedWelcome } from '../../join/welcome.ts';
 
 const TIMEOUT = 5000;
 /**
@@ -54,13 +54,13 @@ async function get(member: string, path: string): Promise<Response> {
  * Fetches the cluster secret, the PostgreSQL settings and the pg_hba.conf host lines from the node at the URL `member`.
  * Returns undefined if that node's pgmm is too old for this request.
  */
-export async function fetchHandover(member: string, token: string): Promise<Handover | undefined> {
-  const response = await get(member, `/handover?${handoverQuery(token)}`);
+export async function fetchWelcome(member: string, token: string): Promise<Welcome | undefined> {
+  const response = await get(member, `/handover?${welcomeQuery(token)}`);
   if (response.status === 404 || response.status === 401) return undefined;
   if (response.status === 403)
     throw new Error(`${member} refuses the token, which is wrong or has expired: run "pgmm token --join" there`);
   if (!response.ok) throw new Error(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
-  return unseal(token, (await response.json()) as SealedHandover);
+  return unseal(token, (await response.json()) as SealedWelcome);
 }
 
 export async function fetchInvitation(member: string, secret: string): Promise<Invitation> {

@@ -1,6 +1,6 @@
 import { copyFileSync, readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
-import type { Handover } from '../../join/welcome.ts';
+import type { Welcome } from '../../join/welcome.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
@@ -31,7 +31,7 @@ const isLoopback = (line: string): boolean => / (127\.0\.0\.1 255\.255\.255\.255
  * Copies a member's settings and pg_hba.conf host lines to the local server. Changes that `permission` does not allow
  * are printed for the operator instead.
  */
-export async function alignServer(postgres: PostgresConfig, member: Handover, permission: Permission): Promise<void> {
+export async function alignServer(postgres: PostgresConfig, member: Welcome, permission: Permission): Promise<void> {
   const { alters, editsRules, print } = permission;
   const own = await readServerSetup({ postgres });
   const client = await connect({ postgres }, postgres.database, 'pgmm command');

@@ -1,7 +1,7 @@
 // Makes a streaming standby of a node's server a node itself (docs/internals/recovery.md).
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Handover } from '../../join/welcome.ts';
+import type { Welcome } from '../../join/welcome.ts';
 import { IdentityFile, newIdentity } from '../../cluster/identity/identity.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
@@ -24,7 +24,7 @@ import { PROMOTION, PROMOTION_FILE, type Promotion } from './promotion-file.ts';
 
 type Operations = StandbyService['operations'];
 
-export function refuseForeignStandby({ systemIdentifier }: Receiver, { server }: Handover): void {
+export function refuseForeignStandby({ systemIdentifier }: Receiver, { server }: Welcome): void {
   if (server?.systemIdentifier === systemIdentifier) return;
   throw new Error(
     server === undefined
@@ -39,7 +39,7 @@ const readMark = async (config: Config): Promise<FoundPostgres['mark']> =>
 /** Prints the plan, and prepares the standby without any effect on the cluster. Returns whether it can be promoted. */
 export async function planPromotion(
   config: Config,
-  member: Handover | undefined,
+  member: Welcome | undefined,
   options: MachineOptions,
   print: Print,
 ): Promise<boolean> {

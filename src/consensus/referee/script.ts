@@ -121,10 +121,10 @@ export type RefereeCommand =
  * - `moved`: the referee's state in Redis does not have the ID that the request expects, or the two nodes have not
  *   finished initializing that state.
  */
-export type Verdict = RefereeAnswer['verdict'] | 'foreign' | 'moved';
+export type ScriptVerdict = RefereeAnswer['verdict'] | 'foreign' | 'moved';
 
 export interface ScriptAnswer {
-  readonly verdict: Verdict;
+  readonly verdict: ScriptVerdict;
   readonly found: FoundReferee;
 }
 
@@ -151,14 +151,14 @@ export function argumentsOf(owner: string, command: RefereeCommand): string[] {
 
 const numbersOf = ({ term, lastTerm, lastIndex }: LogPosition): string[] => [term, lastTerm, lastIndex].map(String);
 
-const VERDICTS: readonly unknown[] = ['yes', 'no', 'held', 'foreign', 'moved'] satisfies Verdict[];
+const VERDICTS: readonly unknown[] = ['yes', 'no', 'held', 'foreign', 'moved'] satisfies ScriptVerdict[];
 
 /** Parses the script's reply. Throws if the reply has an unexpected form. */
 export function readAnswer(reply: unknown): ScriptAnswer {
   if (!Array.isArray(reply) || reply.length !== 7 || !VERDICTS.includes(reply[0])) {
     throw new Error(`unexpected reply from Redis: ${JSON.stringify(reply)}`);
   }
-  const [verdict, id, joined, sealed, term, lastTerm, lastIndex] = reply as [Verdict, string, ...number[]];
+  const [verdict, id, joined, sealed, term, lastTerm, lastIndex] = reply as [ScriptVerdict, string, ...number[]];
   return {
     verdict,
     found: {

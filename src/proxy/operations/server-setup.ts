@@ -1,4 +1,4 @@
-import type { Handover } from '../../join/welcome.ts';
+import type { Welcome } from '../../join/welcome.ts';
 import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import { readPortableSettings } from '../../postgres/server-profile.ts';
@@ -35,7 +35,7 @@ function lineOf({
 }
 
 /** Reads the PostgreSQL settings and pg_hba.conf lines that a new node copies from this server. */
-export async function readServerSetup(config: Pick<Config, 'postgres'>): Promise<Omit<Handover, 'secret'>> {
+export async function readServerSetup(config: Pick<Config, 'postgres'>): Promise<Omit<Welcome, 'secret'>> {
   const client = await connect(config, config.postgres.database, 'pgmm command');
   try {
     const { rows } = await client.ask<HostRule>(HOST_RULES);

@@ -11,10 +11,10 @@ import { namesHosts } from './rules.ts';
 import { BrokenRules, readFacts, readRules } from './server-rules.ts';
 import type { ClientFacts, Queries, ServerRules } from './server-rules.ts';
 import { checkClient } from './verdict.ts';
-import type { Unlisted, Verdict } from './verdict.ts';
+import type { Unlisted, AccessVerdict } from './verdict.ts';
 
 export interface AccessDecision {
-  readonly verdict: Verdict;
+  readonly verdict: AccessVerdict;
   /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
   readonly readOnly: boolean;
   readonly serializable?: boolean;

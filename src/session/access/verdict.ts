@@ -4,7 +4,7 @@ import type { Proof } from './auth-methods.ts';
 import { firstRule } from './rules.ts';
 import type { Applicant, HbaRule, Origin } from './rules.ts';
 
-export type Verdict =
+export type AccessVerdict =
   /** An admitted client must still authenticate to PostgreSQL, with `proof` or a stronger method. */
   { readonly type: 'admitted'; readonly proof: Proof } | { readonly type: 'refused'; readonly error: PgError };
 
@@ -24,7 +24,7 @@ export interface Parties {
  * the proxy, not the rule that matches the client. The client is therefore admitted only if the proxy's rule is at
  * least as strict as the client's.
  */
-export function checkClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
+export function checkClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): AccessVerdict {
   const { applicant, client, proxy } = parties;
   const own = firstRule(rules, applicant, client);
   const applied = firstRule(rules, applicant, proxy);
@@ -40,7 +40,7 @@ export function checkClient(rules: readonly HbaRule[], parties: Parties, unliste
   return { type: 'admitted', proof: proofFor(own) ?? 'sasl' };
 }
 
-const refused = (error: PgError): Verdict => ({ type: 'refused', error });
+const refused = (error: PgError): AccessVerdict => ({ type: 'refused', error });
 
 function invalidAuthorization(message: string, more: { detail?: string; hint?: string } = {}): PgError {
   return new PgError('28000', message, { severity: 'FATAL', ...more });

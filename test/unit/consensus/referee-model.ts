@@ -2,7 +2,7 @@
  * An in-memory model of the referee's Lua script. test/faults/referee-redis.test.ts compares the model with the script.
  */
 import type { LogPosition } from '../../../src/consensus/core/referee.ts';
-import type { RefereeCommand, ScriptAnswer, Verdict } from '../../../src/consensus/referee/script.ts';
+import type { RefereeCommand, ScriptAnswer, ScriptVerdict } from '../../../src/consensus/referee/script.ts';
 import type { LogIndex } from '../../../src/runtime/ids.ts';
 
 interface Hash {
@@ -43,7 +43,7 @@ export class RefereeModel {
     this.#hash = structuredClone(saved as Hash | null);
   }
 
-  #run(owner: string, command: RefereeCommand, now: number): Verdict {
+  #run(owner: string, command: RefereeCommand, now: number): ScriptVerdict {
     if (this.#hash !== null && this.#hash.owner !== owner) return 'foreign';
     if (command.op === 'look') return 'yes';
     if (command.op === 'create') {
@@ -82,7 +82,7 @@ function take(hash: Hash, { term, lastTerm, lastIndex }: LogPosition): void {
   if (reaches(hash, lastTerm, lastIndex)) Object.assign(hash, { lastTerm, lastIndex });
 }
 
-function raft(hash: Hash, { node, request, lease }: Extract<RefereeCommand, { op: 'raft' }>, now: number): Verdict {
+function raft(hash: Hash, { node, request, lease }: Extract<RefereeCommand, { op: 'raft' }>, now: number): ScriptVerdict {
   const { term } = request;
   if (request.op === 'lead') {
     if (term < hash.term) return 'no';

@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { examine } from '../../../src/sql/lexer.ts';
-import type { Verdict } from '../../../src/sql/lexer.ts';
+import type { LexicalKind } from '../../../src/sql/lexer.ts';
 import { hashNames } from '../../../src/sql/names.ts';
 import { loadParser, parse } from '../../../src/sql/text/parser.ts';
 
@@ -8,7 +8,7 @@ const names = hashNames({
   volatileNames: new Set(['risky', 'Quoted']),
   taintedRelations: new Set(['tainted', 'Odd']),
 });
-const verdictOf = (sql: string): Verdict => {
+const verdictOf = (sql: string): LexicalKind => {
   const bytes = Buffer.from(sql);
   return examine(bytes, 0, bytes.length, names);
 };

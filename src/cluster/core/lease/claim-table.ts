@@ -13,7 +13,7 @@ import {
   skipsLocked,
   type Conflict,
   type ScopeHolder,
-  type Verdict,
+  type ClaimVerdict,
 } from './verdict.ts';
 import { checkRemovals } from './removals.ts';
 import type { LeaseNodeSettings } from './settings.ts';
@@ -219,7 +219,7 @@ export class ClaimTable {
     const { lease } = this.#settings;
     const { slice, patience } = lease;
     const { gid, isUrgent } = entry.claim;
-    const open = new Map<Entry, Verdict>();
+    const open = new Map<Entry, ClaimVerdict>();
     const holders = conflicts.size;
     this.#delayNextRound(holders + 1);
     for (const [holder, conflict] of conflicts) {
@@ -269,7 +269,7 @@ export class ClaimTable {
    * Recalls the transactions that block a request, or asks for stand-ins for them (`share`). Stand-ins are expensive,
    * so they are put off as long as another blocking transaction would keep the request waiting anyway.
    */
-  #recallOrShare(open: ReadonlyMap<Entry, Verdict>, now: number): void {
+  #recallOrShare(open: ReadonlyMap<Entry, ClaimVerdict>, now: number): void {
     const verdicts = new Set(open.values());
     const type = verdicts.has('recall') || verdicts.has('wait') ? 'recall' : 'share';
     for (const [holder, verdict] of open) {
@@ -280,7 +280,7 @@ export class ClaimTable {
     }
   }
 
-  #reportBlockers(request: Request, open: ReadonlyMap<Entry, Verdict>, { now, waits }: Round): void {
+  #reportBlockers(request: Request, open: ReadonlyMap<Entry, ClaimVerdict>, { now, waits }: Round): void {
     const { entry, wanted, conflicts, queuedBehind } = request;
     const locked = [...open.keys()].filter((holder) => open.get(holder) === 'locked');
     const refuser = locked.find((holder) => conflicts.get(holder)!.wanted.some(({ policy }) => policy === 'nowait'));

@@ -53,7 +53,7 @@ export interface Circumstances extends LeaseSettings {
  * scopes that the stand-ins protect, so the request can be granted. Its statement waits in PostgreSQL if it needs a
  * lock that a stand-in holds.
  */
-export type Verdict =
+export type ClaimVerdict =
   /** It is too early for a recall. The request waits, because the holder may still end soon. */
   | 'early'
   /** The holder must report its running statements. */
@@ -83,7 +83,7 @@ export const skipsLocked = ({ policy }: Scope): boolean => policy === 'skip lock
  * the step that must come first. `share` is normally the last verdict: `OwnClaim.onShared` then removes the overlap,
  * and this function is called only for scopes that overlap.
  */
-export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances: Circumstances): Verdict {
+export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances: Circumstances): ClaimVerdict {
   const { locks, keys, wanted, held } = conflict;
   const { running } = holder.claim;
   const stage = stageOf(holder.claim);

@@ -1,5 +1,5 @@
 import { RESERVED_PREFIX, SUBSCRIBED_PREFIX, UNCHECKED_PREFIX } from '../../../postgres/message-prefixes.ts';
-import type { Verdict } from '../../../wire/message-filter.ts';
+import type { FilterAction } from '../../../wire/message-filter.ts';
 import type { StreamPlan } from './command.ts';
 import type { PluginReader } from './plugins.ts';
 
@@ -21,7 +21,7 @@ export class ChangeFilter {
   }
 
   /** Decides whether to forward a CopyData message. `head` is its first bytes, enough for a whole begin message. */
-  decide(head: Buffer): Verdict {
+  decide(head: Buffer): FilterAction {
     if (head[5] !== XLOG_DATA) return true;
     const change = this.#read(head.subarray(PAYLOAD));
     switch (change.type) {
@@ -47,7 +47,7 @@ export class ChangeFilter {
     }
   }
 
-  #pass(): Verdict {
+  #pass(): FilterAction {
     const before = this.#begin;
     this.#begin = undefined;
     return before === undefined || { before, passes: true };

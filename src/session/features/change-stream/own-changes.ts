@@ -1,6 +1,6 @@
 import { readDataRowBytes, readSqlState } from '../../../wire/backend-messages.ts';
 import { Backend, Frontend, lengthAt } from '../../../wire/codes.ts';
-import { MessageFilter, type Verdict } from '../../../wire/message-filter.ts';
+import { MessageFilter, type FilterAction } from '../../../wire/message-filter.ts';
 import { queryMessage } from '../../backend/injected.ts';
 import { ChangeFilter } from './change-filter.ts';
 import { planSql, readStartCommand, withOptions, type StartCommand, type StreamPlan } from './command.ts';
@@ -46,7 +46,7 @@ export class OwnChanges {
   /** The pending requests, one for each expected ReadyForQuery. The initial entry is the connection's startup. */
   readonly #pending: PendingRequest[] = [{ type: 'other' }];
 
-  #onRequest(head: Buffer): Verdict {
+  #onRequest(head: Buffer): FilterAction {
     if (head[0] === Frontend.sync || head[0] === Frontend.functionCall) this.#pending.push({ type: 'other' });
     if (head[0] !== Frontend.query) return true;
     const sql = head.toString('latin1', 5, head.length - 1);
@@ -61,7 +61,7 @@ export class OwnChanges {
     return { before: query(planSql(command)), passes: false };
   }
 
-  #onReply(head: Buffer): Verdict {
+  #onReply(head: Buffer): FilterAction {
     const [type] = head;
     const request = type === Backend.ready ? this.#pending.shift() : this.#pending.at(0);
     switch (request?.type) {
@@ -80,7 +80,7 @@ export class OwnChanges {
    * Handles the reply to plan_stream(). On success, sends the client's START_REPLICATION with the options that the
    * function has returned. On failure, forwards the error and ReadyForQuery, as if START_REPLICATION had failed.
    */
-  #onPlan(request: Extract<PendingRequest, { type: 'plan' }>, message: Buffer): Verdict {
+  #onPlan(request: Extract<PendingRequest, { type: 'plan' }>, message: Buffer): FilterAction {
     const { command, plan } = request;
     switch (message[0]) {
       case Backend.dataRow:
