@@ -6,7 +6,7 @@ import { connect } from '../postgres/connect.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
-import type { ServerCheck } from '../replication/database-replica.ts';
+import type { ServerCheck } from '../replication/databases/database-options.ts';
 import { MissingDatabase } from '../replication/databases/known-databases.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';

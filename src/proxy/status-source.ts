@@ -1,76 +1,27 @@
-import { performance } from 'node:perf_hooks';
-import type { ConflictLog } from '../admin/conflicts.ts';
 import { diagnose } from '../admin/diagnosis/diagnose.ts';
 import type { Finding, FindingCode } from '../admin/diagnosis/finding.ts';
 import type { Observations } from '../admin/diagnosis/observations.ts';
 import { asParagraph } from '../admin/diagnosis/text.ts';
-import type { EventLog } from '../admin/events.ts';
-import { DIRECTIONS, type Direction, type Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus, Lag, NodeStatus, Readiness, StatusSource } from '../admin/status.ts';
-import type { BypassRecord } from '../cluster/bypass-record.ts';
-import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
-import { CatchUpProgress } from '../cluster/catch-up/catch-up-progress.ts';
-import type { Stall } from '../cluster/catch-up/catch-up-stall.ts';
-import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import { describeSlowness } from '../cluster/core/health/report.ts';
-import type { ClusterNode } from '../cluster/node.ts';
 import { NO_LEADER } from '../commit/core/reports.ts';
-import type { Logger } from '../runtime/log.ts';
-import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import type { Comparison } from '../comparison/comparison.ts';
-import type { Config } from '../config/schema.ts';
+import type { NodeConfig } from '../config/schema.ts';
 import { shownSettings } from '../config/shown-settings.ts';
-import type { RaftNode } from '../consensus/raft-node.ts';
-import type { JobCenter } from '../jobs/job-center.ts';
-import type { LocalReplica } from '../replication/local-replica.ts';
-import type { Recloner } from '../reclone/recloner.ts';
-import type { Referee } from '../consensus/referee/referee.ts';
-import type { TransactionSpool } from '../replication/decode/spool.ts';
 
-import type { Listener } from '../session/frontend/listener.ts';
-import type { Maintenance } from './operations/maintenance.ts';
 import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
 import { BUILD } from '../admin/build.ts';
 import { NodeReports } from '../cluster/node-reports.ts';
 import { FIRST_VERSION, REPORTS_SINCE } from '../commit/core/protocol-version.ts';
 import { findDrift, versionIn } from '../postgres/server-profile.ts';
 import type { NodeId } from '../runtime/ids.ts';
-import type { Databases } from './databases.ts';
 import { asFailure, Observer } from './observer.ts';
-import type { Refusal } from '../cluster/identity/identity.ts';
-import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
 import { describeStoredXids, NO_STORED_XIDS } from '../sql/stored-xids.ts';
 import type { RoutingStatus } from '../wire/router-messages.ts';
-
-interface Parts {
-  readonly config: Config;
-  readonly node: ClusterNode;
-  readonly commits: ClientCommits;
-  readonly raft: RaftNode;
-  readonly links: PeerLinks;
-  readonly replica: LocalReplica;
-  readonly listener: Listener;
-  readonly maintenance: Maintenance;
-  readonly spool: TransactionSpool;
-  readonly metrics: Metrics;
-  readonly catchUp: CatchUp;
-  readonly referee: Referee | undefined;
-  readonly recloner: Recloner;
-  readonly bypasses: BypassRecord;
-  readonly secrets: { readonly nextStep: string | undefined };
-  readonly jobs: JobCenter;
-  readonly comparison: Comparison;
-  readonly events: EventLog;
-  readonly databases: Pick<Databases, 'nameOf' | 'profile' | 'usage'>;
-  readonly peerLogs: PeerLogs;
-  readonly logRefusal: Refusal | undefined;
-  readonly conflicts: ConflictLog;
-  readonly log: Logger;
-}
-
-/** The interval between log lines about the progress of catch-up, in milliseconds. */
-const REPORT_EVERY = 5000;
+import { CatchUpWatch } from './status/catch-up-watch.ts';
+import { Gauges } from './status/gauges.ts';
+import { nodeStatus } from './status/node-status.ts';
+import type { StatusParts } from './status/status-parts.ts';
 
 /** The maximum number of advisory locks that the status lists. */
 const SHOWN_LOCKS = 200;
@@ -108,23 +59,16 @@ const UNREPORTED: readonly FindingCode[] = [
 export class NodeStatusSource implements StatusSource {
   readonly reports: NodeReports;
   readonly observer: Observer;
-  readonly #parts: Parts;
+  readonly #parts: StatusParts;
   readonly #startedAt = new Date().toISOString();
-  readonly #progress = new CatchUpProgress();
-  #stall: Stall | undefined;
-  #reported = 0;
+  readonly #catchUp: CatchUpWatch;
   #cause: { readonly reason: string; readonly headline: string } | undefined;
   /** The findings at the last sample. */
   #findings: readonly Finding[] = [];
-  #counted: Readonly<Record<Direction, number>> = {
-    client_to_server: 0,
-    server_to_client: 0,
-    to_peer: 0,
-    from_peer: 0,
-  };
 
-  constructor(parts: Parts) {
+  constructor(parts: StatusParts) {
     this.#parts = parts;
+    this.#catchUp = new CatchUpWatch(parts);
     const { config, node, links, replica, listener, maintenance, databases, log } = parts;
     this.observer = new Observer({ ...parts, server: { isUp: () => replica.isUp, usage: () => databases.usage() } });
     this.reports = new NodeReports({
@@ -149,7 +93,8 @@ export class NodeStatusSource implements StatusSource {
       log,
     });
     parts.metrics.peerMessages = parts.links.traffic.messages;
-    parts.metrics.refresh = () => this.#setGauges();
+    const gauges = new Gauges(parts);
+    parts.metrics.refresh = () => gauges.set(this.status());
   }
 
   readiness(): Readiness {
@@ -263,7 +208,7 @@ export class NodeStatusSource implements StatusSource {
       bypasses: this.#parts.bypasses.current,
       secretChange: this.#parts.secrets.nextStep,
       comparison: this.#parts.comparison.status,
-      catchUp: this.#progress.progress ?? null,
+      catchUp: this.#catchUp.progress ?? null,
       reclone: this.#parts.recloner.status,
       clients: listener.sessions,
       maintenance: this.#parts.maintenance.since,
@@ -293,7 +238,7 @@ export class NodeStatusSource implements StatusSource {
           (object) => `${object} in ${databases.nameOf(key)}`,
         ),
       ),
-      catchUpStall: this.#stall,
+      catchUpStall: this.#catchUp.stall,
       replayFailure: catchUp.replayFailure,
       isHistoryLost: catchUp.lostHistory !== undefined,
       historyFrom: this.#historyFrom,
@@ -345,64 +290,14 @@ export class NodeStatusSource implements StatusSource {
     };
   }
 
-  #node({ id, client }: Config['nodes'][number]): NodeStatus {
-    const { config, node, raft } = this.#parts;
-    const isSelf = id === config.node;
-    const epoch = node.core.logState.lastEpoch(id);
-    const isMember = node.core.logState.members.has(id);
-    const committed = isSelf ? node.core.committed : (node.lastHeartbeatOf(id)?.committed ?? null);
-    const joining = isSelf && (node.core.state === 'joining' || node.core.state === 'catching-up');
-    return {
-      id,
-      state: isMember ? 'member' : joining ? 'joining' : epoch === 0 ? 'unknown' : 'excluded',
-      epoch,
-      reachable: isSelf || this.observer.isReachable(id),
-      committed,
-      lag: committed === null ? null : Math.max(0, raft.status.commitIndex - committed),
-      client: client === undefined ? null : `${client.host}:${client.port}`,
-    };
-  }
-
-  /** Samples the progress of catch-up, and logs it periodically until this node has caught up. */
-  #watchCatchUp(): void {
-    const { node, raft, catchUp, replica, log } = this.#parts;
-    const now = performance.now();
-    const { core } = node;
-    const position = {
-      now,
-      isMember: core.state === 'member',
-      decided: raft.status.commitIndex,
-      committed: core.committed,
-    };
-    const hasCaughtUp = this.#progress.sample({ ...position, bytes: catchUp.bytesRead });
-    const { progress } = this.#progress;
-    this.#stall = catchUp.sampleStall(progress !== undefined && replica.isUp);
-    if (hasCaughtUp) log.info({ committed: core.committed }, 'caught up with the cluster');
-    if (progress === undefined || now - this.#reported < REPORT_EVERY) return;
-    this.#reported = now;
-    log.info(progress, 'catching up with the cluster');
-  }
-
-  /**
-   * Adds the traffic since the last scrape to the byte counters. The listener and the links keep only plain sums, so
-   * that metrics do not slow down forwarding.
-   */
-  #countTraffic(): void {
-    const { metrics, listener, links } = this.#parts;
-    const now = {
-      client_to_server: listener.traffic.fromClients,
-      server_to_client: listener.traffic.fromServer,
-      to_peer: links.traffic.sent,
-      from_peer: links.traffic.received,
-    };
-    for (const direction of DIRECTIONS) metrics.bytes[direction].inc(now[direction] - this.#counted[direction]);
-    this.#counted = now;
+  #node(entry: NodeConfig): NodeStatus {
+    return nodeStatus(entry, this.#parts, this.observer);
   }
 
   /** Polls the state that changes without an event: writability, catch-up and findings. Called periodically. */
   sample(): void {
     this.#parts.events.writable(this.readiness().reasons);
-    this.#watchCatchUp();
+    this.#catchUp.sample();
     this.#cause = undefined;
     const known = new Set(this.#findings.map(({ headline }) => headline));
     this.#findings = diagnose(this.#summary());
@@ -411,44 +306,4 @@ export class NodeStatusSource implements StatusSource {
         this.#parts.log.warn({ finding: one.code }, asParagraph(one));
   }
 
-  #setGauges(): void {
-    const { metrics, node, commits, raft, replica, spool, config, referee } = this.#parts;
-    const { term, role, lastIndex, commitIndex } = raft.status;
-    metrics.logIndex.set(lastIndex);
-    metrics.logTerm.set(term);
-    metrics.logLeader.set(role === 'leader' ? 1 : 0);
-    metrics.writable.set(this.readiness().writable ? 1 : 0);
-    const { count, oldest } = commits.inDoubtSummary;
-    metrics.inDoubt.set(count);
-    metrics.inDoubtSeconds.set(oldest / 1000);
-    metrics.retentionWal.set(config.retention.wal);
-    const { queued, busy } = replica.applyLoad;
-    metrics.applyQueue.set(queued);
-    metrics.applyBusy.set(busy);
-    metrics.waitingToRetry.set(commits.retryQueue.waiting);
-    metrics.leaseHeld.set(commits.lease.isHeld ? 1 : 0);
-    metrics.leaseWaiting.set(commits.lease.status.transactions.filter(({ state }) => state === 'waiting').length);
-    metrics.spoolMemory.set(spool.usage.memory);
-    metrics.spoolDisk.set(spool.usage.disk);
-    if (referee !== undefined) {
-      const { server, state } = referee.status;
-      metrics.refereeUp.set({ server }, state === 'active' ? 1 : 0);
-    }
-    metrics.setRetainedWal(replica.retainedWal);
-    const { progress } = this.#progress;
-    metrics.recloneBytes.set(this.#parts.recloner.status?.bytes ?? 0);
-    metrics.catchUpRemaining.set(progress?.remaining ?? 0);
-    metrics.catchUpSeconds.set(progress?.secondsLeft ?? 0);
-    metrics.setComparison(this.#parts.comparison.status);
-    const status = this.status();
-    metrics.setFindings(diagnose(status));
-    metrics.setHealth(status.nodes, node.core.health.impairments);
-    this.#countTraffic();
-    for (const { id } of dataNodes(config)) {
-      metrics.setMember(id, node.core.logState.members.has(id));
-      const committed = id === config.node ? node.core.committed : node.lastHeartbeatOf(id)?.committed;
-      if (committed === undefined) continue;
-      metrics.setNode(id, committed, Math.max(0, commitIndex - committed), replica.walSince(committed));
-    }
-  }
 }

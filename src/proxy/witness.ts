@@ -8,39 +8,25 @@ import { CloneServer } from '../reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
 import { IdentityFile, type Identity, validateLog, voterStateOf, newIdentity } from '../cluster/identity/identity.ts';
 import { refuseForeignLog } from '../cluster/identity/node-identity.ts';
-import { compactableIndex, LogCompaction } from '../cluster/log-compaction.ts';
+import { compactableIndex } from '../cluster/log-compaction.ts';
 import { ClusterNode } from '../cluster/node.ts';
-import type { NodeList } from '../cluster/node-list.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
-import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
-import { decodeSnapshot } from '../commit/log-codec.ts';
 import type { Config } from '../config/schema.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
 import { LogStore } from '../consensus/log-store.ts';
-import type { RaftNode } from '../consensus/raft-node.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { adminSettings } from './admin-settings.ts';
-import {
-  createDeparture,
-  createLinks,
-  createNodeList,
-  createRaft,
-  createSecretChange,
-  dataNodes,
-  decisionLog,
-  lastIndexOf,
-  nodeSettings,
-  startingVoters,
-  witnessesOf,
-} from './parts.ts';
+import { dataNodes, decisionLog, lastIndexOf, nodeSettings, witnessesOf } from './parts.ts';
 import { MEASURE_EVERY, Observer } from './observer.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { BUILD } from '../admin/build.ts';
+import { nodeStatus } from './status/node-status.ts';
+import { Voter } from './voter.ts';
 
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
 /** The number of log entries between two compactions. It is small, because a witness has no use for old entries. */
@@ -58,14 +44,9 @@ export class Witness {
   readonly #config: Config;
   readonly #log: Logger;
   readonly #node: ClusterNode;
-  readonly #nodes: NodeList;
-  readonly #links: PeerLinks;
-  readonly #raft: RaftNode;
-  readonly #compaction: LogCompaction;
+  readonly #voter: Voter;
   readonly #identity: IdentityFile;
-  readonly #peerLogs: PeerLogs;
   #own: Identity;
-  readonly #voterState: VoterState;
   readonly #observer: Observer;
   readonly #admin: AdminServer;
   readonly #metrics = new Metrics();
@@ -104,42 +85,26 @@ export class Witness {
     >,
   ) {
     const { restored, store, identity, memory } = disk;
-    this.#voterState = memory;
     this.#config = config;
     this.#log = log;
     this.#identity = identity;
     this.#own = identity.current!;
     this.#events = new EventLog(config.node);
-    this.#peerLogs = new PeerLogs(this.#own.peers);
-    this.secrets = createSecretChange(config, log, { node: () => this.#node, links: () => this.#links });
-    this.#links = createLinks(config, log, {
-      secrets: this.secrets,
-      peerLogs: this.#peerLogs,
-      node: () => this.#node,
-      raft: () => this.#raft,
-      ownLog: memory.name,
-      onLogRegressed: (had, reason) => void this.#onLogRegressed(had, reason, restart),
-    });
-    const voters = startingVoters(config, memory, restored);
-    this.#raft = createRaft(config, {
-      voters,
+    this.#voter = new Voter(config, log, {
       restored,
-      voterState: memory,
-      storage: store,
-      links: this.#links,
+      store,
+      state: memory,
+      peerLogs: new PeerLogs(this.#own.peers),
+      metrics: this.#metrics,
+      compactEvery: COMPACT_EVERY,
       node: () => this.#node,
       failed,
-      installed: (snapshot) => this.#compaction.installed(snapshot),
-      durable: (seconds) => this.#metrics.raftFsync.observe(seconds),
+      onLogRegressed: (had, reason) => void this.#onLogRegressed(had, reason, restart),
     });
-    this.#compaction = new LogCompaction(
-      restored.snapshot === null ? undefined : decodeSnapshot(restored.snapshot.state),
-      this.#raft,
-      COMPACT_EVERY,
-    );
+    this.secrets = this.#voter.secrets;
     this.#node = this.#createNode(lastIndexOf(restored));
-    this.#nodes = createNodeList(config, log, { voters, node: this.#node, raft: this.#raft, links: this.#links });
-    this.#observer = new Observer({ config, log, node: this.#node, links: this.#links, peerLogs: this.#peerLogs });
+    this.#voter.attach(this.#node);
+    this.#observer = new Observer({ config, log, node: this.#node, links: this.#voter.links, peerLogs: this.#voter.peerLogs });
     this.#metrics.refresh = () => this.#metrics.setFindings(diagnose(this.#status()));
     this.#admin = new AdminServer({
       ...adminSettings(config, log),
@@ -156,11 +121,11 @@ export class Witness {
   }
 
   #createNode(lastIndex: LogIndex): ClusterNode {
-    const [raft, links, config] = [this.#raft, this.#links, this.#config];
+    const [raft, links, config] = [this.#voter.raft, this.#voter.links, this.#config];
     return new ClusterNode({
       settings: nodeSettings(config, (id) => this.#node.core.logState.lastEpoch(id) > 0),
-      mayGrantVotingRight: (id) => this.#nodes.mayGrantVotingRight(id),
-      countedVoters: () => this.#nodes.voters,
+      mayGrantVotingRight: (id) => this.#voter.nodes.mayGrantVotingRight(id),
+      countedVoters: () => this.#voter.nodes.voters,
       lastIndex,
       heartbeatInterval: config.heartbeat.interval,
       persistVotingRight: (founders) => this.#persistIdentity({ voice: { counts: true, founders } }),
@@ -200,21 +165,10 @@ export class Witness {
   #declareServices(): void {
     const services = this.#services;
     services.add(this.#admin);
-    services.add(this.#links);
-    services.add({
-      start: () => {
-        this.#raft.start();
-        this.#node.startVoting(this.#voterState);
-      },
-      stop: () => this.#raft.stop(),
-    });
+    services.add(this.#voter.links);
+    services.add(this.#voter);
     services.add(this.#node);
-    const departure = createDeparture(this.#config, this.#log, {
-      node: this.#node,
-      raft: this.#raft,
-      links: this.#links,
-    });
-    services.add({ stop: () => departure.handOver() });
+    services.add({ stop: () => this.#voter.departure.handOver() });
     services.every(MEASURE_EVERY, () => this.#observer.measure());
     services.every(HOUSEKEEPING_INTERVAL, () => void this.#housekeeping());
   }
@@ -225,28 +179,24 @@ export class Witness {
 
   /** Applies a reloaded `nodes` list. */
   reloaded(): void {
-    this.#nodes.reloaded();
-    for (const removed of this.#links.updatePeers(this.#config.nodes)) {
-      this.#node.forget(removed);
-      this.#metrics.forgetNode(removed);
-    }
+    this.#voter.reloaded();
   }
 
   /** Returns why the given node cannot be added or removed while the witness runs; undefined if it can. */
   objection(node: NodeId, leaves: boolean): string | undefined {
-    return this.#nodes.objection(node, leaves);
+    return this.#voter.nodes.objection(node, leaves);
   }
 
   async #housekeeping(): Promise<void> {
-    this.#nodes.poll();
+    this.#voter.nodes.poll();
     this.secrets.poll();
     const index = this.#compactableIndex();
     if (index > this.#node.core.stored) this.#node.step({ type: 'committed', index });
-    this.#compaction.run(index);
+    this.#voter.compaction.run(index);
     this.#handOver();
     this.#sample();
-    const decided = this.#raft.status.deliveredIndex;
-    const peers = this.#peerLogs.records;
+    const decided = this.#voter.raft.status.deliveredIndex;
+    const peers = this.#voter.peerLogs.records;
     if (decided <= this.#own.decided && peers === this.#own.peers) return;
     await this.#persistIdentity({ decided: Math.max(decided, this.#own.decided) as LogIndex, peers }).catch(
       (error: unknown) => {
@@ -283,7 +233,7 @@ export class Witness {
     const committed = dataNodes(this.#config).map(
       ({ id }) => this.#node.lastHeartbeatOf(id)?.committed ?? (0 as LogIndex),
     );
-    return compactableIndex(committed, this.#raft.status.deliveredIndex, this.#config.raft.retainEntries);
+    return compactableIndex(committed, this.#voter.raft.status.deliveredIndex, this.#config.raft.retainEntries);
   }
 
   /**
@@ -291,16 +241,16 @@ export class Witness {
    * which transactions run.
    */
   #handOver(): void {
-    const { role, ready, commitIndex } = this.#raft.status;
+    const { role, ready, commitIndex } = this.#voter.raft.status;
     if (role !== 'leader' || !ready) return;
     const isUpToDate = (id: NodeId) =>
-      (this.#node.lastHeartbeatOf(id)?.committed ?? 0) >= commitIndex && this.#links.isUp(id);
+      (this.#node.lastHeartbeatOf(id)?.committed ?? 0) >= commitIndex && this.#voter.links.isUp(id);
     const next = [...this.#node.core.logState.members.keys()].find(isUpToDate);
-    if (next !== undefined) this.#raft.transferLeadership(next);
+    if (next !== undefined) this.#voter.raft.transferLeadership(next);
   }
 
   #sample(): void {
-    const { term, role, lastIndex, commitIndex } = this.#raft.status;
+    const { term, role, lastIndex, commitIndex } = this.#voter.raft.status;
     const { logIndex, logTerm, logLeader } = this.#metrics;
     logIndex.set(lastIndex);
     logTerm.set(term);
@@ -317,8 +267,9 @@ export class Witness {
   }
 
   #status(): ClusterStatus {
-    const { role, term, leader, lastIndex, commitIndex } = this.#raft.status;
+    const { role, term, leader, lastIndex, commitIndex } = this.#voter.raft.status;
     const { logState } = this.#node.core;
+    const parts = { config: this.#config, node: this.#node, raft: this.#voter.raft };
     return {
       ...BUILD,
       clusterProtocolVersion: logState.version,
@@ -328,21 +279,9 @@ export class Witness {
       leader,
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       log: { last: lastIndex, committed: commitIndex },
-      nodes: dataNodes(this.#config).map(({ id, client }) => {
-        const committed = this.#node.lastHeartbeatOf(id)?.committed ?? null;
-        const epoch = logState.lastEpoch(id);
-        return {
-          id,
-          epoch,
-          committed,
-          reachable: this.#observer.isReachable(id),
-          state: logState.members.has(id) ? 'member' : epoch === 0 ? 'unknown' : 'excluded',
-          lag: committed === null ? null : Math.max(0, commitIndex - committed),
-          client: client === undefined ? null : `${client.host}:${client.port}`,
-        };
-      }),
+      nodes: dataNodes(this.#config).map((entry) => nodeStatus(entry, parts, this.#observer)),
       witnesses: witnessesOf(this.#config, (id) => this.#observer.isReachable(id)),
-      links: this.#links.protections,
+      links: this.#voter.links.protections,
       referee: null,
       voiceless: this.#node.core.votingRightProblem ?? null,
       voicelessPeers: this.#node.withoutVotingRight,

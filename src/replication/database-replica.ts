@@ -1,6 +1,5 @@
-import type { SignatureSecrets } from '../catalog/signature.ts';
 import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
-import { clearTemplateRecords, installCatalog, PUBLICATION, type CatalogOptions } from '../catalog/install.ts';
+import { clearTemplateRecords, installCatalog, PUBLICATION } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
 import { SchemaModel } from '../catalog/model/schema-model.ts';
 import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
@@ -8,33 +7,17 @@ import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/text/parser.ts';
 import { PgError } from '../runtime/errors.ts';
-import { parseLsn, ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
-import type { Logger } from '../runtime/log.ts';
+import { parseLsn, ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
-import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
-import { ApplyPool, type ApplyPoolOptions } from './apply/apply-pool.ts';
-import type { ApplyResult } from './apply/apply-session.ts';
-import { LOCK_QUERY_SETTINGS, LockQueries } from './apply/locks/lock-queries.ts';
+import type { ServerConnection, ConnectionOptions } from '../postgres/connection.ts';
+import { ApplyPool } from './apply/apply-pool.ts';
+import { LockQueries } from './apply/locks/lock-queries.ts';
 import { SignedStatements } from './apply/schema/signed-statements.ts';
 import { roomForStandIns } from './apply/locks/stand-in-sessions.ts';
-import type { LanePositions } from '../commit/core/commit-progress.ts';
-import { OriginCommitConnection, type CommitHelpers } from './commit/commit-connection.ts';
-import {
-  commitOrigin,
-  hasRoomForLanes,
-  persistCommitted,
-  prepareLanes,
-  readCommitPositions,
-} from './commit/commit-origins.ts';
-import { ControlClient } from '../postgres/control-client.ts';
 import { countChangedRows, hasWriters } from './databases/database-activity.ts';
-import type { OwnTransactions } from './decode/own-transactions.ts';
-import type { ReplicaEvents } from './events.ts';
 import { DatabaseHistory } from './history/database-history.ts';
-import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
+import { DatabaseSlots } from './slots/database-slots.ts';
 import type { Unready } from './slots/slot-readiness.ts';
-import type { Retention } from './history/history-slot.ts';
-import type { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { APPLICATION_NAME, applyOrigins, terminateWriters, holdOrigin } from './commit/origins.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
@@ -46,70 +29,15 @@ import { Backlog } from './decode/backlog.ts';
 import { backlogQueries } from './decode/backlog-queries.ts';
 import { ExpressReader } from './decode/express-reader.ts';
 import { LiveReader } from './decode/live-reader.ts';
-import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './databases/open-jobs.ts';
 import { LockCompletion } from './row-locks/lock-completion.ts';
 import { SurveyPool } from './row-locks/survey-pool.ts';
-import type { SharedWalIndex } from './row-locks/wal-index.ts';
 import { spoolingDecoder } from './decode/spooling-decoder.ts';
-import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
 import { parseGid } from '../commit/gid.ts';
-
-/**
- * Verifies that a PostgreSQL server belongs to this node. `examine` runs before the proxy changes anything in the
- * server; `adopt` then marks the server as this node's.
- */
-export interface ServerCheck {
-  examine(client: ControlClient): Promise<void>;
-  adopt(client: ControlClient): Promise<void>;
-}
-
-export interface DatabaseReplicaOptions {
-  /** The key that identifies the database in the decision log. */
-  readonly key: string;
-  readonly database: string;
-  readonly node: NodeId;
-  readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
-  readonly secrets: SignatureSecrets;
-  readonly stride: number;
-  readonly apply: { readonly sessions: number; readonly statementCache: number };
-  /** The number of parallel committers if the commit order is "relaxed". */
-  readonly committers: number;
-  readonly spool: TransactionSpool;
-  readonly notifications: Notifications;
-  readonly unprepared: UnpreparedTransactions;
-  readonly walIndex: SharedWalIndex;
-  readonly standIns: ApplyPoolOptions['standIns'];
-  /** The directory for the state file of the history slot. */
-  readonly directory: string;
-  readonly dispatched: () => LogIndex;
-  /** Returns the protocol version that all nodes support; see commit/core/protocol-version.ts. */
-  readonly protocolVersion: () => number;
-  /** Returns the log index up to which all entries are committed locally. */
-  readonly committed: () => LogIndex;
-  /** Called when `safety`, the cached catalog facts for classifying statements, has been replaced. */
-  readonly safetyChanged?: (() => void) | undefined;
-  readonly rolesChanged: () => void;
-  readonly retention: Retention;
-  /** The proxy's address, which the guard names in its error to a bypassing client. Undefined if the guard is off. */
-  readonly guard: string | undefined;
-  readonly typeOids?: CatalogOptions['typeOids'];
-  readonly log: Logger;
-  readonly own: OwnTransactions;
-  readonly events: ReplicaEvents;
-  readonly applied: (gid: Gid, result: ApplyResult) => void;
-  /** The LSN up to which an earlier connection to this database had read the WAL. */
-  readonly receivedBefore?: Lsn | undefined;
-  readonly slots: SlotUser;
-  /** Whether the database was just created, and has never been written to. */
-  readonly isNew?: boolean;
-  readonly isUnwanted?: (() => boolean) | undefined;
-  /** The check that the server belongs to this node. It is set only for the first database. */
-  readonly admission?: ServerCheck | undefined;
-  /** Called when a connection is lost. The replica is closed by then, and a new one must be opened. */
-  readonly closed: (error: Error) => void;
-}
+import { DatabaseCommitters } from './commit/database-committers.ts';
+import { DatabaseConnections } from './databases/database-connections.ts';
+import type { DatabaseReplicaOptions } from './databases/database-options.ts';
 
 const OWN_OID = 'SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()';
 const FLUSHED = 'SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed';
@@ -121,22 +49,17 @@ const GUARD_WAITS = 'installing the guard waits for tables that are in use';
 export class DatabaseReplica {
   readonly surveys: SurveyPool;
   readonly #options: DatabaseReplicaOptions;
-  readonly #control: ControlClient;
-  /** The connection for urgent queries, such as those about lock waits, which must not queue behind other queries. */
-  readonly #watch: ControlClient;
-  /** The connection for slow queries, such as advancing the history slot over a large amount of WAL. */
-  readonly #keeper: ControlClient;
+  readonly #connections: DatabaseConnections;
   readonly #schema: KnownSchema;
   readonly #lastSchemaChange: LastSchemaChange;
-  readonly #guard = new GuardKeeper((sql, values) => this.#keeper.ask(sql, values));
+  readonly #guard = new GuardKeeper((sql, values) => this.#connections.keeper.ask(sql, values));
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
   /** The replayed transactions that change the allocation of sequence blocks, with the names of the sequences. */
   readonly #sequenceAllocations = new Map<Gid, readonly string[]>();
-  #rollbackServer: Promise<ServerConnection> | undefined;
   /** The connection that delivers notifications. It is opened when first needed. */
   #notifier: Promise<ServerConnection> | undefined;
-  #committers: readonly OriginCommitConnection[] = [];
+  #committers!: DatabaseCommitters;
   #oid = '';
   #pool!: ApplyPool;
   readonly #reader: LiveReader;
@@ -145,24 +68,19 @@ export class DatabaseReplica {
   #lockQueries!: LockQueries;
   #history!: DatabaseHistory;
   #closed = false;
-  readonly #connections: ServerConnection[] = [];
 
   private constructor(options: DatabaseReplicaOptions) {
     this.#options = options;
-    const { server, database, key, spool, own, events, log } = options;
-    const client = (purpose: string, settings = {}) =>
-      new ControlClient({ ...server, database, applicationName: `${APPLICATION_NAME} ${purpose}` }, settings);
-    this.#control = client('control');
-    this.#watch = client('watch', LOCK_QUERY_SETTINGS);
-    this.#keeper = client('history keeper');
-    this.#jobs = new OpenJobs(this.#control);
+    const { key, spool, own, events, log } = options;
+    this.#connections = new DatabaseConnections(options, (error) => this.#onClosed(error));
+    this.#jobs = new OpenJobs(this.#connections.control);
     const isClosed = (): boolean => this.#closed;
     this.#reader = this.#createReader();
     this.#backlog = this.#createBacklog();
-    this.#lastSchemaChange = new LastSchemaChange(this.#control, log);
+    this.#lastSchemaChange = new LastSchemaChange(this.#connections.control, log);
     this.#schema = new KnownSchema({
-      model: new SchemaModel(this.#control),
-      lockedRelations: (gid) => lockedRelations(this.#control, gid),
+      model: new SchemaModel(this.#connections.control),
+      lockedRelations: (gid) => lockedRelations(this.#connections.control, gid),
       received: () => this.received,
       changed: (isChanging) => {
         this.#lastSchemaChange.changed(isChanging);
@@ -178,7 +96,7 @@ export class DatabaseReplica {
       connection: this.#surveyConnection,
       slot: () => this.#slots.live,
       walIndex: options.walIndex,
-      connected: (connection) => this.#track(connection),
+      connected: (connection) => this.#connections.track(connection),
       key,
       spool,
       own,
@@ -206,33 +124,34 @@ export class DatabaseReplica {
   async #open(): Promise<void> {
     const { node, stride } = this.#options;
     const { admission } = this.#options;
-    const clients = [this.#control, this.#watch, this.#keeper];
-    for (const client of clients) client.on('error', (error) => this.#onClosed(error));
-    if (this.#connectsOnDemand) this.#watch.defer();
-    // Connect in parallel. Connecting to a busy server is slow, and during a reconnect the other nodes are waiting for
-    // this node.
-    await Promise.all(
-      clients.filter((client) => client !== this.#watch || !this.#connectsOnDemand).map((one) => one.connect()),
-    );
-    await admission?.examine(this.#control);
+    await this.#connections.open();
+    await admission?.examine(this.#connections.control);
     if (admission !== undefined) await this.refuseOwnStandby();
-    if (this.#options.isNew === true) await clearTemplateRecords(this.#control);
-    await installCatalog(this.#control, {
+    if (this.#options.isNew === true) await clearTemplateRecords(this.#connections.control);
+    await installCatalog(this.#connections.control, {
       nodeId: node,
       stride,
-      hasPassword: Boolean(this.#control.password),
+      hasPassword: Boolean(this.#connections.control.password),
       typeOids: this.#options.typeOids,
     });
-    await admission?.adopt(this.#control);
-    await switchGuard((sql, values) => this.#control.ask(sql, values), this.#options.guard);
-    const oid = (await this.#control.ask<{ oid: number }>(OWN_OID)).rows[0].oid.toString();
+    await admission?.adopt(this.#connections.control);
+    await switchGuard((sql, values) => this.#connections.control.ask(sql, values), this.#options.guard);
+    const oid = (await this.#connections.control.ask<{ oid: number }>(OWN_OID)).rows[0].oid.toString();
     this.#oid = oid;
-    await terminateWriters(this.#control);
-    await settleLentOrigins(this.#control);
-    if (!this.#connectsOnDemand) await this.#rollbackConnection();
+    await terminateWriters(this.#connections.control);
+    await settleLentOrigins(this.#connections.control);
+    if (!this.#connections.connectsOnDemand) await this.#connections.rollbackConnection();
     await this.readJobs();
     await this.#openPool(oid);
-    this.#lockQueries = new LockQueries(this.#watch, this.#pool);
+    this.#committers = new DatabaseCommitters({
+      oid,
+      committers: this.#options.committers,
+      connections: this.#connections,
+      unprepared: this.#options.unprepared,
+      helpers: () => this.#pool.helpers(),
+      originLost: (error) => this.#onClosed(error),
+    });
+    this.#lockQueries = new LockQueries(this.#connections.watch, this.#pool);
     // Some transactions may have been prepared before this connection. Their changes are unknown, so assume that each
     // changes the schema, roles and jobs.
     const prepared = await this.preparedGids();
@@ -253,8 +172,8 @@ export class DatabaseReplica {
     const { server, database, dispatched, committed, retention, log } = this.#options;
     return new DatabaseHistory({
       connection: { ...server, database, applicationName: `${APPLICATION_NAME} history` },
-      control: this.#control,
-      keeper: this.#keeper,
+      control: this.#connections.control,
+      keeper: this.#connections.keeper,
       slot: () => this.#slots.history,
       preparedAtStart,
       preparedNow: () => this.preparedGids(),
@@ -277,10 +196,10 @@ export class DatabaseReplica {
       log,
       user: slots,
       events,
-      control: this.#control,
-      keeper: this.#keeper,
-      watch: this.#watch,
-      connect: () => this.#connect('slots'),
+      control: this.#connections.control,
+      keeper: this.#connections.keeper,
+      watch: this.#connections.watch,
+      connect: () => this.#connections.connect('slots'),
       committed: () => this.#history.committedOrSent(),
       read: (slot) => this.#reader.begin(slot),
     });
@@ -288,28 +207,12 @@ export class DatabaseReplica {
 
   /** Rejects if synchronous_standby_names matches the proxy's own replication connections. */
   refuseOwnStandby(): Promise<void> {
-    return refuseOwnStandby(this.#watch);
+    return refuseOwnStandby(this.#connections.watch);
   }
 
   /** The reason why writes to this database cannot be replicated yet; undefined once its slots are ready. */
   get unready(): Unready | undefined {
     return this.#slots.unready;
-  }
-
-  /**
-   * Whether connections are opened only on demand. This applies to all databases but the first, because there may be
-   * dozens of idle databases.
-   */
-  get #connectsOnDemand(): boolean {
-    return this.#options.admission === undefined;
-  }
-
-  #rollbackConnection(): Promise<ServerConnection> {
-    this.#rollbackServer ??= this.#connect('rollback').catch((error: unknown) => {
-      this.#rollbackServer = undefined;
-      throw error;
-    });
-    return this.#rollbackServer;
   }
 
   get #surveyConnection(): ConnectionOptions {
@@ -319,62 +222,16 @@ export class DatabaseReplica {
   }
 
   async flushWal(): Promise<void> {
-    await this.#control.ask(FLUSH_WAL);
+    await this.#connections.control.ask(FLUSH_WAL);
   }
 
   async #flushedNow(): Promise<Lsn> {
-    return parseLsn((await this.#control.ask<{ flushed: string }>(FLUSHED)).rows[0].flushed);
+    return parseLsn((await this.#connections.control.ask<{ flushed: string }>(FLUSHED)).rows[0].flushed);
   }
 
-  async #connect(purpose: string): Promise<ServerConnection> {
-    const { server, database } = this.#options;
-    const connection = await ServerConnection.connect({
-      ...server,
-      database,
-      applicationName: `${APPLICATION_NAME} ${purpose}`,
-    });
-    if (this.#closed) {
-      connection.end();
-      throw new PgError('08003', `the connections to database "${database}" were closed`);
-    }
-    this.#track(connection);
-    return connection;
-  }
-
-  /** Ties a connection to this replica: closing the replica closes it, and losing it closes the replica. */
-  #track(connection: ServerConnection): void {
-    connection.onClose((error) => this.#onClosed(error));
-    this.#connections.push(connection);
-  }
-
-  /**
-   * Creates a replication origin for each parallel committer (lane), and returns whether these origins are usable. They
-   * are unusable as long as a transaction from before their creation is running or prepared. In that case the check is
-   * repeated at the next start.
-   */
-  lanesAreReady(): Promise<boolean> {
-    return prepareLanes(this.#control, this.#oid, this.#options.committers);
-  }
-
-  hasRoomForLanes(databases: number): Promise<boolean> {
-    return hasRoomForLanes(this.#control, this.#options.committers, databases);
-  }
-
-  /** Opens a connection for each of the `lanes` parallel committers. Must be called once, before any commit. */
+  /** Must be called once, before any commit. */
   async openCommitters(lanes: number): Promise<void> {
-    const oid = this.#oid;
-    const committers: OriginCommitConnection[] = [];
-    for (let lane = 0; lane < lanes; lane++) {
-      const connection = await this.#connect('committer');
-      const origin = commitOrigin(oid, lane, lanes);
-      await holdOrigin(connection, this.#control, origin);
-      const helpers: CommitHelpers = () => this.#pool.helpers();
-      const originLost = (error: Error): void => this.#onClosed(error);
-      committers.push(
-        new OriginCommitConnection({ connection, origin, helpers, originLost, unprepared: this.#options.unprepared }),
-      );
-    }
-    this.#committers = committers;
+    await this.#committers.open(lanes);
     // Deliver the notifications that were still pending when an earlier connection was lost.
     this.#notify();
   }
@@ -391,11 +248,11 @@ export class DatabaseReplica {
       connection: { ...server, database, applicationName: `${APPLICATION_NAME} apply` },
       sessions: apply.sessions,
       standIns: this.#options.standIns,
-      roomForStandIns: () => roomForStandIns(this.#control),
-      initialSessions: this.#connectsOnDemand ? 1 : apply.sessions,
+      roomForStandIns: () => roomForStandIns(this.#connections.control),
+      initialSessions: this.#connections.connectsOnDemand ? 1 : apply.sessions,
       statementCache: apply.statementCache,
       originPrefix: applyOrigins(oid),
-      holdOrigin: (connection, origin) => holdOrigin(connection, this.#control, origin),
+      holdOrigin: (connection, origin) => holdOrigin(connection, this.#connections.control, origin),
       statements,
       notifications,
       events,
@@ -409,7 +266,7 @@ export class DatabaseReplica {
       },
       onRoles: (gid) => this.#schema.addRoleChange(gid),
       cancelBackend: async (pid) => {
-        await this.#watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
+        await this.#connections.watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
       },
       applied: (gid, result) => {
         if (result.type === 'failed') {
@@ -450,11 +307,11 @@ export class DatabaseReplica {
       receivedBefore,
       decoding: () => events.decoding(key),
       log,
-      maySuspend: this.#connectsOnDemand,
-      control: this.#control,
+      maySuspend: this.#connections.connectsOnDemand,
+      control: this.#connections.control,
       flushed: () => this.#flushedNow(),
-      hasWriters: () => hasWriters(this.#control),
-      changedRows: () => countChangedRows(this.#control, this.#oid),
+      hasWriters: () => hasWriters(this.#connections.control),
+      changedRows: () => countChangedRows(this.#connections.control, this.#oid),
       decoder: (slot, closed) =>
         spoolingDecoder({
           connection,
@@ -467,12 +324,12 @@ export class DatabaseReplica {
           own,
           events,
           closed,
-          isQuiet: this.#connectsOnDemand,
+          isQuiet: this.#connections.connectsOnDemand,
           unprepared: this.#options.unprepared,
           secrets: this.#options.secrets,
           onLargeStream: () => this.#backlog.watch(),
-          subtransactions: subtransactionsOf(this.#watch),
-          control: this.#control,
+          subtransactions: subtransactionsOf(this.#connections.watch),
+          control: this.#connections.control,
           schema: this.#schema,
           schemaChangedSince: (position) => this.#lastSchemaChange.mayFollow(position),
           locks: this.#locks,
@@ -493,7 +350,7 @@ export class DatabaseReplica {
       isAwaited: (gid) => own.isAwaited(gid),
       express: (from, handlers) =>
         new ExpressReader({ connection, slot: slot(), publication: PUBLICATION, from, handlers }),
-      queries: backlogQueries(this.#watch),
+      queries: backlogQueries(this.#connections.watch),
     });
   }
 
@@ -584,31 +441,17 @@ export class DatabaseReplica {
     if (left > 0) this.#options.log.info({ database: this.#options.database, tables: left }, GUARD_WAITS);
   }
 
-  committer(lane: number): OriginCommitConnection {
-    return this.#committers[lane];
+  get committers(): DatabaseCommitters {
+    return this.#committers;
   }
 
   get pool(): ApplyPool {
     return this.#pool;
   }
 
-  /**
-   * Returns the log index that each committer has recorded in its replication origin. A different set of origins is
-   * used if the number of parallel committers changes, so the map has one entry for each such number. Databases that
-   * have left the cluster are included.
-   */
-  commitPositions(): Promise<ReadonlyMap<number, LanePositions>> {
-    return readCommitPositions(this.#control);
-  }
-
-  /** Records in PostgreSQL that all log entries up to `index` are committed, in all databases. */
-  persistCommitted(index: LogIndex): Promise<void> {
-    return persistCommitted(this.#control, this.#oid, index);
-  }
-
   /** Returns the gids of the transactions that the proxy has prepared in this database. */
   async preparedGids(): Promise<string[]> {
-    const { rows } = await this.#control.ask<{ gid: string }>(
+    const { rows } = await this.#connections.control.ask<{ gid: string }>(
       `SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()
          AND gid LIKE 'pgmm:%'`,
     );
@@ -627,7 +470,7 @@ export class DatabaseReplica {
   async rollbackPrepared(gid: Gid): Promise<void> {
     this.forget(gid);
     try {
-      await (await this.#rollbackConnection()).query(`ROLLBACK PREPARED ${literal(gid)}`);
+      await (await this.#connections.rollbackConnection()).query(`ROLLBACK PREPARED ${literal(gid)}`);
     } catch (error) {
       if (!(error instanceof PgError) || error.sqlstate !== UNDEFINED_OBJECT) throw error;
       this.#options.log.warn({ gid }, 'the transaction to roll back is not prepared');
@@ -658,7 +501,7 @@ export class DatabaseReplica {
   #notify(): void {
     const { notifications, log, database } = this.#options;
     if (!notifications.areDue) return;
-    this.#notifier ??= this.#connect('notifier');
+    this.#notifier ??= this.#connections.connect('notifier');
     const notifier = this.#notifier;
     notifications.deliver(notifier).catch((error: unknown) => {
       this.#notifier = undefined;
@@ -676,11 +519,6 @@ export class DatabaseReplica {
     slots?.close();
     this.#reader.stop();
     this.#backlog.stop();
-    for (const connection of this.#connections) connection.end();
-    for (const client of [this.#control, this.#watch, this.#keeper]) {
-      client.end().catch((error: unknown) => {
-        this.#options.log.debug({ err: error }, 'could not close a control connection cleanly');
-      });
-    }
+    this.#connections.close();
   }
 }

@@ -10,7 +10,8 @@ import type { RecordSource } from './apply/pieces.ts';
 import { BlockingBackends } from './apply/locks/blocking-backends.ts';
 import { CommitPauses, type PausedRead, type PausePoint } from './commit/commit-pauses.ts';
 import { Connector, type NewDatabaseOptions } from './databases/connector.ts';
-import type { DatabaseReplica, DatabaseReplicaOptions } from './database-replica.ts';
+import type { DatabaseReplica } from './database-replica.ts';
+import type { DatabaseReplicaOptions } from './databases/database-options.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
 import { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
@@ -95,7 +96,7 @@ export class LocalReplica {
       lanes: () => this.#connector.lanes,
       persist: async (index) => {
         const [database] = this.#databases.values();
-        await database.persistCommitted(index);
+        await database.committers.persistCommitted(index);
       },
     });
     this.#pauses = new CommitPauses({
@@ -103,7 +104,7 @@ export class LocalReplica {
       generation: () =>
         this.#connector.isUp && this.#recovery.current === undefined ? this.#connector.generation : undefined,
       committed: () => this.#commits.last,
-      positions: () => Promise.all([...this.#databases.values()].map((database) => database.commitPositions())),
+      positions: () => Promise.all([...this.#databases.values()].map((database) => database.committers.positions())),
     });
     this.#replays = new Replays({
       node: options.database.node,

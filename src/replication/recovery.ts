@@ -93,7 +93,7 @@ export class Recovery {
     const positions: ReadonlyMap<number, LanePositions>[] = [];
     const prepared = new Map<Gid, string>();
     for (const database of databases) {
-      positions.push(await database.commitPositions());
+      positions.push(await database.committers.positions());
       for (const gid of await database.preparedGids()) {
         if (parseGid(gid)?.cluster === this.#options.cluster) prepared.set(gid as Gid, database.key);
       }

@@ -1,7 +1,7 @@
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim } from '../ports/conflicts.ts';
-import type { ServerCheck, DatabaseReplicaOptions } from './database-replica.ts';
+import type { ServerCheck, DatabaseReplicaOptions } from './databases/database-options.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import type { ReplicaEvents } from './events.ts';

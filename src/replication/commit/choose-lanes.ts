@@ -11,9 +11,9 @@ export interface LaneOptions {
 /** Returns the number of lanes (parallel committers) to use. All databases must use the same number. */
 export async function chooseLanes(databases: readonly DatabaseReplica[], options: LaneOptions): Promise<number> {
   const { order, committers, log } = options;
-  const ready = await Promise.all(databases.map((one) => one.lanesAreReady()));
+  const ready = await Promise.all(databases.map((one) => one.committers.lanesAreReady()));
   if (order === 'strict') return 1;
-  const hasRoom = await databases[0].hasRoomForLanes(databases.length);
+  const hasRoom = await databases[0].committers.hasRoomForLanes(databases.length);
   if (ready.every(Boolean) && hasRoom) return committers;
   if (!hasRoom)
     log.warn(

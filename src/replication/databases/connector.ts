@@ -2,7 +2,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { DueCommit } from '../../commit/core/commit-queue.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { chooseLanes } from '../commit/choose-lanes.ts';
-import { DatabaseReplica, type DatabaseReplicaOptions } from '../database-replica.ts';
+import { DatabaseReplica } from '../database-replica.ts';
+import type { DatabaseReplicaOptions } from './database-options.ts';
 import type { DatabasesInUse } from './databases-in-use.ts';
 import type { KnownDatabase } from './known-databases.ts';
 import type { LostDatabase } from './lost-databases.ts';
@@ -310,7 +311,7 @@ export class Connector {
       },
     });
     try {
-      await replica.lanesAreReady();
+      await replica.committers.lanesAreReady();
       await replica.openCommitters(this.#lanes);
       if (!isInUse()) throw new Error('the connection to the local PostgreSQL was lost');
     } catch (error) {

@@ -70,13 +70,13 @@ export class DatabasesInUse {
    */
   committer(key: string, lane: number): CommitConnection | undefined {
     const reconnected = this.lost.need(key);
-    if (reconnected === undefined) return this.getOrFirst(key)?.committer(lane);
+    if (reconnected === undefined) return this.getOrFirst(key)?.committers.lane(lane);
     return {
       commit: async (entries, done, memberDone) => {
         await reconnected;
         const database = this.get(key);
         if (database === undefined) throw new Error(`database "${key}" is not connected`);
-        await database.committer(lane).commit(entries, done, memberDone);
+        await database.committers.lane(lane).commit(entries, done, memberDone);
       },
     };
   }
