@@ -1,4 +1,4 @@
-// The step of the build that records the Git commit for src/admin/build.ts.
+// The step of the build that records the Git commit for src/cluster/build.ts.
 import { spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 

@@ -4,6 +4,7 @@ import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
 import { registerProcessMetrics } from './process-metrics.ts';
+import type { Build } from '../cluster/build.ts';
 
 /**
  * The timed phases of a commit.
@@ -144,8 +145,8 @@ export class Metrics {
   readonly #uncollected = new Map<string, number>();
   readonly #nodes = new Map<number, { committed: GaugeChild; lag: GaugeChild; lagBytes: GaugeChild }>();
 
-  constructor() {
-    registerProcessMetrics(this.registry);
+  constructor(build?: Build) {
+    registerProcessMetrics(this.registry, build);
     const registers = [this.registry];
     const counter = <Label extends string = never>(
       name: string,

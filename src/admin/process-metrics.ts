@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { getHeapStatistics } from 'node:v8';
 import { Counter, Gauge, type Registry } from 'prom-client';
-import { BUILD } from './build.ts';
+import type { Build } from '../cluster/build.ts';
 
 type Reading = readonly [name: string, help: string, read: () => number | Promise<number>];
 
@@ -25,12 +25,13 @@ const GAUGES: readonly Reading[] = [
  * Registers the build, and the standard metrics of a process. All are read at a scrape. prom-client's
  * `collectDefaultMetrics` is not used, because it starts a timer that wakes an idle process every 10 ms.
  */
-export function registerProcessMetrics(registry: Registry): void {
+export function registerProcessMetrics(registry: Registry, build: Build | undefined): void {
   const registers = [registry];
-  const { version, commit, protocolVersion: protocol } = BUILD;
-  const labels = { version, commit, protocol, nodejs: process.versions.node };
   const help = 'Always 1. The labels identify the program.';
-  new Gauge({ name: 'pgmm_build_info', help, labelNames: Object.keys(labels), registers }).set(labels, 1);
+  const labelNames = ['version', 'commit', 'protocol', 'nodejs'];
+  const info = new Gauge({ name: 'pgmm_build_info', help, labelNames, registers });
+  if (build !== undefined)
+    info.labels(build.version, String(build.commit), String(build.protocolVersion), process.versions.node).set(1);
 
   new Counter({
     name: 'process_cpu_seconds_total',

@@ -16,7 +16,7 @@ import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
 import type { LargeTransaction } from '../replication/large-transactions.ts';
 import type { Drift } from '../postgres/server-profile.ts';
-import type { Build } from './build.ts';
+import type { Build } from '../cluster/build.ts';
 
 /**
  * A snapshot of what a node knows about itself and the cluster. `/status` sends it as JSON, so it must be plain data.

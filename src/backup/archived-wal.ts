@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { WAL_PAGE, WalReader } from '../replication/row-locks/wal-reader.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import { dataOf } from './description.ts';
-import { UnknownWalFormat } from '../postgres/versions.ts';
+import { UnknownWalFormat } from '../runtime/postgres-versions.ts';
 
 /** Field offsets in XLogLongPageHeaderData (access/xlog_internal.h), the header at the start of a WAL segment. */
 const HEADER = { flags: 2, address: 8, system: 24, segmentSize: 32, length: 40 } as const;

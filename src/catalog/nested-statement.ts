@@ -4,7 +4,15 @@ import { parse } from '../sql/text/parser.ts';
 import type { RawStatement } from '../sql/text/parser.ts';
 import { hasComputedBound, withBound } from '../sql/schema/partition-bounds.ts';
 import { sessionValues } from '../sql/session-values.ts';
-import { descendants, fieldsOf, intoClause, isOneOf, objectTypeOf, rolesIn, type StatementType } from '../sql/text/tree.ts';
+import {
+  descendants,
+  fieldsOf,
+  intoClause,
+  isOneOf,
+  objectTypeOf,
+  rolesIn,
+  type StatementType,
+} from '../sql/text/tree.ts';
 import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 

@@ -1,7 +1,13 @@
 import type { ClientBase } from 'pg';
 import { closure, Multimap } from '../runtime/multimap.ts';
 import { forEachPaced } from '../runtime/pace.ts';
-import { mayDeriveKeyFromOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory-locks/advisory.ts';
+import {
+  mayDeriveKeyFromOid,
+  mentionsLocks,
+  releasesWhatItTakes,
+  wordsOf,
+  type HiddenLocks,
+} from '../sql/advisory-locks/advisory.ts';
 import { migrates, type Routine } from '../sql/schema/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import type { Expression } from './model/expression.ts';

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { Command } from 'commander';
 import { addressesOf, ownAddress } from './init/addresses.ts';
 import type { WrittenConfig } from './init/config-text.ts';
@@ -8,7 +9,7 @@ import { commandText } from '../runtime/command-text.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { isListedDatabase } from '../config/databases.ts';
 import { convertObjects } from './init/convert.ts';
-import { fitToServer } from './init/fit.ts';
+import { checkMajorVersion, fitToServer } from './init/fit.ts';
 import { joinLine } from './join/token.ts';
 import { startProxy } from './join/watch.ts';
 import type { Print } from './progress.ts';
@@ -42,9 +43,12 @@ async function init(options: Options, print: Print): Promise<void> {
   const { config: file, nodes, dryRun = false, start = false } = options;
   const alter = start || options.alterSystem === true;
   if (start) requireRoot();
-  const config = await writeConfig({ file, dryRun, print }, async () =>
-    firstConfig(options, await formerCluster(options, print)),
-  );
+  if (existsSync(file)) await checkMajorVersion(options);
+  const config = await writeConfig({ file, dryRun, print }, async () => {
+    const former = await formerCluster(options, print);
+    await checkMajorVersion(options);
+    return firstConfig(options, former);
+  });
   const omitted = (await ownDatabases(config.postgres)).filter((name) => !isListedDatabase(name, config.databases));
   const isNew = config.nodes.length === 1 && new IdentityFile(config.dataDir).current === undefined;
   if (isNew)

@@ -19,7 +19,7 @@ import { startProxy, watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { loadConfig } from '../config/load.ts';
-import { fitToServer } from './init/fit.ts';
+import { checkMajorVersion, fitToServer } from './init/fit.ts';
 import { alignServer } from './join/server.ts';
 import { differingSettings, withCopiedSettings } from './join/settings.ts';
 import { retireNode } from './join/superseded.ts';
@@ -105,6 +105,7 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
   const receiver = asWitness || replaces ? undefined : await readReceiver(server);
   const isStandby = receiver?.isStandby === true;
   if (isStandby && welcome !== undefined) refuseForeignStandby(receiver, welcome);
+  if (!asWitness) await checkMajorVersion(options);
   const config = await writeConfig({ file, dryRun, print }, async () => {
     const written = joiningConfig({ ...options, ...(asWitness && { witness: true }) }, welcome!, replaces);
     if (asWitness) return witnessText(written);

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { Command } from 'commander';
 import { useConfigFile } from '../runtime/command-text.ts';
-import { describeBuild } from '../admin/build.ts';
+import { describeBuild } from '../cluster/build.ts';
 
 type Loaders = Readonly<Record<string, () => Promise<Command>>>;
 

@@ -11,7 +11,7 @@ import { createLogger, type Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
 import { tuneV8 } from '../runtime/v8-flags.ts';
 import { ClientTls } from '../session/frontend/client-tls.ts';
-import { describeBuild } from '../admin/build.ts';
+import { describeBuild } from '../cluster/build.ts';
 
 const LOOPBACK = '127.0.0.1';
 const SSL_MODES = ['disable', 'prefer', 'require', 'verify-full'] as const;

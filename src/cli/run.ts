@@ -20,7 +20,7 @@ import { checkKeepalive } from './check/machine.ts';
 import { refuseUnfinishedRestore } from './restore/state.ts';
 import { configOption } from './config-option.ts';
 import { refuseUnfinishedDecision } from './force-quorum/decision.ts';
-import { describeBuild } from '../admin/build.ts';
+import { describeBuild } from '../cluster/build.ts';
 import { asFailure } from '../proxy/observer.ts';
 import { isBug } from '../runtime/errors.ts';
 import { readServerSetup } from '../proxy/operations/server-setup.ts';

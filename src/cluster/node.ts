@@ -101,8 +101,8 @@ export class ClusterNode implements LocalNode {
   #postgresUp = false;
   #hasStartedVoting = false;
   #ticker: NodeJS.Timeout | undefined;
-  /** The timer that NodeCore has requested, which sends it a `wake` event. */
   #transferTimer: NodeJS.Timeout | undefined;
+  /** The timer that NodeCore has requested, which sends it a `wake` event. */
   #wakeTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ClusterNodeOptions) {

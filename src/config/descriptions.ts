@@ -167,9 +167,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'sequences.strict':
     'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate. Must be ' +
     'the same on all nodes. See docs/reference/sequences.md.',
-  'sequences.stride':
-    'The highest node id allowed. Under protocol version 1, sequences count in steps of this size. Must be the same ' +
-    'on all nodes, and cannot be changed later.',
+  'sequences.stride': 'The highest node id allowed. Must be the same on all nodes, and cannot be changed later.',
 
   'session.workers': 'Processes that run client sessions. See docs/how-to/tuning.md.',
   'session.max_connections':
@@ -205,8 +203,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'gets a warning; `pgmm init` writes `refuse`. A change applies to new sessions. See docs/how-to/outbox.md.',
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
-    "password that the proxy's line requires. If not set, `refuse` applies, unless `data_dir` was created by a " +
-    'version that did not check `pg_hba.conf`.',
+    "password that the proxy's line requires. If not set, `refuse` applies, except in some upgraded clusters: " +
+    'see docs/how-to/upgrade.md.',
 
   access:
     'Rules that the proxy checks before `pg_hba.conf`. The first match decides, and a client without a match is ' +

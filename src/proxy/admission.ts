@@ -9,11 +9,15 @@ import type { ControlClient } from '../postgres/control-client.ts';
 import type { ServerCheck } from '../replication/databases/database-options.ts';
 import { MissingDatabase } from '../replication/databases/known-databases.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
-import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
+import {
+  isUntouched,
+  markPostgres,
+  readPostgresIdentity,
+  refuseUntestedServer,
+} from '../replication/postgres-identity.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import { AwaitsCopy } from '../replication/databases/connector.ts';
-import { isUntested, refuseUntested } from '../postgres/versions.ts';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;
@@ -67,7 +71,7 @@ export class ServerAdmission implements ServerCheck {
   async examine(client: ControlClient): Promise<void> {
     const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
     if (logRefusal !== undefined) throw new IdentityError(logRefusal);
-    await this.#checkVersion(client);
+    await refuseUntestedServer(client, this.#config.postgres);
     try {
       await identity.validate(await readPostgresIdentity(client), lastIndex());
     } finally {
@@ -113,13 +117,6 @@ export class ServerAdmission implements ServerCheck {
     return this.#isNewServer;
   }
 
-  /** A server that is already a node remains one, and gets a finding. */
-  async #checkVersion(client: ControlClient): Promise<void> {
-    const [{ server_version: version }] = (await client.ask<{ server_version: string }>('SHOW server_version')).rows;
-    if (isUntested(version) && (await isUntouched(client)))
-      refuseUntested(version, this.#config.postgres.allowUntestedVersion, 'set postgres.allow_untested_version');
-  }
-
   async #checkNewServer(): Promise<void> {
     const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
     if (identity.mayVote) return;
@@ -127,7 +124,7 @@ export class ServerAdmission implements ServerCheck {
     const { databases, postgres } = this.#config;
     const client = await connect(this.#config, maintenanceDatabase(databases, postgres.database), 'pgmm identity');
     try {
-      await this.#checkVersion(client);
+      await refuseUntestedServer(client, this.#config.postgres);
       this.#isNewServer = await isUntouched(client);
       if (this.#isNewServer) await identity.validateNew(await readPostgresIdentity(client), lastIndex());
     } finally {

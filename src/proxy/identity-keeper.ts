@@ -17,7 +17,11 @@ export class IdentityKeeper {
   readonly #log: Logger;
   readonly #restart: Supervisor['restart'];
 
-  constructor(disk: { identity: NodeIdentity; restored: Restored; isNew: boolean }, log: Logger, restart: Supervisor['restart']) {
+  constructor(
+    disk: { identity: NodeIdentity; restored: Restored; isNew: boolean },
+    log: Logger,
+    restart: Supervisor['restart'],
+  ) {
     this.#identity = disk.identity;
     this.#log = log;
     this.#restart = restart;
@@ -60,7 +64,12 @@ export class IdentityKeeper {
     });
   }
 
-  async persist(isWritable: boolean, { raft, peerLogs }: Voter, node: ClusterNode, replica: LocalReplica): Promise<void> {
+  async persist(
+    isWritable: boolean,
+    { raft, peerLogs }: Voter,
+    node: ClusterNode,
+    replica: LocalReplica,
+  ): Promise<void> {
     if (isWritable) await this.#settleData(true);
     const { stored } = node.core;
     await this.#identity
@@ -69,5 +78,4 @@ export class IdentityKeeper {
         this.#log.error({ err: error }, "could not record this node's position");
       });
   }
-
 }

@@ -59,6 +59,7 @@ import { createSequences } from './sequence-parts.ts';
 import { IdentityKeeper } from './identity-keeper.ts';
 import { createCatchUp, createHistoryClient, createReplica } from './replica-parts.ts';
 import { Voter } from './voter.ts';
+import { BUILD } from '../cluster/build.ts';
 
 /** How long clients' open transactions may take to finish when the proxy stops, in milliseconds. */
 const DRAIN_TIMEOUT = 5000;
@@ -125,7 +126,7 @@ export class Proxy {
   ) {
     this.#config = config;
     armFaultPoints(config.node);
-    this.#metrics = new Metrics();
+    this.#metrics = new Metrics(BUILD);
     this.#events = new EventLog(config.node);
     const victims = new Map<number, ConflictVictim>();
     const { restored, spool } = disk;
@@ -175,7 +176,7 @@ export class Proxy {
       onChecked: () => this.#startVoting(),
     });
     const common = { node: () => this.#node, databases: this.#databases, spool, log };
-this.#catchUp = createCatchUp(config, { ...common, history, identity, replica: () => this.#replica });
+    this.#catchUp = createCatchUp(config, { ...common, history, identity, replica: () => this.#replica });
     const cloneClient = new CloneClient((to, message) => links.send(to, message));
     const conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
     const reporter = createReporter(config, log, raft, this.#databases);
@@ -183,7 +184,15 @@ this.#catchUp = createCatchUp(config, { ...common, history, identity, replica: (
     const observer = createObserver(this.#metrics, conflicts, reporter, wideScopes);
     this.#earlyWrites = createEarlyWrites(config, log, { node: () => this.#node, data: () => data });
     const data = this.#createLocalData({ history, cloneClient, observer });
-    this.#replica = createReplica(config, { ...common, admission: this.#admission, secrets, victims, events: data, commits: () => this.#commits, safetyChanged: () => this.#workers?.changed() });
+    this.#replica = createReplica(config, {
+      ...common,
+      admission: this.#admission,
+      secrets,
+      victims,
+      events: data,
+      commits: () => this.#commits,
+      safetyChanged: () => this.#workers?.changed(),
+    });
     this.#cloneServer = createCloneServer(config, this.#replica, this.#databases, this.#earlyWrites);
     serveStandbys(config, links.commands, this.#earlyWrites);
     const checks = new ResourceChecks({
@@ -302,7 +311,7 @@ this.#catchUp = createCatchUp(config, { ...common, history, identity, replica: (
     services.add(this.#voter.links);
     services.add({
       start: () => {
-const { logRefusal } = this.#identity;
+        const { logRefusal } = this.#identity;
         if (logRefusal !== undefined) this.#log.fatal(`this node does not vote: ${logRefusal.reason}`);
         this.#startVoting();
       },

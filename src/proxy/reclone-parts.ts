@@ -183,7 +183,8 @@ export function createLogicalTarget(config: Config): LogicalTarget {
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
   const databases = namedDatabases(config);
   const target = { databases, maintenance, node, cluster: cluster.name, stride: sequences.stride, typeOids };
-  return new LogicalTarget({ server: localServer(config), ...target, trustsRoles: config.reclone.trustRoles }, dataDir);
+  const allowed = { trustsRoles: config.reclone.trustRoles, allowUntestedVersion: postgres.allowUntestedVersion };
+  return new LogicalTarget({ server: localServer(config), ...target, ...allowed }, dataDir);
 }
 
 /**

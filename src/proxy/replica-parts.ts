@@ -42,99 +42,101 @@ interface CatchUpParts extends CommonParts {
 }
 
 export function createReplica(config: Config, parts: ReplicaParts): LocalReplica {
-const { spool, victims, events, admission, databases, log } = parts;
-    const { node, cluster, sequences, apply, commit, member } = config;
-    return new LocalReplica({
-      cluster: cluster.name,
-      databases: () => admission.readDatabases(() => databases.read()),
-      isDropped: (key) => databases.isDropped(key),
-      database: {
-        node,
-        server: localServer(config),
-        secrets: parts.secrets.keyring,
-        stride: sequences.stride,
-        apply,
-        directory: config.dataDir,
-        dispatched: () => parts.node().core.dispatched,
-        protocolVersion: () => parts.node().core.logState.version,
-        safetyChanged: parts.safetyChanged,
-        committers: commit.committers,
-        retention: config.retention,
-        guard: config.guard === 'on' ? ownClientAddress(config) : undefined,
-        typeOids: config.typeOids,
-      },
-      order: commit.order,
-      neededHistory: () => neededHistory(config, parts),
-      admission,
-      spool,
-      conflictCheckAfter: apply.conflictCheckAfter,
-      reconnectTimeout: member.voteTimeout / 2,
-      log,
-      isOwn: (gid) => {
-        const parts = parseGid(gid);
-        return parts?.cluster === cluster.name && parts.node === node && parts.epoch === parts.node().core.epoch;
-      },
-      mayCommit: (gid) => parts.node().core.mayCommit(gid),
-      isAbandoned: (gid) => parseGid(gid)?.cluster === cluster.name && parts.node().core.isAbandoned(gid),
-      victim: (pid) => victims.get(pid),
-      waitsForAdvisoryLock: (pid) => parts.commits().advisoryLocks?.isWaiting(pid) === true,
-      events,
-    });
-  }
+  const { spool, victims, events, admission, databases, log } = parts;
+  const { node, cluster, sequences, apply, commit, member } = config;
+  return new LocalReplica({
+    cluster: cluster.name,
+    databases: () => admission.readDatabases(() => databases.read()),
+    isDropped: (key) => databases.isDropped(key),
+    database: {
+      node,
+      server: localServer(config),
+      secrets: parts.secrets.keyring,
+      stride: sequences.stride,
+      apply,
+      directory: config.dataDir,
+      dispatched: () => parts.node().core.dispatched,
+      protocolVersion: () => parts.node().core.logState.version,
+      safetyChanged: parts.safetyChanged,
+      committers: commit.committers,
+      retention: config.retention,
+      guard: config.guard === 'on' ? ownClientAddress(config) : undefined,
+      typeOids: config.typeOids,
+    },
+    order: commit.order,
+    neededHistory: () => neededHistory(config, parts),
+    admission,
+    spool,
+    conflictCheckAfter: apply.conflictCheckAfter,
+    reconnectTimeout: member.voteTimeout / 2,
+    log,
+    isOwn: (gid) => {
+      const origin = parseGid(gid);
+      return origin?.cluster === cluster.name && origin.node === node && origin.epoch === parts.node().core.epoch;
+    },
+    mayCommit: (gid) => parts.node().core.mayCommit(gid),
+    isAbandoned: (gid) => parseGid(gid)?.cluster === cluster.name && parts.node().core.isAbandoned(gid),
+    victim: (pid) => victims.get(pid),
+    waitsForAdvisoryLock: (pid) => parts.commits().advisoryLocks?.isWaiting(pid) === true,
+    events,
+  });
+}
 
-  /**
-   * Creates the client that fetches history for catch-up. Any reachable data node can be a donor. The leader comes
-   * after the other healthy nodes, because it already has the most work.
-   */
-  export function createHistoryClient(config: Config, { raft, links }: Voter, parts: Pick<CommonParts, 'node'>): HistoryClient {
-    const { member } = config;
-    return new HistoryClient({
-      send: (to, message) => links.send(to, message),
-      donors: () => {
-        const { leader } = raft.status;
-        const members = otherNodes(config).filter((id) => links.isUp(id));
-        const rank = (id: NodeId): number => (parts.node().core.health.isResponsive(id) ? Number(id === leader) : 2);
-        return members.sort((a, b) => rank(a) - rank(b));
-      },
-      timeout: member.voteTimeout,
-    });
-  }
+/**
+ * Creates the client that fetches history for catch-up. Any reachable data node can be a donor. The leader comes
+ * after the other healthy nodes, because it already has the most work.
+ */
+export function createHistoryClient(
+  config: Config,
+  { raft, links }: Voter,
+  parts: Pick<CommonParts, 'node'>,
+): HistoryClient {
+  const { member } = config;
+  return new HistoryClient({
+    send: (to, message) => links.send(to, message),
+    donors: () => {
+      const { leader } = raft.status;
+      const members = otherNodes(config).filter((id) => links.isUp(id));
+      const rank = (id: NodeId): number => (parts.node().core.health.isResponsive(id) ? Number(id === leader) : 2);
+      return members.sort((a, b) => rank(a) - rank(b));
+    },
+    timeout: member.voteTimeout,
+  });
+}
 
-  export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
-const { history, spool, identity, databases, replica, log } = parts;
-    return new CatchUp({
-      databases: () => replica().databases,
-      skipIfUnlisted: (database) => databases.skipIfUnlisted(database),
-      markIncomplete: (database) => databases.markIncomplete(database),
-      history,
-      spool,
-      log,
-      committed: () => parts.node().core.committed,
-      apply: (gid, database, source) => {
-        // A server that lacks a transaction of its own clients was rolled back. Replaying that transaction would not
-        // advance the sequences, which would then return the same values again.
-        if (identity.doubtsData && parseGid(gid)?.node === config.node)
-          void identity.onDataOutdated();
-        else replica().apply(gid, database, source);
-      },
-      inOrder: (database) => replica().hasJobs(database),
-      caughtUp: (gid, index, database) => parts.node().step({ type: 'caught-up', gid, index, database }),
-      gapFilled: (from, to, entries) => parts.node().step({ type: 'gap-filled', from, to, entries }),
-      onHistoryLost: (isSo) => parts.node().step({ type: 'history-gone', isLost: isSo }),
-    });
-  }
+export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
+  const { history, spool, identity, databases, replica, log } = parts;
+  return new CatchUp({
+    databases: () => replica().databases,
+    skipIfUnlisted: (database) => databases.skipIfUnlisted(database),
+    markIncomplete: (database) => databases.markIncomplete(database),
+    history,
+    spool,
+    log,
+    committed: () => parts.node().core.committed,
+    apply: (gid, database, source) => {
+      // A server that lacks a transaction of its own clients was rolled back. Replaying that transaction would not
+      // advance the sequences, which would then return the same values again.
+      if (identity.doubtsData && parseGid(gid)?.node === config.node) void identity.onDataOutdated();
+      else replica().apply(gid, database, source);
+    },
+    inOrder: (database) => replica().hasJobs(database),
+    caughtUp: (gid, index, database) => parts.node().step({ type: 'caught-up', gid, index, database }),
+    gapFilled: (from, to, entries) => parts.node().step({ type: 'gap-filled', from, to, entries }),
+    onHistoryLost: (isSo) => parts.node().step({ type: 'history-gone', isLost: isSo }),
+  });
+}
 
-  /**
-   * Returns the log index after which history must be retained, because some node may need it to catch up, possibly
-   * after a reclone. Returns 0 until all data nodes have sent a heartbeat.
-   */
-  function neededHistory(config: Config, parts: CommonParts): LogIndex {
-    const { node } = config;
-    const needed = dataNodes(config).map(({ id }) => {
-      if (id === node) return parts.node().core.committed;
-      const { committed = 0, needed = committed } = parts.node().lastHeartbeatOf(id) ?? {};
-      return Math.min(committed, needed);
-    });
-    return Math.min(...needed) as LogIndex;
-  }
-
+/**
+ * Returns the log index after which history must be retained, because some node may need it to catch up, possibly
+ * after a reclone. Returns 0 until all data nodes have sent a heartbeat.
+ */
+function neededHistory(config: Config, parts: CommonParts): LogIndex {
+  const { node } = config;
+  const needed = dataNodes(config).map(({ id }) => {
+    if (id === node) return parts.node().core.committed;
+    const { committed = 0, needed = committed } = parts.node().lastHeartbeatOf(id) ?? {};
+    return Math.min(committed, needed);
+  });
+  return Math.min(...needed) as LogIndex;
+}

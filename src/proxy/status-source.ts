@@ -9,7 +9,7 @@ import type { NodeConfig } from '../config/schema.ts';
 import { shownSettings } from '../config/shown-settings.ts';
 
 import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
-import { BUILD } from '../admin/build.ts';
+import { BUILD } from '../cluster/build.ts';
 import { NodeReports } from '../cluster/node-reports.ts';
 import { FIRST_VERSION, REPORTS_SINCE } from '../commit/core/protocol-version.ts';
 import { findDrift, versionIn } from '../postgres/server-profile.ts';
@@ -305,5 +305,4 @@ export class NodeStatusSource implements StatusSource {
       if (LOGGED.includes(one.code) && !known.has(one.headline))
         this.#parts.log.warn({ finding: one.code }, asParagraph(one));
   }
-
 }

@@ -14,9 +14,20 @@ import type { RaftNode } from '../consensus/raft-node.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
-import { createDeparture, createLinks, createNodeList, createRaft, createReferee, createSecretChange, startingVoters, type LinkParts, type RaftParts } from './parts.ts';
+import {
+  createDeparture,
+  createLinks,
+  createNodeList,
+  createRaft,
+  createReferee,
+  createSecretChange,
+  startingVoters,
+  type LinkParts,
+  type RaftParts,
+} from './parts.ts';
 
-interface VoterOptions extends Pick<LinkParts, 'peerLogs' | 'node' | 'onLogRegressed'>, Pick<RaftParts, 'restored' | 'failed' | 'late'> {
+interface VoterOptions
+  extends Pick<LinkParts, 'peerLogs' | 'node' | 'onLogRegressed'>, Pick<RaftParts, 'restored' | 'failed' | 'late'> {
   readonly store: LogStore;
   readonly state: VoterState;
   readonly metrics: Metrics;

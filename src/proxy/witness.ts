@@ -24,7 +24,7 @@ import { MEASURE_EVERY, Observer } from './observer.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
-import { BUILD } from '../admin/build.ts';
+import { BUILD } from '../cluster/build.ts';
 import { nodeStatus } from './status/node-status.ts';
 import { Voter } from './voter.ts';
 
@@ -49,7 +49,7 @@ export class Witness {
   #own: Identity;
   readonly #observer: Observer;
   readonly #admin: AdminServer;
-  readonly #metrics = new Metrics();
+  readonly #metrics = new Metrics(BUILD);
   readonly #events: EventLog;
   readonly #services = new Services();
   readonly #startedAt = new Date().toISOString();
@@ -104,7 +104,13 @@ export class Witness {
     this.secrets = this.#voter.secrets;
     this.#node = this.#createNode(lastIndexOf(restored));
     this.#voter.attach(this.#node);
-    this.#observer = new Observer({ config, log, node: this.#node, links: this.#voter.links, peerLogs: this.#voter.peerLogs });
+    this.#observer = new Observer({
+      config,
+      log,
+      node: this.#node,
+      links: this.#voter.links,
+      peerLogs: this.#voter.peerLogs,
+    });
     this.#metrics.refresh = () => this.#metrics.setFindings(diagnose(this.#status()));
     this.#admin = new AdminServer({
       ...adminSettings(config, log),

@@ -1,6 +1,7 @@
 import { hasOwnTable, REFUSE_FOREIGN_SCHEMA } from '../catalog/own-schema.ts';
 import { logIndex, parseLsn, type LogIndex, type Lsn } from '../runtime/ids.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { isUntested, refuseUntested } from '../runtime/postgres-versions.ts';
 
 export interface PostgresIdentity {
   readonly systemIdentifier: string;
@@ -60,6 +61,16 @@ export async function readPostgresIdentity(client: ControlClient): Promise<Found
 export async function isUntouched(client: Pick<ControlClient, 'ask'>): Promise<boolean> {
   const { rows } = await client.ask<{ untouched: boolean }>(UNTOUCHED);
   return rows[0].untouched;
+}
+
+/** Throws if a server of an untested major version would become a node. One that is already a node gets a finding. */
+export async function refuseUntestedServer(
+  client: ControlClient,
+  { allowUntestedVersion }: { readonly allowUntestedVersion?: boolean | undefined },
+  override?: string,
+): Promise<void> {
+  const [{ server_version: version }] = (await client.ask<{ server_version: string }>('SHOW server_version')).rows;
+  if (isUntested(version) && (await isUntouched(client))) refuseUntested(version, allowUntestedVersion, override);
 }
 
 async function readMark(client: ControlClient): Promise<FoundPostgres['mark']> {

@@ -2,6 +2,7 @@ import { createServer, type Server } from 'node:http';
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Members } from './core/members.ts';
 import { registerProcessMetrics } from '../admin/process-metrics.ts';
+import { BUILD } from '../cluster/build.ts';
 
 const MOVES = ['planned', 'idle', 'repeated', 'failed', 'ended'] as const;
 const OUTCOMES = ['committed', 'aborted', 'unknown'] as const;
@@ -20,7 +21,7 @@ export class RouterMetrics {
 
   constructor(members: Members) {
     this.#members = members;
-    registerProcessMetrics(this.registry);
+    registerProcessMetrics(this.registry, BUILD);
     for (const result of MOVES) this.#moves.inc({ result }, 0);
     for (const outcome of OUTCOMES) this.#outcomes.inc({ outcome }, 0);
   }

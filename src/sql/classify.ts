@@ -3,8 +3,8 @@
  *
  * To add a kind of statement:
  *
- * 1. Give its node type a rule in `RULES` below, or in `DDL_RULES` (sql/schema/ddl.ts) if it changes the schema. The compiler
- *    requires a rule for every statement type of `@pgsql/types`. A type without a rule is refused at run time.
+ * 1. Give its node type a rule in `RULES` below, or in `DDL_RULES` (sql/schema/ddl.ts) if it changes the schema. The
+ *    compiler requires a rule for every statement type of `@pgsql/types`. A type without a rule is refused at run time.
  * 2. Let the rule return a `StatementKind` (kinds.ts). If you add a variant to that type, handle it in the session,
  *    starting at session/query/route.ts. Also review the predicates in kinds.ts and every `default:` branch over kinds,
  *    which the compiler does not flag: `takesSnapshot` and `needsTransaction` silently return false for a new variant.

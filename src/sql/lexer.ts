@@ -65,7 +65,13 @@ const [FROM, JOIN, TABLE, WHERE, BY] = ['from', 'join', 'table', 'where', 'by'].
  * takes less than a microsecond. A write must never be classified as a read, so every doubtful text gets `parse`. The
  * hash of each name and key word is appended to `words`; the list is incomplete if the verdict is `parse`.
  */
-export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes, words?: number[]): LexicalKind {
+export function examine(
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+  names: NameHashes,
+  words?: number[],
+): LexicalKind {
   let at = start;
   let first = 0;
   let statements = 0;

@@ -1,5 +1,4 @@
 import { execFileSync } from 'node:child_process';
-import { copyFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from '../../src/cli/dev/binaries.ts';
@@ -52,14 +51,13 @@ async function newSite(): Promise<void> {
   site = await Site.create();
   const npm = (...words: string[]): string => execFileSync('npm', [...words, '--silent'], { encoding: 'utf8' }).trim();
   const packed = join(site.dir, npm('pack', '--ignore-scripts', '--pack-destination', site.dir));
-  copyFileSync(packed, join(site.dir, 'pg-multimaster-0.2.0.tgz'));
   npm('install', '--global', '--prefer-offline', '--prefix', join(site.dir, site.client.address), packed);
 }
 
 /** Adds a host and runs steps 1 and 2 of the installation. To save time, only the first host unpacks the package. */
 async function newMachine(): Promise<Host> {
   const host = await site.add();
-  const install = followed.size === 0 ? block(INSTALL, '0.1.0.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
+  const install = followed.size === 0 ? block(INSTALL, '.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
   await host.run(install);
   await host.run('pg_createcluster 15 main --start -- --no-sync');
   await host.run(block(INSTALL, 'listen_addresses') + fed(`cat >${HBA}`, block(INSTALL, 'samehost', 'conf')));
@@ -176,7 +174,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
 
   it('upgrades each proxy', () =>
     underLoad([two, three, four], async () => {
-      for (const host of [two, three, four]) await host.run(block(UPGRADE, '0.2.0.tgz'));
+      for (const host of [two, three, four]) await host.run(block(UPGRADE, '.tgz'));
     }));
 
   it('takes the cluster back to before a table was dropped', async () => {

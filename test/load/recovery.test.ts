@@ -12,7 +12,9 @@ const SOON = { timeout: 150_000, interval: 500 };
 const MEMBER = 'is a member, and accepts writes';
 const COUNT = 'SELECT count(*) FROM orders';
 
-describe.runIf(canHaveHosts && has('systemd', 'pgbackrest'))('a primary with standbys', { timeout: 600_000 }, () => {
+const canRun = canHaveHosts && has('systemd', 'pgbackrest', 'Node.js 24 or micromamba');
+
+describe.runIf(canRun)('a primary with standbys', { timeout: 600_000 }, () => {
   let site: Site;
   let one: Host, two: Host, three: Host, spare: Host;
   const target = { wrong: '', right: '', count: '' };

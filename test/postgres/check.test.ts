@@ -257,8 +257,8 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     for (const name of names) await client.query('SELECT pg_replication_origin_drop($1)', [name]);
   });
 
-  it('finds event triggers on login', async () => {
-    if (server.major < 17) return;
+  it('finds event triggers on login', async ({ skip }) => {
+    skip(server.major < 17);
     const admin = await server.connect();
     await admin.query('CREATE DATABASE greeting');
     const client = await server.connect({ database: 'greeting' });
@@ -277,8 +277,8 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     await installCatalog(client, { nodeId: nodeId(1), stride: 16 });
   });
 
-  it('finds a login trigger that writes in the database to which the proxy connects', async () => {
-    if (server.major < 17) return;
+  it('finds a login trigger that writes in the database to which the proxy connects', async ({ skip }) => {
+    skip(server.major < 17);
     const client = await server.connect();
     await client.query(`
       CREATE TABLE logins (who text);

@@ -312,9 +312,6 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
   });
 
   it('compares keys of types from extensions by their own operators', async () => {
-    const has = async (extension: string) =>
-      (await pair.a.query('SELECT FROM pg_available_extensions WHERE name = $1', [extension])).rowCount === 1;
-    if (!(await has('citext')) || !(await has('hstore'))) return;
     await pair.both(`CREATE EXTENSION citext; CREATE EXTENSION hstore;
       CREATE TABLE ci (k citext PRIMARY KEY, v text); CREATE TABLE ci_child (id int PRIMARY KEY, k citext REFERENCES ci);
       CREATE TABLE hs (h hstore, v text); CREATE INDEX ON hs USING btree (h); ALTER TABLE hs REPLICA IDENTITY FULL`);

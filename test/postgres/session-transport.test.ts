@@ -180,8 +180,8 @@ describe('bytes of a session', () => {
     raw.destroy();
   });
 
-  it('cancels with the longer key of protocol 3.2 and negotiates newer versions down', async () => {
-    if (proxy.postgres.major < 18) return;
+  it('cancels with the longer key of protocol 3.2 and negotiates newer versions down', async ({ skip }) => {
+    skip(proxy.postgres.major < 18);
     const raw = await RawClient.connect(proxy.port, {}, 196610);
     expect(raw.backendKey.length).toBeGreaterThan(4);
     raw.send(send.query('SELECT pg_sleep(10)'));

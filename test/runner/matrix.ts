@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { TESTED_MAJORS } from '../../src/postgres/versions.ts';
+import { TESTED_MAJORS } from '../../src/runtime/postgres-versions.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { ALL_FILES, isInNpmTest, usesServers } from './files.ts';
 import { hasPassed, type StepResult } from './results.ts';

@@ -7,35 +7,35 @@ const FINISHER = 'src/cluster/core/finisher.ts';
 /** Deliberate faults in the clients' own two-phase commit; see mutations.ts. */
 export const CLIENT_PREPARED_MUTATIONS = [
   {
-    name: 'parked: ends with its epoch',
+    name: 'client-prepared: ends with its epoch',
     edits: [[PARTICIPANT, "if (t.state === 'prepared' && this.#view.isClientPrepared(t.gid)) return;", '']],
   },
   {
-    name: 'parked: is left out of snapshots',
+    name: 'client-prepared: is left out of snapshots',
     edits: [[LOG_STATE, 'new ClientPreparedTransactions(snapshot.parked)', 'new ClientPreparedTransactions()']],
   },
   {
-    name: 'parked: others commit while no holder votes',
+    name: 'client-prepared: others commit while no holder votes',
     edits: [[CLIENT_PREPARED, 'one.holders.length > 0 && !hasHolderAmong(one, members)', 'false']],
   },
   {
-    name: 'parked: a member that lacks it writes on after its COMMIT',
+    name: 'client-prepared: a member that lacks it writes on after its COMMIT',
     edits: [[CLIENT_PREPARED, 'index !== undefined && committed < index', 'false']],
   },
   {
-    name: 'parked: a copy counts as a holder',
+    name: 'client-prepared: a copy counts as a holder',
     edits: [[PEERS, "return held.filter((gid) => this.#participant.state(gid) !== 'prepared');", 'return [];']],
   },
   {
-    name: 'parked: SERIALIZABLE transactions go on at another node',
+    name: 'client-prepared: SERIALIZABLE transactions continue on another node',
     edits: [[LOG_STATE, 'if (!this.#clientPrepared.areReadsKnownTo(node)) return false;', '']],
   },
   {
-    name: 'parked: two have one name',
+    name: 'client-prepared: two have one name',
     edits: [[LOG_STATE, 'this.#clientPrepared.named(name) !== undefined', 'false']],
   },
   {
-    name: 'parked: two clients are told that they have ended it',
+    name: 'client-prepared: two clients are told that they have ended it',
     edits: [[FINISHER, 'finishedBy === this.#settings.self && ', '']],
   },
 ] as const;

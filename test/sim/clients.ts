@@ -53,8 +53,8 @@ class Client {
   /** The start time of a SERIALIZABLE transaction, and the log index that its node had committed by then. */
   #serializable: { readonly since: number; readonly seen: LogIndex } | undefined;
   /**
-   * Whether the transaction models a lock on whole tables (session/features/schema/exclusive.ts). Such a transaction gets its
-   * gid at the start, and loses conflicts only to older transactions.
+   * Whether the transaction models a lock on whole tables (session/features/schema/exclusive.ts). Such a transaction
+   * gets its gid at the start, and loses conflicts only to older transactions.
    */
   #isExclusive = false;
   /** The statements of the exclusive transaction, kept for a retry. */

@@ -334,7 +334,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[PARTICIPANT, 'else this.#dependent.push(dependsOn, t);', '']],
   },
   {
-    name: 'answers for what is under way',
+    name: 'answers for a transaction in progress',
     edits: [[INQUIRIES, 'else if (!coordinator.has(gid)) send', 'else send']],
   },
   {

@@ -20,6 +20,12 @@ export const OVERLAP_MUTATIONS = [
   },
   {
     name: 'overlaps a group that it never announces',
-    edits: [['src/cluster/core/announcements.ts', 'idle)) return this.#takeGroup();', 'idle)) return void this.#takeGroup();']],
+    edits: [
+      [
+        'src/cluster/core/announcements.ts',
+        'idle)) return this.#takeGroup();',
+        'idle)) return void this.#takeGroup();',
+      ],
+    ],
   },
 ] as const;

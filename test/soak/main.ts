@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
-import { Command, InvalidArgumentError } from 'commander';
+import { Command, InvalidArgumentError, Option } from 'commander';
 import { canAge } from '../support/lived-in/age.ts';
 import { LivedInCluster } from '../support/lived-in/cluster.ts';
 import { DEBIAN_BIN } from '../support/programs.ts';
@@ -31,14 +31,16 @@ const command = new Command('npm run soak --')
   .option('--postgres-bin <dir>', 'programs of PostgreSQL', process.env['PGMM_TEST_POSTGRES_BIN'] ?? DEBIAN_BIN)
   .option('--plot <file>', 'SVG file, which is written after each round', 'test-logs/soak.svg')
   .option('--main <file>', 'dist/main.js of another build')
+  .addOption(new Option('--stage <defect>', 'add a defect that the run must report').choices(['leak', 'conflicts']))
   .parse();
-const { minutes, seed, workers, postgresBin, plot, main } = command.opts<{
+const { minutes, seed, workers, postgresBin, plot, main, stage } = command.opts<{
   minutes: number;
   seed: number;
   workers: number;
   postgresBin: string;
   plot: string;
   main?: string;
+  stage?: 'leak' | 'conflicts';
 }>();
 if (!canAge(postgresBin)) command.error(`error: there is no pg_resetwal in "${postgresBin}": specify --postgres-bin`);
 mkdirSync(dirname(plot), { recursive: true });
@@ -53,8 +55,8 @@ async function unlessStuck<Result>(step: Promise<Result>): Promise<Result> {
 const servers = await LivedInCluster.start({
   postgresBin,
   main,
-  settings: { raft: SMALL_LOG, session: { workers } },
-  env: { PGMM_TEST_PRELOAD: new URL('report-heap.mjs', import.meta.url).href },
+  settings: { raft: SMALL_LOG, session: { workers }, lease: { enabled: stage !== 'conflicts' } },
+  env: { PGMM_TEST_PRELOAD: new URL('report-heap.mjs', import.meta.url).href, PGMM_SOAK_STAGE: stage },
 });
 const { cluster } = servers;
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void cluster.stop().then(() => process.exit(1)));
@@ -83,7 +85,7 @@ try {
   problems.push(inspect(error));
 }
 draw();
-console.log([caption(), ...problems].join('\n'));
+console.log([caption(), soak.conflicts.text, ...problems].join('\n'));
 if (problems.length > 0) {
   await cluster.end();
   console.log(`FAILED. The data and the logs remain in ${cluster.dir}.`);

@@ -13,6 +13,12 @@ function report() {
   renameSync(`${file}.new`, file);
 }
 
+if (process.env.PGMM_SOAK_STAGE === 'leak') {
+  // Each array takes about 80 kB, so the heap grows by 5 MB a minute.
+  const leaked = [];
+  setInterval(() => leaked.push(new Array(10_000).fill(0)), 1000).unref();
+}
+
 report();
 new PerformanceObserver((list) => {
   if (list.getEntries().some(({ detail }) => detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR)) report();

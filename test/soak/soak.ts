@@ -10,6 +10,7 @@ import { queryOnce } from '../support/query-once.ts';
 import { WriteProbe } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { Batch } from './batch.ts';
+import { ConflictRate } from './conflict-rate.ts';
 import { Journal } from './journal.ts';
 import { Measures } from './measures.ts';
 import { Tenant } from './tenant.ts';
@@ -43,6 +44,7 @@ export class Soak {
   readonly measures: Measures;
   readonly problems: string[] = [];
   readonly faultMinutes: number[] = [];
+  readonly conflicts = new ConflictRate();
   transactions = 0;
   readonly #servers: LivedInCluster;
   readonly #journal: Journal;
@@ -85,16 +87,20 @@ export class Soak {
       during: () => this.#operate(tenant, fault, duration),
     });
     for (const result of results) this.#record(result.name, [result], result.forbidden);
+    if (level === 'READ COMMITTED') for (const result of results) this.conflicts.add(result);
     this.#record('tenant', [], await tenant.check(this.#serverUris()));
     if (batch !== undefined) this.#record('batch', [batch.session], await batch.finish(this.#serverUris()));
     const committed = results.reduce((sum, { transactions }) => sum + transactions, 0);
-    return `round ${number}, ${level}, ${fault.kind} (node ${fault.nodes.join()}): ${committed} transactions`;
+    const failed = results.reduce((sum, { failures: { 40001: count = 0 } }) => sum + count, 0);
+    const counts = `${committed} transactions, ${failed} times 40001`;
+    return `round ${number}, ${level}, ${fault.kind} (node ${fault.nodes.join()}): ${counts}`;
   }
 
   /** The checks that concern the whole run. */
   async finish(): Promise<void> {
     await this.#journal.stop();
     this.problems.push(...(await this.#servers.differences()), ...this.measures.growing());
+    if (this.conflicts.isHigh) this.problems.push('the rate of 40001 is too high');
     this.#record('journal', this.#journal.sessions, await this.#journal.check(this.#serverUris()));
     this.#record('busy database', this.#servers.busy.sessions);
   }

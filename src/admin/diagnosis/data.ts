@@ -3,7 +3,7 @@ import type { ClusterStatus } from '../status.ts';
 import { runHere } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 import { capitalized, named, subject } from './text.ts';
-import { isUntested, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../postgres/versions.ts';
+import { isUntested, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../runtime/postgres-versions.ts';
 
 /** A transaction that is in doubt for this many milliseconds is considered stuck. */
 const LONG_IN_DOUBT = 30_000;

@@ -76,8 +76,9 @@ export const PREPARED_SETTING = 'multimaster.prepared';
  * 2. that sender's notifications;
  * 3. an empty payload on this channel, to mark their end.
  *
- * A session listens on this channel in addition to its client's channels (session/features/notifications/notifications.ts). A client
- * that listens directly on PostgreSQL does not receive the messages on this channel.
+ * A session listens on this channel in addition to its client's channels
+ * (session/features/notifications/notifications.ts). A client that listens directly on PostgreSQL does not receive the
+ * messages on this channel.
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 

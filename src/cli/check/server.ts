@@ -8,7 +8,7 @@ import { checkDumpTools } from './dump-tools.ts';
 import { requiredResources, type RequiredResources } from './required-resources.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
-import { isUntested, OLDEST_MAJOR, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../postgres/versions.ts';
+import { isUntested, OLDEST_MAJOR, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../runtime/postgres-versions.ts';
 import { isUntouched } from '../../replication/postgres-identity.ts';
 
 const RESTART = 'then restart PostgreSQL.';

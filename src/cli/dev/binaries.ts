@@ -9,7 +9,7 @@ import { DevError, errorCode, reason } from './dev-error.ts';
 import { installedDirectories } from './installed-postgres.ts';
 import { asUser, canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
-import { isUntested, OLDEST_MAJOR } from '../../postgres/versions.ts';
+import { isUntested, OLDEST_MAJOR } from '../../runtime/postgres-versions.ts';
 
 export interface PostgresBinaries {
   readonly postgres: string;

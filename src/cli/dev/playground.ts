@@ -17,7 +17,7 @@ import type { Partition } from './relay-mesh.ts';
 import { canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
 import { shellWord } from '../../runtime/command-text.ts';
-import { refuseUntested } from '../../postgres/versions.ts';
+import { refuseUntested } from '../../runtime/postgres-versions.ts';
 
 export interface PlaygroundOptions {
   readonly directory: PlaygroundDirectory;

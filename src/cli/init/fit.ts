@@ -1,11 +1,22 @@
-import { accessSync, constants } from 'node:fs';
+import { accessSync, constants, existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { parseConfig } from '../../config/load.ts';
+import { loadConfig, parseConfig } from '../../config/load.ts';
 import { connect } from '../../postgres/connect.ts';
 import { adviseOnAccess } from '../../proxy/access-check.ts';
 import { configText, type WrittenConfig } from './config-text.ts';
-import { refuseUntested } from '../../postgres/versions.ts';
 import { postgresOf, type MachineOptions } from './options.ts';
+import { refuseUntestedServer } from '../../replication/postgres-identity.ts';
+import { inDatabase } from '../../proxy/operations/own-connection.ts';
+
+/** Throws if the server's major version is untested, unless the configuration or, without one, an option allows it. */
+export async function checkMajorVersion(options: MachineOptions): Promise<void> {
+  const written = existsSync(options.config) ? loadConfig(options.config).postgres : undefined;
+  const postgres = written ?? postgresOf(options);
+  const override = written === undefined ? 'specify --allow-untested-version' : undefined;
+  await inDatabase({ postgres }, postgres.database, (client) =>
+    refuseUntestedServer(client, written ?? options, override),
+  );
+}
 
 /**
  * Returns the text of the configuration file, adapted to the PostgreSQL server. The TLS certificate and the connection
@@ -20,7 +31,6 @@ export async function fitToServer(written: WrittenConfig, options: MachineOption
     .ask<{ name: string; setting: string }>('SELECT name, setting FROM pg_catalog.pg_settings')
     .finally(() => client.end());
   const settings = new Map(rows.map(({ name, setting }) => [name, setting]));
-  refuseUntested(settings.get('server_version') ?? '', allowUntestedVersion, 'specify --allow-untested-version');
   const number = (name: string): number => Number(settings.get(name) ?? 0);
   const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
   const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };

@@ -4,7 +4,7 @@ import type { Finding } from '../../admin/diagnosis/finding.ts';
 import { commandLines, named } from '../../admin/diagnosis/text.ts';
 import { serverState } from '../../admin/diagnosis/server.ts';
 import { headcount } from '../../admin/votes.ts';
-import { describeBuild } from '../../admin/build.ts';
+import { describeBuild } from '../../cluster/build.ts';
 
 /** Formats the status of one node as lines of text for the operator. */
 export function formatStatus(status: ClusterStatus): string[] {

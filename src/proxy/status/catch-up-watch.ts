@@ -44,5 +44,4 @@ export class CatchUpWatch {
     this.#reported = now;
     log.info(progress, 'catching up with the cluster');
   }
-
 }

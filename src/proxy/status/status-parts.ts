@@ -47,4 +47,3 @@ export interface StatusParts {
   readonly conflicts: ConflictLog;
   readonly log: Logger;
 }
-

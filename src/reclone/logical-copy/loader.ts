@@ -5,7 +5,7 @@ import { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import type { OwnSettings } from '../../postgres/own-session.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
-import { markPostgres } from '../../replication/postgres-identity.ts';
+import { markPostgres, refuseUntestedServer } from '../../replication/postgres-identity.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { BEGIN_RENUMBERING, END_RENUMBERING, reserveOids } from './copied-types.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
@@ -92,6 +92,7 @@ export class CopyLoader {
   async #begin(header: CopyHeader): Promise<void> {
     const { databases, maintenance } = this.#target;
     await this.#control(maintenance, async (client) => {
+      await refuseUntestedServer(client, this.#target);
       const found = await findRoles(client);
       const { rows } = await client.ask<{ name: string }>('SELECT name FROM pg_catalog.pg_available_extensions');
       const extensions = new Set(rows.map(({ name }) => name));

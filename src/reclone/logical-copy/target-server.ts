@@ -10,6 +10,7 @@ export interface TargetServer {
   readonly node: NodeId;
   readonly cluster: string;
   readonly stride: number;
+  readonly allowUntestedVersion?: boolean | undefined;
   /** Whether the functions of ordinary roles may run as a superuser during the restore (`reclone.trust_roles`). */
   readonly trustsRoles?: boolean;
   /** The setting `type_oids`. Unless it is `local`, types get the OIDs that they have on the donor. */

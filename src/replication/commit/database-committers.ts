@@ -1,7 +1,13 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { LanePositions } from '../../commit/core/commit-progress.ts';
 import { OriginCommitConnection, type CommitHelpers } from './commit-connection.ts';
-import { commitOrigin, hasRoomForLanes, persistCommitted, prepareLanes, readCommitPositions } from './commit-origins.ts';
+import {
+  commitOrigin,
+  hasRoomForLanes,
+  persistCommitted,
+  prepareLanes,
+  readCommitPositions,
+} from './commit-origins.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { UnpreparedTransactions } from './unprepared-transactions.ts';
 import { holdOrigin } from './origins.ts';
@@ -49,12 +55,10 @@ export class DatabaseCommitters {
       const connection = await connections.connect('committer');
       const origin = commitOrigin(oid, lane, lanes);
       await holdOrigin(connection, this.#control, origin);
-      committers.push(
-        new OriginCommitConnection({ connection, origin, helpers, originLost, unprepared }),
-      );
+      committers.push(new OriginCommitConnection({ connection, origin, helpers, originLost, unprepared }));
     }
     this.#committers = committers;
-}
+  }
 
   lane(lane: number): OriginCommitConnection {
     return this.#committers[lane];
@@ -73,5 +77,4 @@ export class DatabaseCommitters {
   persistCommitted(index: LogIndex): Promise<void> {
     return persistCommitted(this.#control, this.#options.oid, index);
   }
-
 }

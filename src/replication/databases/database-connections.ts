@@ -30,9 +30,9 @@ export class DatabaseConnections {
     this.control = client('control');
     this.watch = client('watch', LOCK_QUERY_SETTINGS);
     this.keeper = client('history keeper');
-}
+  }
 
-async open(): Promise<void> {
+  async open(): Promise<void> {
     const clients = [this.control, this.watch, this.keeper];
     for (const client of clients) client.on('error', (error) => this.#onClosed(error));
     if (this.connectsOnDemand) this.watch.defer();
@@ -41,7 +41,7 @@ async open(): Promise<void> {
     await Promise.all(
       clients.filter((client) => client !== this.watch || !this.connectsOnDemand).map((one) => one.connect()),
     );
-}
+  }
 
   /**
    * Whether connections are opened only on demand. This applies to all databases but the first, because there may be
@@ -80,8 +80,8 @@ async open(): Promise<void> {
     this.#connections.push(connection);
   }
 
-close(): void {
-this.#closed = true;
+  close(): void {
+    this.#closed = true;
     for (const connection of this.#connections) connection.end();
     for (const client of [this.control, this.watch, this.keeper]) {
       client.end().catch((error: unknown) => {

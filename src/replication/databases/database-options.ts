@@ -69,4 +69,3 @@ export interface DatabaseReplicaOptions {
   /** Called when a connection is lost. The replica is closed by then, and a new one must be opened. */
   readonly closed: (error: Error) => void;
 }
-

@@ -1,7 +1,7 @@
 import { formatLsn, lsn, type Lsn } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { LONG_HEADER, SHORT_HEADER, WAL_PAGE } from '../row-locks/wal-reader.ts';
-import { checkWalFormat } from '../../postgres/versions.ts';
+import { checkWalFormat } from '../../runtime/postgres-versions.ts';
 
 /** Queries PostgreSQL about the subtransactions of a streamed transaction. pgoutput does not send these facts. */
 export interface Subtransactions {

@@ -91,8 +91,8 @@ let preparedReaders = 0;
 
 /**
  * Reads the keys of a table without user code, by prepared statements that query no catalog. Like a replay
- * (replication/apply/roles/access-checks.ts), each read first locks the table and confirms its description. The read fails
- * if the lock is not free, or if the description is out of date.
+ * (replication/apply/roles/access-checks.ts), each read first locks the table and confirms its description. The read
+ * fails if the lock is not free, or if the description is out of date.
  */
 export class PreparedKeyReader {
   readonly table: LockedTable;

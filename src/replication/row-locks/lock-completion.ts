@@ -16,7 +16,7 @@ import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { LockSurvey, type SurveyTarget } from './lock-survey.ts';
 import type { SharedWalIndex } from './wal-index.ts';
-import { UnknownWalFormat } from '../../postgres/versions.ts';
+import { UnknownWalFormat } from '../../runtime/postgres-versions.ts';
 
 export interface LockCompletionOptions {
   readonly connection: ConnectionOptions;

@@ -1,4 +1,4 @@
-import { checkWalFormat } from '../../postgres/versions.ts';
+import { checkWalFormat } from '../../runtime/postgres-versions.ts';
 
 /**
  * Constants from access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18. The WAL uses the

@@ -1,5 +1,5 @@
-// Stepping back (session/features/lease/step-back.ts) leaves two traces that other statements can detect. A repeated statement
-// advances random(), and rows written under the proxy's savepoint have that savepoint's ID in `xmin`.
+// Stepping back (session/features/lease/step-back.ts) leaves two traces that other statements can detect. A repeated
+// statement advances random(), and rows written under the proxy's savepoint have that savepoint's ID in `xmin`.
 
 import { PgError } from '../../runtime/errors.ts';
 import { Needle } from '../../runtime/needle.ts';

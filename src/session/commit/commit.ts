@@ -27,7 +27,12 @@ import { failureOf, abortWith, rollBack, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 import { redactDetail, showsRow } from './violation.ts';
 import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
-import { awaitReadmission, awaitsReadmission, refuseWrite, WAS_OUTSIDE_CLUSTER } from '../features/reads/readmission.ts';
+import {
+  awaitReadmission,
+  awaitsReadmission,
+  refuseWrite,
+  WAS_OUTSIDE_CLUSTER,
+} from '../features/reads/readmission.ts';
 
 /**
  * Commits the open transaction, for which `probe` has already been sent. A transaction that wrote nothing gets a plain

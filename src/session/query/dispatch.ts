@@ -40,7 +40,12 @@ import { survey } from './survey.ts';
 import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequences/sequence-order.ts';
 import type { PgError } from '../../runtime/errors.ts';
-import { awaitReadmission, awaitsReadmission, countsAsWrite, WAS_OUTSIDE_CLUSTER } from '../features/reads/readmission.ts';
+import {
+  awaitReadmission,
+  awaitsReadmission,
+  countsAsWrite,
+  WAS_OUTSIDE_CLUSTER,
+} from '../features/reads/readmission.ts';
 import { SET_CONFIG } from '../../catalog/model/expression.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */

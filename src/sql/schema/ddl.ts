@@ -39,8 +39,8 @@ import {
 
 /**
  * A marker for statements that create a temporary relation. The classifier normally replaces the marker with a
- * rewritten statement (sql/temporary/temporary-tables.ts). The exception is EXPLAIN ANALYZE, which is not rewritten and fires no
- * event trigger. In that case the marker remains, and the client gets this error.
+ * rewritten statement (sql/temporary/temporary-tables.ts). The exception is EXPLAIN ANALYZE, which is not rewritten and
+ * fires no event trigger. In that case the marker remains, and the client gets this error.
  */
 export const TEMPORARY = unsupported(
   'EXPLAIN ANALYZE cannot create a temporary table in a coordinated database',

@@ -114,7 +114,10 @@ export function planOf(statements: readonly RawStatement[], database: Database, 
 const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
   schemaname === undefined ? queries.get(relname) : undefined;
 
-/** Only a client's SELECT is redirected to the cluster's last_value (sql/sequences/last-value.ts). Others need a handover. */
+/**
+ * Only a client's SELECT is redirected to the cluster's last_value (sql/sequences/last-value.ts). Others need a
+ * handover.
+ */
 const readsLocalPosition = ({ source, statement }: Context): boolean => !source.isShape || 'relation' in statement;
 
 /** Whether EXPLAIN executes anything. EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */

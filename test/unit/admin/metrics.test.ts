@@ -2,6 +2,7 @@ import { closeSync, openSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { Metrics } from '../../../src/admin/metrics.ts';
 import { PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
+import { BUILD } from '../../../src/cluster/build.ts';
 
 async function lines(metrics: Metrics, name: string): Promise<string[]> {
   const text = await metrics.registry.getSingleMetricAsString(name);
@@ -84,7 +85,7 @@ describe('metrics', () => {
 
   it('identify the build', async () => {
     const { version } = JSON.parse(readFileSync('package.json', 'utf8')) as { version: string };
-    const [line] = await lines(new Metrics(), 'pgmm_build_info');
+    const [line] = await lines(new Metrics(BUILD), 'pgmm_build_info');
     expect(line).toContain(`version="${version}",commit="unknown",protocol="${PROTOCOL_VERSION}"`);
   });
 

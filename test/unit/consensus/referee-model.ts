@@ -82,7 +82,11 @@ function take(hash: Hash, { term, lastTerm, lastIndex }: LogPosition): void {
   if (reaches(hash, lastTerm, lastIndex)) Object.assign(hash, { lastTerm, lastIndex });
 }
 
-function raft(hash: Hash, { node, request, lease }: Extract<RefereeCommand, { op: 'raft' }>, now: number): ScriptVerdict {
+function raft(
+  hash: Hash,
+  { node, request, lease }: Extract<RefereeCommand, { op: 'raft' }>,
+  now: number,
+): ScriptVerdict {
   const { term } = request;
   if (request.op === 'lead') {
     if (term < hash.term) return 'no';

@@ -1,4 +1,4 @@
-import { BUILD } from '../../../src/admin/build.ts';
+import { BUILD } from '../../../src/cluster/build.ts';
 import { positionsOf } from '../../../src/cli/completion.ts';
 import { loadProgram } from '../../../src/cli/program.ts';
 

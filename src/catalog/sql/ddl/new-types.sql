@@ -6,8 +6,8 @@
 -- message to its WAL.
 --
 -- An extension's script is replayed as one statement, and may use a type directly after creating it. Replay therefore
--- reads the script's messages in advance (src/replication/apply/schema/new-types.ts), and an event trigger renumbers each
--- type.
+-- reads the script's messages in advance (src/replication/apply/schema/new-types.ts), and an event trigger renumbers
+-- each type.
 
 -- @install
 

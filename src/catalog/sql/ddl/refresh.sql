@@ -44,8 +44,9 @@ DECLARE
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  -- Allow calls only from the top level (sql/schema/ddl.ts) or from a top-level DO block. The ownership check below tests the
-  -- session's role, but another function or a security-restricted operation may be running as a different role.
+  -- Allow calls only from the top level (sql/schema/ddl.ts) or from a top-level DO block. The ownership check below
+  -- tests the session's role, but another function or a security-restricted operation may be running as a different
+  -- role.
   GET DIAGNOSTICS called = PG_CONTEXT;
   called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');
   IF called ~ (chr(10) || '[^ ]+ function ') OR multimaster.is_restricted() THEN

@@ -1,5 +1,5 @@
--- Stores a transaction's LISTEN and UNLISTEN statements until COMMIT (sql/notifications/listening.ts). They are kept in a setting, so
--- a rollback to a savepoint undoes them.
+-- Stores a transaction's LISTEN and UNLISTEN statements until COMMIT (sql/notifications/listening.ts). They are kept in
+-- a setting, so a rollback to a savepoint undoes them.
 --
 -- RESET ALL also clears the setting, and would lose the statements silently. To detect that, each statement takes a
 -- lock, which a rollback releases but RESET ALL does not. If the lock is held and the setting is empty, statements were

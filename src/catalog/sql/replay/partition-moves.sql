@@ -1,5 +1,5 @@
--- Functions for replaying the move of a row to another partition (replication/apply/rows/partition-moves.ts). Of these, only
--- lock_move_sources() locks a user's table.
+-- Functions for replaying the move of a row to another partition (replication/apply/rows/partition-moves.ts). Of these,
+-- only lock_move_sources() locks a user's table.
 
 -- @install
 

@@ -1,6 +1,6 @@
--- Describes a table for replay (replication/apply/rows/table-info.ts). Planning these queries takes far longer than running
--- them, so they are in a function, which caches its plans. A prepared statement would cache its plan too, but is
--- unsafe: a table owner's code runs in the same session during replay, and could replace the statement.
+-- Describes a table for replay (replication/apply/rows/table-info.ts). Planning these queries takes far longer than
+-- running them, so they are in a function, which caches its plans. A prepared statement would cache its plan too, but
+-- is unsafe: a table owner's code runs in the same session during replay, and could replace the statement.
 
 -- @install
 

@@ -1,6 +1,6 @@
 -- Gives a role the same password verifier on all nodes. Each server would choose its own salt, so only the origin runs
--- the client's statement as written. The other nodes run it with PASSWORD NULL (sql/schema/role-password.ts), and then store
--- the origin's verifier in the same transaction. shared-objects.sql covers the roles that a function changes.
+-- the client's statement as written. The other nodes run it with PASSWORD NULL (sql/schema/role-password.ts), and then
+-- store the origin's verifier in the same transaction. shared-objects.sql covers the roles that a function changes.
 
 -- @install
 

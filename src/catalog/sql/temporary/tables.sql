@@ -156,7 +156,8 @@ BEGIN
 END
 $function$;
 
--- Records the command tag that PostgreSQL would return for CREATE TABLE AS. sql/temporary/temporary-tables.ts uses the tag.
+-- Records the command tag that PostgreSQL would return for CREATE TABLE AS. sql/temporary/temporary-tables.ts uses the
+-- tag.
 CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT set_config('multimaster.tag_of_filled',

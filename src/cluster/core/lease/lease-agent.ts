@@ -16,7 +16,8 @@
  *
  * A request for scopes takes one round trip to the arbiter. It takes longer if:
  *
- *   1. A transaction of another node holds an overlapping scope. `ClaimVerdict` in verdict.ts names the steps of that wait.
+ *   1. A transaction of another node holds an overlapping scope. `ClaimVerdict` in verdict.ts names the steps of that
+ *      wait.
  *   2. Another node's earlier request has waited for `lease.slice` (`queuedBehind` in claim-table.ts).
  *   3. The arbiter has delayed its next decisions because many transactions wait (`ClaimTable.decide`).
  *   4. The arbiter lacks the first report of some member (`Knowledge` in arbiter.ts).

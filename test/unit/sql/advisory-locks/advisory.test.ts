@@ -1,5 +1,11 @@
 import { beforeAll, describe, expect, it } from 'vitest';
-import { keysSql, LOCK_FUNCTIONS, NOTHING_HIDDEN, withDenials, withoutCalls } from '../../../../src/sql/advisory-locks/advisory.ts';
+import {
+  keysSql,
+  LOCK_FUNCTIONS,
+  NOTHING_HIDDEN,
+  withDenials,
+  withoutCalls,
+} from '../../../../src/sql/advisory-locks/advisory.ts';
 import { classify } from '../../../../src/sql/classify.ts';
 import { Classifier } from '../../../../src/sql/classifier.ts';
 import type { LockStatement } from '../../../../src/sql/kinds.ts';

@@ -1,5 +1,8 @@
 import { describe, expect, it, vi } from 'vitest';
-import { ForeignKeyChecks, foreignKeyViolation } from '../../../../../src/replication/apply/foreign-keys/foreign-key-checks.ts';
+import {
+  ForeignKeyChecks,
+  foreignKeyViolation,
+} from '../../../../../src/replication/apply/foreign-keys/foreign-key-checks.ts';
 import { TableStatements } from '../../../../../src/replication/apply/rows/statements.ts';
 import type { TableAccess } from '../../../../../src/replication/apply/roles/table-access.ts';
 import type { ColumnInfo, ForeignKey, TableInfo } from '../../../../../src/replication/apply/rows/table-info.ts';

@@ -1,4 +1,4 @@
-import { PgError } from '../runtime/errors.ts';
+import { PgError } from './errors.ts';
 
 /**
  * The tested major versions of PostgreSQL, each with XLOG_PAGE_MAGIC from its access/xlog_internal.h.
@@ -18,7 +18,11 @@ export const UNTESTED_RISKS = 'Writes can be refused, and the catalogs can be da
 export const isUntested = (version: string): boolean => Number.parseInt(version, 10) > NEWEST_MAJOR;
 
 /** Throws unless a server of this version may become a node. `override` tells the operator how to allow it. */
-export function refuseUntested(version: string, isAllowed: boolean | undefined, override: string): void {
+export function refuseUntested(
+  version: string,
+  isAllowed: boolean | undefined,
+  override = 'set postgres.allow_untested_version',
+): void {
   if (!isUntested(version) || isAllowed === true) return;
   const tested = `${OLDEST_MAJOR} to ${NEWEST_MAJOR}`;
   throw new Error(`pgmm is not tested with PostgreSQL ${version}: use ${tested} or, for an experiment, ${override}`);
