@@ -37,7 +37,8 @@ interface System {
 }
 
 const NODES = 3;
-const TABLES = ['--tables=2', '--table-size=25000', '--rand-type=uniform'];
+/** Generated keys would have gaps in a cluster, so that an UPDATE would often find no row. */
+const TABLES = ['--auto-inc=off', '--tables=2', '--table-size=25000', '--rand-type=uniform'];
 const WORKS = [
   ['oltp_update_non_index', 32],
   ['oltp_update_non_index', 1],
