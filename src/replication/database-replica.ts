@@ -34,7 +34,6 @@ import { LockCompletion } from './row-locks/lock-completion.ts';
 import { SurveyPool } from './row-locks/survey-pool.ts';
 import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
-import { parseGid } from '../commit/gid.ts';
 import { DatabaseCommitters } from './commit/database-committers.ts';
 import { DatabaseConnections } from './databases/database-connections.ts';
 import type { DatabaseReplicaOptions } from './databases/database-options.ts';
@@ -494,7 +493,7 @@ export class DatabaseReplica {
     if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key, sequences);
     this.#options.notifications.committed(gid, members);
     this.#notify();
-    await this.#schema.committed(gid, parseGid(gid)?.node !== this.#options.node);
+    await this.#schema.committed(gid);
   }
 
   /** Delivers the notifications of committed transactions to this server's listeners. */

@@ -34,7 +34,7 @@ const analysisDelay = (relations: number): number => Math.max(500, relations / 4
 const MAX_ROLES_AGE = 5000;
 
 /**
- * Another node's changes form a series if they are less than `SERIES_GAP` milliseconds apart. Their refresh waits for
+ * Changes form a series if they are less than `SERIES_GAP` milliseconds apart. Their refresh waits for
  * the end of the series, unless a session asks for the model, or has done so within `RECENT_USE` milliseconds.
  */
 const [SERIES_GAP, RECENT_USE] = [250, 5000];
@@ -159,7 +159,7 @@ export class KnownSchema {
    * Called when the transaction and all earlier ones are committed locally. Refreshes the model if the transaction
    * changed the schema.
    */
-  async committed(gid: Gid, isReplayed = false): Promise<void> {
+  async committed(gid: Gid): Promise<void> {
     if (this.#roleChanges.delete(gid)) {
       this.#pending.add(UNKNOWN);
       this.#options.rolesChanged();
@@ -168,11 +168,11 @@ export class KnownSchema {
     if (candidates === undefined) return;
     this.#ddl.delete(gid);
     this.#committingDdl.delete(gid);
-    await this.changed(candidates, isReplayed);
+    await this.changed(candidates, true);
   }
 
   /** Refreshes the model after a transaction or a job has changed the schema. */
-  async changed(candidates: Candidates = UNKNOWN, isReplayed = false): Promise<void> {
+  async changed(candidates: Candidates = UNKNOWN, mayDefer = false): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
     this.#pending.add(candidates);
@@ -180,7 +180,7 @@ export class KnownSchema {
     const now = performance.now();
     const isUnusedSeries = now - this.#changedAt < SERIES_GAP && now - this.#askedAt > RECENT_USE;
     this.#changedAt = now;
-    if (isReplayed && isUnusedSeries && this.#pending.size < MAX_DEFERRED) this.#refreshAfterSeries();
+    if (mayDefer && isUnusedSeries && this.#pending.size < MAX_DEFERRED) this.#refreshAfterSeries();
     else await this.#refresh();
   }
 

@@ -35,11 +35,15 @@ async function knownSchema() {
     log: pino({ level: 'silent' }),
   });
   await schema.read();
-  const commit = (gid = GID, isReplayed = false): Promise<void> => {
+  // Commits are 300 ms apart on the clock, unless they form a series. No timer runs between them.
+  let pauses = 0;
+  vi.spyOn(performance, 'now').mockImplementation(() => Date.now() + pauses);
+  const commit = (gid = GID, isInSeries = false): Promise<void> => {
+    if (!isInSeries) pauses += 300;
     schema.add(gid);
     schema.prepared(gid);
     schema.committing(gid);
-    return schema.committed(gid, isReplayed);
+    return schema.committed(gid);
   };
   return { schema, model, lockedRelations, commit };
 }
@@ -56,7 +60,7 @@ it('reads the schema once for all changes made during the previous read', async 
   expect(model.refresh).toHaveBeenCalledTimes(2);
 });
 
-it("reads another node's series of changes at its end, or when a session asks", async () => {
+it('reads a series of changes at its end, or when a session asks', async () => {
   const { schema, model, commit } = await knownSchema();
   const state = () => [model.refresh.mock.calls.length, schema.safety.changingSince];
   const series = async () => {
