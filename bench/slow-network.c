@@ -6,6 +6,7 @@
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
+#include <errno.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <signal.h>
@@ -74,7 +75,8 @@ int main(int count, char **arguments) {
       if (connect(server, &address, sizeof address) == 0) {
         if (fork() == 0) forward(client, server, atol(arguments[2]));
         if (fork() == 0) forward(server, client, atol(arguments[2]));
-      } else perror("could not forward a connection");
+      } else if (errno != ECONNREFUSED) /* A stopped node refuses, which the client sees as a closed connection. */
+        perror("could not forward a connection");
       close(client);
       close(server);
     }
