@@ -1,7 +1,7 @@
 import { hasOwnTable, REFUSE_FOREIGN_SCHEMA } from '../catalog/own-schema.ts';
 import { logIndex, parseLsn, type LogIndex, type Lsn } from '../runtime/ids.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
-import { isUntested, refuseUntested } from '../runtime/postgres-versions.ts';
+import { isUntested, untestedRefusal } from '../runtime/postgres-versions.ts';
 
 export interface PostgresIdentity {
   readonly systemIdentifier: string;
@@ -67,10 +67,11 @@ export async function isUntouched(client: Pick<ControlClient, 'ask'>): Promise<b
 export async function refuseUntestedServer(
   client: ControlClient,
   { allowUntestedVersion }: { readonly allowUntestedVersion?: boolean | undefined },
-  override?: string,
+  override = 'set postgres.allow_untested_version',
 ): Promise<void> {
   const [{ server_version: version }] = (await client.ask<{ server_version: string }>('SHOW server_version')).rows;
-  if (isUntested(version) && (await isUntouched(client))) refuseUntested(version, allowUntestedVersion, override);
+  if (isUntested(version) && allowUntestedVersion !== true && (await isUntouched(client)))
+    throw new Error(untestedRefusal(version, override));
 }
 
 async function readMark(client: ControlClient): Promise<FoundPostgres['mark']> {

@@ -17,16 +17,9 @@ export const UNTESTED_RISKS = 'Writes can be refused, and the catalogs can be da
 /** Whether a version, such as `19.1` or `19beta2`, is newer than all tested major versions. */
 export const isUntested = (version: string): boolean => Number.parseInt(version, 10) > NEWEST_MAJOR;
 
-/** Throws unless a server of this version may become a node. `override` tells the operator how to allow it. */
-export function refuseUntested(
-  version: string,
-  isAllowed: boolean | undefined,
-  override = 'set postgres.allow_untested_version',
-): void {
-  if (!isUntested(version) || isAllowed === true) return;
-  const tested = `${OLDEST_MAJOR} to ${NEWEST_MAJOR}`;
-  throw new Error(`pgmm is not tested with PostgreSQL ${version}: use ${tested} or, for an experiment, ${override}`);
-}
+/** The message with which a server is refused. `override` says how the operator can allow it. */
+export const untestedRefusal = (version: string, override: string): string =>
+  `PostgreSQL ${version} is not tested: use ${OLDEST_MAJOR} to ${NEWEST_MAJOR} or, for an experiment, ${override}`;
 
 export class UnknownWalFormat extends PgError {
   constructor(magic: number) {

@@ -17,7 +17,7 @@ import type { Partition } from './relay-mesh.ts';
 import { canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
 import { shellWord } from '../../runtime/command-text.ts';
-import { refuseUntested } from '../../runtime/postgres-versions.ts';
+import { isUntested, untestedRefusal } from '../../runtime/postgres-versions.ts';
 
 export interface PlaygroundOptions {
   readonly directory: PlaygroundDirectory;
@@ -130,7 +130,8 @@ export class Playground {
     }
     const binaries = await findBinaries({ bin: postgresBin, major: directory.postgresMajor(), user, print });
     const isAllowed = this.#options.allowUntestedVersion ?? directory.postgresMajor() !== undefined;
-    refuseUntested(binaries.version, isAllowed, 'specify --allow-untested-version');
+    if (isUntested(binaries.version) && !isAllowed)
+      throw new DevError(untestedRefusal(binaries.version, 'specify --allow-untested-version'));
     await assertPortsFree(this.#ports, relays);
     directory.saveSettings(this.#settings);
     if (relays) await this.#mesh.open(this.#ports);
