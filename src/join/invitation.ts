@@ -57,14 +57,6 @@ export function addNodeQuery(secret: string, challenge: string, entry: object): 
   return new URLSearchParams({ entry: text, proof: proofOf(secret, 'introduction', challenge, text) }).toString();
 }
 
-/** Thrown when a member cannot add the new node without an operator's help, so that a retry would be pointless. */
-export class NeedsOperator extends Error {
-  override readonly name = 'NeedsOperator';
-}
-
-/** The HTTP status that reports a NeedsOperator error. */
-export const NEEDS_OPERATOR = 507;
-
 const newChallenge = (): string => randomBytes(16).toString('hex');
 
 type ReadSetup = () => Promise<Omit<Welcome, 'secret'>>;

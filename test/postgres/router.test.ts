@@ -200,8 +200,8 @@ describe('a session between transactions', () => {
   });
 
   it('waits until the new node has committed its own writes', async () => {
-    const [client, n] = [await router.connect(), ++serial];
-    await client.query(`SET application_name = moved; SET synchronous_commit = local; INSERT INTO t VALUES (0, 0)`);
+    const [client, n] = [await router.connect({ application_name: 'moved' }), ++serial];
+    await client.query(`SET synchronous_commit = local; INSERT INTO t VALUES (0, 0)`);
     const port = Number(await client.value('SHOW port'));
     const others = [1, 2, 3].map((id) => cluster.node(id)).filter(({ postgresPort }) => postgresPort !== port);
     const committers = `SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'pgmm committer%'`;
@@ -213,7 +213,8 @@ describe('a session between transactions', () => {
     await move();
     const count = client.value(`SELECT count(*) FROM t WHERE n = ${n}`);
     const waits = `SELECT FROM multimaster.activity
-      WHERE application_name = 'moved' AND state = 'idle in transaction' AND state_change < now() - '0.5s'::interval`;
+      WHERE application_name = 'moved' AND state = 'idle in transaction'
+        AND state_change < now() - '0.5s'::interval`;
     await Promise.race([count, waitFor('the session waits', async () => (await direct(waits)).length > 0)]);
     signal('SIGCONT');
     expect(await count).toBe('1');

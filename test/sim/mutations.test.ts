@@ -44,7 +44,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['takes a simple majority for the main writer', 'main writer', 11],
   ['appends an UNLOCK without its COMMIT', 'advisory locks', 159],
   ['answers a release before its UNLOCK is in the log', 'advisory locks', 9],
-  ['overlaps a group that it never announces', 'liveness', 3],
+  ['overlaps a group that it never announces', 'liveness', 73],
   ['replays changes whose CRC differs', 'equal data', 6],
   ['replays changes that have lost their checksum', 'equal data', 6],
 ];

@@ -4,7 +4,6 @@ import {
   acceptInvitation,
   invitationQuery,
   addNodeQuery,
-  NEEDS_OPERATOR,
   type Invitation,
   type SignedInvitation,
 } from '../../join/invitation.ts';
@@ -15,6 +14,7 @@ import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
 import { adminOf } from '../status/ask.ts';
 import { welcomeQuery, unseal, type Welcome, type SealedWelcome } from '../../join/welcome.ts';
+import { NEEDS_OPERATOR } from '../../admin/needs-operator.ts';
 
 const TIMEOUT = 5000;
 /**

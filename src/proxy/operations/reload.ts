@@ -1,6 +1,6 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { NeedsOperator } from '../../join/invitation.ts';
+import { NeedsOperator } from '../../admin/needs-operator.ts';
 import type { SecretProgress } from '../../cluster/secrets/progress.ts';
 import type { SecretChange } from '../../cluster/secrets/secret-change.ts';
 import { changesBetween, type Change } from '../../config/changes.ts';

@@ -18,7 +18,7 @@ function convert(schema: z.ZodType, name: string): object {
   const inner = unwrap(schema) as z.ZodType;
   const description = DESCRIPTIONS[name];
   if (inner instanceof z.ZodObject) {
-    const members = Object.entries(inner.shape as Record<string, z.ZodType>);
+    const members = Object.entries<z.ZodType>(inner.shape);
     const required = members.filter(([, one]) => !one.safeParse(undefined).success).map(([key]) => key);
     return {
       description,

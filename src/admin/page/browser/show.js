@@ -126,7 +126,8 @@ function eventItem({ kind, node, reason, at }) {
 /** @type {(status: Status) => Generator<Item>} */
 function* factItems(status) {
   const { version, startedAt, clients, postgres, leader, log, witnesses = [], links = [], referee, bypasses } = status;
-  const build = `pgmm ${version} (commit ${status.commit ?? 'unknown'}, protocol ${status.protocolVersion ?? 'unknown'})`;
+  const { commit = 'unknown', protocolVersion = 'unknown' } = status;
+  const build = `pgmm ${version} (commit ${commit}, protocol ${protocolVersion})`;
   yield { text: build, detail: `since ${time(startedAt)}, ${plural(clients, 'client')}` };
   yield { text: `PostgreSQL: ${status.serverState}`, detail: postgres.address };
   const decided = `${number(log.committed)} of ${number(log.last)} log entries decided`;
