@@ -79,6 +79,8 @@ const manualRecloneHint = (): string =>
 /** In milliseconds: how often to check whether a copy is needed, and how long to wait after a failed attempt. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
+/** For this many polls, the lack of a donor is not reported, because the node may not know the members yet. */
+const STARTING_POLLS = 5;
 
 /**
  * Fetches a copy of another node's data when this node can no longer catch up, or when an operator requests it. The
@@ -93,6 +95,7 @@ export class Recloner {
   #stopPolling: (() => void) | undefined;
   #installTimer: NodeJS.Timeout | undefined;
   #notBefore = 0;
+  #polls = 0;
   readonly #failed = new Set<NodeId>();
   /** The pairs of method and donor that have proved incompatible. `#lastIncompatibility` has the latest error. */
   readonly #incompatible = new Set<string>();
@@ -161,6 +164,7 @@ export class Recloner {
   }
 
   #poll(): void {
+    this.#polls += 1;
     const now = performance.now();
     if (this.#running !== undefined || this.#status?.state === 'complete' || now < this.#notBefore) return;
     const need = this.#need(now);
@@ -208,6 +212,7 @@ export class Recloner {
    */
   #chooseDonor({ asked, reason, from }: Need): Choice | undefined {
     const donors = this.#options.donors().filter(({ node }) => from === undefined || node === from);
+    if (donors.length === 0 && this.#polls <= STARTING_POLLS) return undefined;
     if (from !== undefined && donors.length === 0) {
       this.#reportBlocked(`${reason} from node ${from}, which is not a reachable member`);
       return undefined;

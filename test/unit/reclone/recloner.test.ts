@@ -123,6 +123,14 @@ describe('a reclone', () => {
     expect(asked).toEqual([THREE]);
   });
 
+  it('does not report the lack of a donor right after its start', async () => {
+    const donors = vi.fn(() => []);
+    start({ donors });
+    await waitFor('the first poll', () => donors.mock.calls.length > 0);
+    expect(recloner?.status).toBeNull();
+    await held('no member of the cluster is reachable');
+  });
+
   it('uses only the requested donor', async () => {
     writeFileSync(join(root, REQUEST_FILE), '2');
     const donors = [{ node: THREE, committed: STANDS_AT, bypassed: false }];
