@@ -152,7 +152,7 @@ describe.skipIf(installedBin === undefined)('a cluster that adds nodes during fa
     await waitFor('the copy fails', () => four.log.includes('could not copy the data'));
     // On a busy machine, the next copy can be complete before the first donor is back.
     await Promise.all([
-      waitFor('the next copy is under way', async () => (await askStatus(four.admin)).reclone?.state === 'copying', {
+      waitFor('the next copy is in progress', async () => (await askStatus(four.admin)).reclone?.state === 'copying', {
         describe: () => four.log.slice(-3000),
       }),
       load.advance(5).then(() => startAll([donor])),

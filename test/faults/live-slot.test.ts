@@ -71,11 +71,11 @@ describe('a node whose live slot is lost', () => {
     await client.query(`INSERT INTO t (filler) VALUES ('begun before')`);
     // One statement terminates the walsender and drops the slot, because the proxy acquires the slot again after half a
     // second.
-    const before = { anew: recreations(), made: made() };
+    const before = { recreated: recreations(), made: made() };
     await direct(
       `SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) FROM (${SLOTS}) s`,
     );
-    await waitFor('the slot begins anew', () => recreations() > before.anew, PATIENCE);
+    await waitFor('the slot is created again', () => recreations() > before.recreated, PATIENCE);
     // Waiting for readiness is not enough: the node reports that it is ready until it notices that it must leave.
     await waitFor('the slot is made', () => made() > before.made, PATIENCE);
     await back();

@@ -67,7 +67,7 @@ describe(`a day's traffic, seed ${SEED}`, () => {
       for (const worker of workers) if (worker.duty === operators.terminations) await worker.stop({ once: false });
       const left = new Set(all);
       for (const one of all) void one.stop({ once: true }).then(() => left.delete(one));
-      await waitFor('everybody comes to the end of what is under way', () => left.size === 0, {
+      await waitFor('all clients finish their work', () => left.size === 0, {
         ...PATIENCE,
         describe: () =>
           workers.filter((one) => left.has(one)).map(({ duty, busyFor, failures }) => [duty.name, busyFor, failures]),

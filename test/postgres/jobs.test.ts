@@ -55,7 +55,7 @@ describe('statements that run outside a transaction', () => {
       });
       const before = (await direct.query<{ pid: number }>(jobConnections)).rows.map(({ pid }) => pid);
       await direct.query('SELECT pg_terminate_backend(pid) FROM unnest($1::int[]) pid', [before]);
-      await waitFor('its other connection is made anew', async () => {
+      await waitFor('its other connection is opened again', async () => {
         const { rows } = await direct.query<{ pid: number }>(jobConnections);
         return rows.some(({ pid }) => !before.includes(pid));
       });

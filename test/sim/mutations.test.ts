@@ -10,7 +10,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['commits what is prepared, in any order', 'I3|I7'],
   ['claims what a snapshot hides', 'I7'],
   ['writes before it has what precedes its admission', 'lost update', 31],
-  ['overrules what locks whole tables like any other', 'starvation', 50],
+  ['aborts a transaction with table locks like any other', 'starvation', 50],
   ['blames members for what they have not heard of', 'blame', 15],
   ['the only member proposes what is not decoded', 'decoded'],
   ['upgrades the log before all nodes can read it', 'readable log', 7],

@@ -110,7 +110,7 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'commits SERIALIZABLE transactions of a node that does not take them any more',
+    name: 'commits SERIALIZABLE transactions of a node that no longer accepts them',
     edits: [[LOG_STATE, 'return this.#leaseHolder?.node === node && this.#leaseHolder.term === term;', 'return true;']],
   },
   {
@@ -175,7 +175,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[PARTICIPANT, 'if (t.dependsOn > this.#committed) return this.#dependent.push(t.dependsOn, t);', '']],
   },
   {
-    name: 'overrules what locks whole tables like any other',
+    name: 'aborts a transaction with table locks like any other',
     edits: [
       [
         PARTICIPANT,
@@ -285,11 +285,11 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[QUEUE, 'entries.filter(({ index }) => !this.#found.has(index))', '[...entries]']],
   },
   {
-    name: 'commits once more what the log tells later and was committed out of order',
+    name: 'repeats an out-of-order commit when the log delivers its entry',
     edits: [[QUEUE, 'if (this.#found.has(entry.index)) return false;', '']],
   },
   {
-    name: 'tells of commits before all those before them',
+    name: 'reports a commit before its predecessors',
     edits: [
       [
         LANES,
@@ -310,7 +310,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   { name: 'claims what a snapshot hides', edits: [[QUEUE, 'return this.#committed >= this.#gapEnd;', 'return true;']] },
   {
-    name: 'tells no coordinator of a decision while PostgreSQL is down',
+    name: 'notifies no coordinator of a decision while PostgreSQL is down',
     edits: [
       [DECISIONS, 'if (!membership.isRecovering || origin.coordinator.has(gid))', 'if (!membership.isRecovering)'],
     ],

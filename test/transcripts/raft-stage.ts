@@ -340,7 +340,7 @@ export class RaftStage {
       const progress = core.progress(peer.id);
       if (progress === null) continue;
       const { state, match, next, inflight } = progress;
-      this.#lines.push(`    of ${peer.id}: ${state}, match ${match}, next ${next}, ${inflight} under way`);
+      this.#lines.push(`    of ${peer.id}: ${state}, match ${match}, next ${next}, ${inflight} in flight`);
     }
   }
 

@@ -21,7 +21,7 @@ const nodes = [1, 2, 3].map((node) => ({
 }));
 
 describe('docker/', () => {
-  it('asks for metrics and labels that there are', async () => {
+  it('asks for metrics and labels that exist', async () => {
     const metrics = await new Metrics().registry.getMetricsAsJSON();
     const known = metrics.flatMap(({ name, type }) =>
       String(type) === 'histogram' ? [`${name}_bucket`, `${name}_sum`, `${name}_count`] : [name],
@@ -31,7 +31,7 @@ describe('docker/', () => {
     expect(used.filter((name) => !known.includes(name))).toEqual([]);
   });
 
-  it('has configurations that differ in their node only, for services that are there', () => {
+  it('has configurations that differ in their node only, for services that exist', () => {
     for (const { node, config } of nodes) {
       const { password } = config.postgres;
       expect(config).toEqual({ ...nodes[0].config, node, postgres: { ...config.postgres, host: `postgres${node}` } });
@@ -45,7 +45,7 @@ describe('docker/', () => {
     }
   });
 
-  it('mounts files that there are', () => {
+  it('mounts files that exist', () => {
     const files = Object.values(compose.services).flatMap(({ volumes = [] }) =>
       volumes.filter((volume) => volume.startsWith('./')).map((volume) => volume.split(':')[0]),
     );
