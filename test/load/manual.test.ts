@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from '../../src/cli/dev/binaries.ts';
@@ -113,6 +114,12 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await ready([one]);
     // This statement needs every part of the SQL parser, and so tests the versions that npm has installed.
     await site.client.run(`psql -c 'CREATE TABLE made AS SELECT 1' ${appUri([one])}`);
+  });
+
+  it('reports the commit of the installed package', async () => {
+    const commit = readFileSync('dist/commit.txt', 'utf8').trim();
+    expect(await one.run('pgmm --version')).toContain(`(commit ${commit},`);
+    expect(await one.run('curl -fs http://127.0.0.1:6434/metrics')).toContain(`commit="${commit}"`);
   });
 
   it('adds two nodes', async () => {

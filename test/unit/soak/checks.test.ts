@@ -1,7 +1,19 @@
 import { describe, expect, it } from 'vitest';
 import type { Outcome } from '../../consistency/checker/history.ts';
 import { Ledger } from '../../consistency/ledger.ts';
+import { ConflictRate } from '../../soak/conflict-rate.ts';
 import { steadyGrowth } from '../../soak/growth.ts';
+
+it.each([
+  [500, { 40001: 50 }, true],
+  [500, { 40001: 5 }, false],
+  [500, { 23505: 50 }, false],
+  [50, { 40001: 5 }, false],
+])('two rounds of %i commits and the failures %o have too many conflicts: %s', (transactions, failures, isHigh) => {
+  const rate = new ConflictRate();
+  for (let round = 0; round < 2; round++) rate.add({ transactions, failures });
+  expect(rate.isHigh).toBe(isHigh);
+});
 
 describe('the check for steady growth', () => {
   it.each<[string, boolean, (minute: number) => number]>([
