@@ -7,7 +7,7 @@ admin: { host: 0.0.0.0, port: 6434 }
 postgres: { host: postgres1, password: change-me }
 databases: [app]
 guard: 'on'
-session: { drain_timeout: 60s, readmission_timeout: 5s }
+session: { drain_timeout: 60s, readmission_timeout: 5s, stored_transaction_ids: refuse }
 nodes:
   - {
       id: 1,

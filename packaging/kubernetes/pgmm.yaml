@@ -11,7 +11,7 @@ data:
     postgres: { host: 127.0.0.1, password_file: /secrets/password }
     databases: [app]
     guard: 'on'
-    session: { drain_timeout: 60s, readmission_timeout: 5s }
+    session: { drain_timeout: 60s, readmission_timeout: 5s, stored_transaction_ids: refuse }
     nodes:
       - { id: 1, peer: { host: pgmm-0.pgmm-peers, port: 6433 }, postgres: { host: pgmm-0.pgmm-peers, port: 5432 } }
       - { id: 2, peer: { host: pgmm-1.pgmm-peers, port: 6433 }, postgres: { host: pgmm-1.pgmm-peers, port: 5432 } }
