@@ -45,7 +45,12 @@ const MAN_SECTIONS = {
     ['0', 'The command has succeeded.'],
     ['other', 'The command has failed, or has found a problem.'],
   ],
-  ENVIRONMENT: [['PGMM_USER', 'The system user for a command that root starts. The Debian package uses postgres.']],
+  ENVIRONMENT: [
+    ['PGMM_USER', 'The system user for a command that root starts. The Debian package uses postgres.'],
+    ['PGMM_ADMIN_TOKEN', 'The token with which `pgmm status` asks a protected admin port.'],
+    ['PGMM_AUTO_WORKERS', 'The number of workers if `session.workers` is `auto`.'],
+    ['PGMM_WAL_AUDIT', 'The default of `session.wal_audit`.'],
+  ],
   FILES: [
     ['/etc/pgmm/pgmm.yaml', 'The configuration.'],
     ['/var/lib/pgmm', 'The decision log.'],
