@@ -5,6 +5,9 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/directory-lock.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
+/** This needs root, and some builds of Node.js 20 disable setuid() even then. */
+const canChangeUser = spawnSync(process.execPath, ['-e', 'process.setuid(0)']).status === 0;
+
 describe('the lock of a directory', () => {
   let dir = '';
   beforeEach(() => (dir = makeTempDir('lock')));
@@ -50,7 +53,7 @@ describe('the lock of a directory', () => {
     expect(lockHolder(dir)).toBeUndefined();
   });
 
-  it.runIf(process.geteuid?.() === 0).each(['-1', null])(
+  it.runIf(canChangeUser).each(['-1', null])(
     "is free if another user's process has the ID (start time %s)",
     (began) => {
       const nobody = 65_534;
