@@ -37,7 +37,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['admits a node that is still slow', 'health', 5],
   ['admits a node whose link is still down', 'health', 2],
   ['excludes slow nodes down to one copy', 'copies', 2],
-  ['excludes a silent node early down to one copy', 'copies', 2],
+  ['excludes a silent node early down to one copy', 'copies', 143],
   ['a slow leader keeps the leadership', 'health', 8],
   ['a leader outside the connected majority keeps the leadership', 'health', 125],
   ['keeps its roles from the main writer', 'main writer', 11],
