@@ -104,7 +104,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await expect.poll(() => transfers(two), { timeout: 30_000 }).toBe(acknowledged);
   }
 
-  beforeAll(newSite);
+  beforeAll(newSite, PATIENCE.timeout);
   afterAll(() => site.remove());
 
   it('makes a database the first node', async () => {
@@ -226,7 +226,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
 });
 
 describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
-  beforeAll(newSite);
+  beforeAll(newSite, PATIENCE.timeout);
   afterAll(() => site.remove());
 
   it('make two nodes and a witness from files that the operator has written', async () => {
