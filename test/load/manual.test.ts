@@ -118,6 +118,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
 
   it('reports the commit of the installed package', async () => {
     const commit = readFileSync('dist/commit.txt', 'utf8').trim();
+    expect(commit).toMatch(/^[0-9a-f]{7,}/);
     expect(await one.run('pgmm --version')).toContain(`(commit ${commit},`);
     expect(await one.run('curl -fs http://127.0.0.1:6434/metrics')).toContain(`commit="${commit}"`);
   });

@@ -6,7 +6,9 @@ import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 /** This needs root, and some builds of Node.js 20 disable setuid() even then. */
-const canChangeUser = spawnSync(process.execPath, ['-e', 'process.setuid(0)']).status === 0;
+const canChangeUser =
+  process.getuid?.() === 0 &&
+  !spawnSync(process.execPath, ['-e', 'process.setuid(0)']).stderr.includes('ERR_INVALID_STATE');
 
 describe('the lock of a directory', () => {
   let dir = '';
