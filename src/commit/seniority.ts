@@ -1,6 +1,6 @@
 import { STEPS } from '../runtime/hybrid-clock.ts';
 import type { Gid } from '../runtime/ids.ts';
-import { parseGid } from './gid.ts';
+import { formatGid, parseGid } from './gid.ts';
 
 /** How long a client keeps the priority of a transaction that lost a conflict, in steps of the hybrid clock. */
 const SENIORITY = 30_000 * STEPS;
@@ -12,6 +12,12 @@ const SENIORITY = 30_000 * STEPS;
 export function seniority(senior: Gid | undefined, now: number): number | undefined {
   const clock = senior === undefined ? undefined : parseGid(senior)?.clock;
   return clock !== undefined && now - clock < SENIORITY ? clock : undefined;
+}
+
+/** Gives a new gid the highest priority that a transaction without the write lease can inherit. */
+export function withFullSeniority(gid: Gid): Gid {
+  const parts = parseGid(gid)!;
+  return formatGid({ ...parts, clock: Math.max(0, parts.clock - SENIORITY) });
 }
 
 /**

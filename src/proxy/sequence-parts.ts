@@ -4,7 +4,7 @@ import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_SINCE } from '../commit/core/protocol-version.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
-import { APPLICATION_NAME } from '../replication/commit/origins.ts';
+import { SEQUENCE_WRITER } from '../replication/apply/locks/process-kinds.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import { SequenceKeeper } from '../sequences/sequence-keeper.ts';
 import { SequenceOrder } from '../sequences/sequence-order.ts';
@@ -26,7 +26,7 @@ export function createSequences(
     safety: (database) => replica.lastKnown(database)?.safety,
     supportsBlocks: () => node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
     carry: (gid, claims) => new SequenceMessages(signingSecret()).encode(gid, claims),
-    connect: (database) => connect(config, databases.nameOf(database), `${APPLICATION_NAME} sequences`),
+    connect: (database) => connect(config, databases.nameOf(database), SEQUENCE_WRITER),
     reportUnordered: (database, sequences) => order.reportUnordered(database, sequences),
   });
   const order = new SequenceOrder({

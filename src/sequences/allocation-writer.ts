@@ -1,4 +1,5 @@
 import { readAllocations, type SequenceAllocations } from '../catalog/sequence-message.ts';
+import { withFullSeniority } from '../commit/seniority.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
@@ -44,6 +45,11 @@ export interface AllocationCall {
   readonly values: unknown[];
   /** A handover chooses no free values, so it need not wait for the allocations of other nodes. */
   readonly isHandover?: boolean;
+  /**
+   * A renewal wins a conflict with a handover. It may have moved the sequence with setval(), which a rollback does not
+   * undo, so its loss would fail the open transactions that have used the sequence.
+   */
+  readonly isRenewal?: boolean;
   /** Returns the name of a sequence whose values must not be allocated, which then count as lost. */
   readonly refuse?: (allocations: SequenceAllocations) => Promise<string | undefined>;
 }
@@ -124,7 +130,7 @@ export class AllocationWriter {
   async #commit(
     client: ControlClient,
     database: string,
-    { sql, values, isHandover, refuse }: AllocationCall,
+    { sql, values, isHandover, isRenewal, refuse }: AllocationCall,
   ): Promise<SequenceAllocations> {
     const { commits, carry } = this.#options;
     let isCommitted = false;
@@ -135,7 +141,8 @@ export class AllocationWriter {
       if (claims.toSend === undefined) return claims;
       const lost = await refuse?.(claims);
       if (lost !== undefined) return { ...NO_ALLOCATIONS, lost };
-      const gid = commits.allocate(database);
+      const plain = commits.allocate(database);
+      const gid = isRenewal === true ? withFullSeniority(plain) : plain;
       await client.ask({ name: 'emit', text: EMIT, values: [Buffer.from(carry(gid, claims.toSend)), gid] });
       // `prepareAndCommit` can return before the server has replied to PREPARE TRANSACTION. Send its queries through
       // `client.ask`, which runs one query at a time, so that the ROLLBACK below waits for that reply.

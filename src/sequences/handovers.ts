@@ -149,12 +149,18 @@ export class Handovers {
     const nodes = `'{${this.#options.nodes().join()}}'`;
     return (
       (await this.#commit(client, terms, `multimaster.claim_apart(${SEQUENCE}, false, ${nodes})`)) ||
-      (await this.#commit(client, terms, `multimaster.extend_values(${SEQUENCE}, ${nodes})`))
+      (await this.#commit(client, terms, `multimaster.extend_values(${SEQUENCE}, ${nodes})`, true))
     );
   }
 
-  async #commit(client: ControlClient, { database, oid }: HandoverTerms, sql: string): Promise<boolean> {
-    return (await this.#options.writer.commit(client, database, { sql, values: [oid] })).toSend !== undefined;
+  async #commit(
+    client: ControlClient,
+    { database, oid }: HandoverTerms,
+    sql: string,
+    isRenewal = false,
+  ): Promise<boolean> {
+    const call = { sql, values: [oid], isRenewal };
+    return (await this.#options.writer.commit(client, database, call)).toSend !== undefined;
   }
 
   async #resume({ database, oid }: HandoverTerms): Promise<boolean> {

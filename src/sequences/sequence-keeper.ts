@@ -139,7 +139,7 @@ export class SequenceKeeper implements Sequences {
     const known = this.#extending.get(key);
     if (known !== undefined) return known;
     const done = this.writer
-      .write(database, { sql, values: [this.nodes] })
+      .write(database, { sql, values: [this.nodes], isRenewal: true })
       .then((allocations) => allocations?.toSend !== undefined)
       .finally(() => this.#extending.delete(key));
     this.#extending.set(key, done);

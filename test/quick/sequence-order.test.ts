@@ -197,6 +197,28 @@ describe('the order of sequence values', () => {
     await expect.poll(() => position(1, 's'), PATIENT).toBeGreaterThan(highest);
   });
 
+  it.each([1, 2, 3])('fails no open transaction if a renewal conflicts with a handover (round %i)', async () => {
+    const [open, observer] = [await connect(1), await connect(1)];
+    for (const client of [open, nodes[0], nodes[1]]) await client.query('SET multimaster.write_lease = off');
+    await take(nodes[0]);
+    await take(nodes[1]);
+    await nodes[1].query('RESET multimaster.write_lease');
+    await take(nodes[2]);
+    await open.query('BEGIN');
+    await take(open);
+    const intoLastQuarter = `SELECT max(nextval('t_id_seq')) FROM generate_series(1, 25000)`;
+    const renewal = { isOver: false };
+    const renewed = take(nodes[0], intoLastQuarter).finally(() => (renewal.isOver = true));
+    // The renewal waits briefly for the open transaction. A handover that begins meanwhile is prepared first.
+    const waiters = `SELECT count(*) FROM pg_locks WHERE relation = 't_id_seq'::regclass AND NOT granted`;
+    await waitFor('the renewal has begun', async () => renewal.isOver || (await take(observer, waiters)) > 0, {
+      everyMs: 1,
+    });
+    await Promise.all([take(nodes[1]), renewed]);
+    await open.query('COMMIT');
+    expect(await take(nodes[0], 'SELECT count(*) FROM t')).toBe(5);
+  });
+
   it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {
     await nodes[0].query('ALTER TABLE t DROP CONSTRAINT t_pkey');
     // Each statement takes 300 values, because a node moves ahead only after it has used a part of its block.

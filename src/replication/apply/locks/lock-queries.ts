@@ -78,7 +78,7 @@ export class LockQueries {
   async terminateBackend(pid: number): Promise<boolean> {
     const { rowCount } = await this.#client.ask(
       `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity a
-       WHERE pid = $1 AND ${PROCESS_KIND} <> 'proxy'`,
+       WHERE pid = $1 AND ${PROCESS_KIND} NOT IN ('proxy', 'sequences')`,
       [pid],
     );
     return rowCount === 1;

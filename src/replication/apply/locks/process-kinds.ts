@@ -4,14 +4,15 @@ import { APPLICATION_NAME } from '../../commit/origins.ts';
 /**
  * The kind of a PostgreSQL process that serves no client of this proxy:
  *
- * - 'proxy': one of the proxy's own connections.
+ * - 'sequences': the proxy's connection that allocates sequence values.
+ * - 'proxy': another of the proxy's own connections.
  * - 'verify': a connection of `pgmm verify`.
  * - 'copy': a session that reads the data for a logical copy.
  * - 'repair': the session in which `pgmm repair` writes.
  * - 'direct': a session that bypasses the proxy.
  * - 'server': a server process, such as autovacuum or a walsender.
  */
-export type ProcessKind = 'proxy' | 'verify' | 'copy' | 'repair' | 'direct' | 'server';
+export type ProcessKind = 'sequences' | 'proxy' | 'verify' | 'copy' | 'repair' | 'direct' | 'server';
 
 /**
  * The application_name of the sessions that read a logical copy. A replay terminates them instead of waiting for their
@@ -22,11 +23,15 @@ export const COPY_READER = 'pgmm_copy';
 /** The application_name of the session in which `pgmm repair` writes. */
 export const REPAIR_WRITER = `${APPLICATION_NAME} repair writer`;
 
+/** The application_name of the sessions that allocate sequence values. */
+export const SEQUENCE_WRITER = `${APPLICATION_NAME} sequences`;
+
 /** An SQL expression for the ProcessKind of the pg_stat_activity row with alias `a`. */
 export const PROCESS_KIND = `CASE
   WHEN a.application_name = '${APPLICATION_NAME} verify' THEN 'verify'
   WHEN a.application_name = '${COPY_READER}' THEN 'copy'
   WHEN a.application_name = '${REPAIR_WRITER}' THEN 'repair'
+  WHEN a.application_name = '${SEQUENCE_WRITER}' THEN 'sequences'
   WHEN a.application_name LIKE '${APPLICATION_NAME} %' THEN 'proxy'
   WHEN a.backend_type = 'client backend' THEN 'direct' ELSE 'server' END`;
 

@@ -198,11 +198,13 @@ export class ReplayWatch {
     if (other !== undefined) database.pool.markBlocked(gid);
     // Any backend ahead of the replay can block it, so consider the whole lock queue and not only the holder.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
-    // A repair soon gives up a wait for a lock. A replay that queues behind it has no conflict with the lock's holder.
-    const repair = pids.find((pid) => kinds.get(pid) === 'repair');
-    if (repair !== undefined) {
+    // A repair or an allocation of sequence values soon gives up a wait for a lock. A replay that queues behind it has
+    // no conflict with the lock's holder.
+    const brief =
+      pids.find((pid) => kinds.get(pid) === 'repair') ?? between.find((pid) => kinds.get(pid) === 'sequences');
+    if (brief !== undefined) {
       database.pool.markWaiting(gid);
-      return events.blocked(gid, { type: 'backend', pid: repair, isAwaited: true }, table);
+      return events.blocked(gid, { type: 'backend', pid: brief, isAwaited: true }, table);
     }
     if (pids.some((pid) => victim(pid)?.isRewrite === true)) {
       events.progress(gid);

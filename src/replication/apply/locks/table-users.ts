@@ -149,7 +149,7 @@ export async function findUsers(
   });
   return rows.flatMap(({ kind, ...user }) => {
     const session = sessionOf(user.pid);
-    const counts = session === undefined ? kind !== 'proxy' && kind !== 'copy' : session.isClient === true;
+    const counts = session === undefined ? !['proxy', 'sequences', 'copy'].includes(kind) : session.isClient === true;
     return counts ? [user] : [];
   });
 }
