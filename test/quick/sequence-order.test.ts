@@ -197,26 +197,25 @@ describe('the order of sequence values', () => {
     await expect.poll(() => position(1, 's'), PATIENT).toBeGreaterThan(highest);
   });
 
-  it.each([1, 2, 3])('fails no open transaction if a renewal conflicts with a handover (round %i)', async () => {
-    const [open, observer] = [await connect(1), await connect(1)];
-    for (const client of [open, nodes[0], nodes[1]]) await client.query('SET multimaster.write_lease = off');
-    await take(nodes[0]);
-    await take(nodes[1]);
-    await nodes[1].query('RESET multimaster.write_lease');
-    await take(nodes[2]);
-    await open.query('BEGIN');
-    await take(open);
-    const intoLastQuarter = `SELECT max(nextval('t_id_seq')) FROM generate_series(1, 25000)`;
-    const renewal = { isOver: false };
-    const renewed = take(nodes[0], intoLastQuarter).finally(() => (renewal.isOver = true));
-    // The renewal waits briefly for the open transaction. A handover that begins meanwhile is prepared first.
+  it('fails no open transaction if a renewal conflicts with a handover', async () => {
+    const [open, observer, overtaker] = [await connect(1), await connect(1), await connect(2)];
+    for (const client of [open, nodes[0], overtaker]) await client.query('SET multimaster.write_lease = off');
+    const intoLastQuarter = `INSERT INTO t SELECT max(nextval('t_id_seq')) FROM generate_series(1, 25000)`;
     const waiters = `SELECT count(*) FROM pg_locks WHERE relation = 't_id_seq'::regclass AND NOT granted`;
-    await waitFor('the renewal has begun', async () => renewal.isOver || (await take(observer, waiters)) > 0, {
-      everyMs: 1,
-    });
-    await Promise.all([take(nodes[1]), renewed]);
-    await open.query('COMMIT');
-    expect(await take(nodes[0], 'SELECT count(*) FROM t')).toBe(5);
+    // A round has no renewal if node 1 moves ahead in the background first.
+    for (let renewals = 0; renewals < 3;) {
+      await observer.query('TRUNCATE t RESTART IDENTITY');
+      for (const client of [nodes[0], overtaker, nodes[2]]) await take(client);
+      await open.query(`BEGIN; ${INSERT}`);
+      const state = { isOver: false };
+      const renewed = nodes[0].query(intoLastQuarter).finally(() => (state.isOver = true));
+      const hasBegun = async () => state.isOver || (await take(observer, waiters)) > 0;
+      await waitFor('the renewal waits for the open transaction', hasBegun, { everyMs: 1 });
+      if (!state.isOver) renewals += 1;
+      await Promise.all([take(nodes[1]), renewed]);
+      await open.query('COMMIT');
+      expect(await take(nodes[0], 'SELECT count(*) FROM t')).toBe(6);
+    }
   });
 
   it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {
@@ -239,9 +238,7 @@ describe('the order of sequence values', () => {
         }
       }),
     );
-    const moved = waitFor('each node has had six blocks', () => state.isOver || blocks.every(({ size }) => size >= 6), {
-      timeoutMs: PATIENT.timeout,
-    });
+    const moved = waitFor('each node has had six blocks', () => state.isOver || blocks.every(({ size }) => size >= 6));
     await Promise.race([moved, ...writers]).finally(() => (state.isOver = true));
     await Promise.all(writers);
     expect(new Set(state.values).size).toBe(state.values.length);
