@@ -1,11 +1,10 @@
 import { spawn } from 'node:child_process';
-import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { fileURLToPath, pathToFileURL } from 'node:url';
-import { createRequire } from 'node:module';
 import type { Mutation } from './mutations.ts';
+import { compile, mutatedFiles, ROOT } from './compile.ts';
 
 export interface Verdict {
   readonly name: string;
@@ -13,33 +12,6 @@ export interface Verdict {
   readonly rule: string | undefined;
   /** The number of seeds that were run. */
   readonly runs: number;
-}
-
-const root = fileURLToPath(new URL('../..', import.meta.url));
-
-/** Copies the source and the simulator to a temporary directory, and applies the mutation there. */
-async function copyWith(mutation: Mutation): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'sim-mutation-'));
-  for (const folder of [
-    'src/cluster',
-    'src/commit',
-    'src/consensus',
-    'src/runtime',
-    'src/sql/core',
-    'src/session/claim.ts',
-    'test/sim',
-  ]) {
-    await cp(join(root, folder), join(directory, folder), { recursive: true });
-  }
-  await writeFile(join(directory, 'package.json'), '{ "type": "module" }\n');
-  for (const [file, from, to] of mutation.edits) {
-    const path = join(directory, file);
-    const source = await readFile(path, 'utf8');
-    const parts = source.split(from);
-    if (parts.length < 2) throw new Error(`mutation "${mutation.name}" does not apply to ${file}: ${from}`);
-    await writeFile(path, [parts[0], parts.slice(1).join(from)].join(to));
-  }
-  return directory;
 }
 
 /**
@@ -53,13 +25,13 @@ export async function isNoticedByTests(mutation: Mutation): Promise<boolean> {
 }
 
 async function passes(mutation: Mutation, tests: string): Promise<boolean> {
-  const directory = await copyWith(mutation);
+  const directory = await mkdtemp(join(tmpdir(), 'sim-mutation-'));
   try {
-    // Unit tests import more of the source than the simulator does. The mutated files are not overwritten.
-    for (const folder of ['src', 'test'])
-      await cp(join(root, folder), join(directory, folder), { recursive: true, force: false });
-    await symlink(join(root, 'node_modules'), join(directory, 'node_modules'));
-    const vitest = join(root, 'node_modules/vitest/vitest.mjs');
+    for (const path of ['src', 'test', 'package.json'])
+      await cp(join(ROOT, path), join(directory, path), { recursive: true });
+    for (const [file, text] of mutatedFiles(mutation)) await writeFile(join(directory, file), text);
+    await symlink(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
+    const vitest = join(ROOT, 'node_modules/vitest/vitest.mjs');
     const child = spawn(process.execPath, [vitest, 'run', tests], { cwd: directory, stdio: 'ignore' });
     return (await new Promise<number | null>((resolve) => child.once('close', resolve))) === 0;
   } finally {
@@ -75,28 +47,29 @@ export async function runMutation(
   wanted = /./,
   first = 1,
 ): Promise<Verdict> {
-  const directory = await copyWith(mutation);
-  const loader = pathToFileURL(createRequire(import.meta.url).resolve('tsx')).href;
-  const main = join(directory, 'test/sim/main.ts');
-  const args = ['--import', loader, main, '--seeds', `${first}..${seeds}`, '--steps', String(steps), '--stride', '1'];
-  try {
-    const child = spawn(process.execPath, args, { cwd: directory, stdio: ['ignore', 'pipe', 'pipe'] });
-    let runs = 0;
-    let rule: string | undefined;
-    let complaint = '';
-    child.stderr.on('data', (chunk: Buffer) => (complaint += chunk.toString().slice(0, 2000)));
-    createInterface({ input: child.stdout }).on('line', (line) => {
-      if (rule !== undefined) return;
-      runs++;
-      const broken = (JSON.parse(line) as { rule?: string }).rule;
-      if (broken === undefined || !wanted.test(broken)) return;
-      rule = broken;
-      child.kill();
-    });
-    await new Promise<void>((resolve) => child.once('close', () => resolve()));
-    if (runs === 0) throw new Error(`mutation "${mutation.name}" does not run: ${complaint}`);
-    return { name: mutation.name, rule, runs };
-  } finally {
-    await rm(directory, { recursive: true, force: true });
-  }
+  const script = await compile('test/sim/main.ts', 'esm', mutation);
+  const args = ['--seeds', `${first}..${seeds}`, '--steps', String(steps), '--stride', '1'];
+  // A single run ends before the optimizing compiler pays off.
+  const child = spawn(process.execPath, [
+    ...(first === seeds ? ['--no-opt'] : []),
+    '--input-type=module',
+    '-',
+    ...args,
+  ]);
+  child.stdin.end(script);
+  let runs = 0;
+  let rule: string | undefined;
+  let complaint = '';
+  child.stderr.on('data', (chunk: Buffer) => (complaint += chunk.toString().slice(0, 2000)));
+  createInterface({ input: child.stdout }).on('line', (line) => {
+    if (rule !== undefined) return;
+    runs++;
+    const broken = (JSON.parse(line) as { rule?: string }).rule;
+    if (broken === undefined || !wanted.test(broken)) return;
+    rule = broken;
+    child.kill();
+  });
+  await new Promise<void>((resolve) => child.once('close', () => resolve()));
+  if (runs === 0) throw new Error(`mutation "${mutation.name}" does not run: ${complaint}`);
+  return { name: mutation.name, rule, runs };
 }

@@ -1,6 +1,6 @@
 /**
- * `npx tsx test/sim/mutations-main.ts [--seeds 3000] [--only TEXT]` prints which rule detects each deliberate fault,
- * and after how many runs.
+ * `npx tsx test/sim/mutations-main.ts [--seeds 3000] [--only TEXT] [--rule PATTERN]` prints which rule detects each
+ * deliberate fault, and with which seed.
  */
 import { parseArgs } from 'node:util';
 import { isNoticedByTests, runMutation } from './mutate.ts';
@@ -12,22 +12,24 @@ const { values } = parseArgs({
     steps: { type: 'string', default: '4000' },
     jobs: { type: 'string', default: '2' },
     only: { type: 'string', default: '' },
+    rule: { type: 'string', default: '.+' },
   },
 });
 
 const waiting = MUTATIONS.filter(({ name }) => name.includes(values.only));
 const width = Math.max(...waiting.map(({ name }) => name.length));
+const wanted = new RegExp(`^(?:${values.rule})$`);
 let missed = 0;
 
 async function work(): Promise<void> {
   let mutation;
   while ((mutation = waiting.shift()) !== undefined) {
-    const { name, rule, runs } = await runMutation(mutation, Number(values.seeds), Number(values.steps));
+    const { name, rule, runs } = await runMutation(mutation, Number(values.seeds), Number(values.steps), wanted);
     const isExplained = mutation.because !== undefined && (await isNoticedByTests(mutation));
     if (rule === undefined && !isExplained) missed++;
     const by = mutation.noticedBy === undefined ? 'changes nothing' : `noticed by ${mutation.noticedBy}`;
     const verdict = rule ?? (isExplained ? `${by}: ${mutation.because}` : 'NOT CAUGHT');
-    console.log(`${name.padEnd(width)}  ${String(runs).padStart(5)} runs  ${verdict}`);
+    console.log(`${name.padEnd(width)}  seed ${String(runs).padStart(5)}  ${verdict}`);
   }
 }
 

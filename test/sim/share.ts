@@ -1,17 +1,25 @@
+import { createRequire } from 'node:module';
+import { compileFunction } from 'node:vm';
 import { expect } from 'vitest';
 import { RUN_SEED } from '../support/seed.ts';
-import { printFailure, runSeed, type RunResult } from './run.ts';
+import { compile } from './compile.ts';
+import type * as Run from './run.ts';
 import { Summary } from './summary.ts';
+
+const compiled = { exports: {} as typeof Run };
+const load = compileFunction(await compile('test/sim/run.ts', 'cjs'), ['module', 'require'], { filename: 'simulator' });
+load.call(undefined, compiled, createRequire(import.meta.url));
+export const { runSeed } = compiled.exports;
 
 /** The total number of runs, which the test files divide among themselves. */
 export const SEEDS = Number(process.env['SEEDS'] ?? 100);
 export const STEPS = 2000;
 
 /** Prints the trace of a run that breaks a rule, and throws an error that names seed, rule and command. */
-export function runOrThrow(seed: number, steps = STEPS): RunResult {
+export function runOrThrow(seed: number, steps = STEPS): Run.RunResult {
   const result = runSeed(seed, steps);
   if (result.failure === undefined) return result;
-  console.log(printFailure(result));
+  console.log(compiled.exports.printFailure(result));
   const { rule, message } = result.failure;
   throw new Error(`seed ${seed} breaks rule "${rule}" (npm run sim -- --seed ${seed} --steps ${steps}): ${message}`);
 }

@@ -3,8 +3,7 @@
  * cores.
  */
 import { expect, test } from 'vitest';
-import { runSeed } from './run.ts';
-import { runOrThrow, runShare, SEEDS, STEPS } from './share.ts';
+import { runOrThrow, runSeed, runShare, SEEDS, STEPS } from './share.ts';
 
 const LAST = Math.floor(SEEDS / 2);
 
