@@ -20,6 +20,7 @@ import { successorName } from './restore/state.ts';
 import { preparePrimary, type PrimaryOptions } from './standby/primary.ts';
 import { readReceiver } from './standby/receiver.ts';
 import { STANDBYS_PAGE } from './standby/settings.ts';
+import { NEW_CLUSTER } from './init/new-cluster.ts';
 
 interface Options extends PrimaryOptions {
   readonly cluster: string;
@@ -109,11 +110,7 @@ async function firstConfig(options: Options, former: string | undefined): Promis
     postgres: { host: postgres.host, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
     peerTls: peerTlsOf(options, 'require'),
-    admin: { access: 'token', join: 'automatic' },
-    guard: 'on',
-    storedXids: 'refuse',
-    // The drain outlasts HikariCP's shortest connection lifetime, 30 s, and ends before systemd's stop timeout, 90 s.
-    poolTimes: { drainTimeout: 60_000, readmissionTimeout: 5000 },
+    ...NEW_CLUSTER,
     nodes: [
       {
         id: 1,

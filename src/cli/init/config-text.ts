@@ -36,15 +36,7 @@ export interface WrittenConfig {
 /** Returns the text of a configuration file, with a comment for the operator above each section. */
 export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
-  const {
-    peerTls,
-    admin,
-    guard,
-    supersedes,
-    tls,
-    sessions,
-    maxConnections = DEFAULTS.session.max_connections,
-  } = config;
+  const { peerTls, admin, guard, supersedes, tls, sessions } = config;
   const parts: [comment: string, settings: object][] = [
     [`pgmm on node ${node} of cluster "${cluster}". docs/reference/configuration.md describes every setting.`, {}],
     ['The id of this node: one of those under `nodes`.', { node }],
@@ -59,13 +51,7 @@ export function configText(config: WrittenConfig): string {
     ],
     [
       'How many clients this node accepts; PostgreSQL needs a few more. For pools, see docs/reference/connections.md.',
-      {
-        session: {
-          max_connections: maxConnections,
-          ...poolSettings(config.poolTimes ?? {}),
-          stored_transaction_ids: config.storedXids,
-        },
-      },
+      { session: sessionSettings(config) },
     ],
     [
       'Where the other nodes connect. Keep it behind a firewall.',
@@ -95,12 +81,16 @@ export function configText(config: WrittenConfig): string {
   return parts.map(([comment, settings]) => `# ${comment}\n${settingsText(settings)}`).join('\n');
 }
 
-function poolSettings({ drainDelay, drainTimeout, readmissionTimeout }: PoolTimes): object {
+/** Returns the section `session` of a new file. */
+export function sessionSettings(config: Pick<WrittenConfig, 'maxConnections' | 'poolTimes' | 'storedXids'>): object {
+  const { drainDelay, drainTimeout, readmissionTimeout } = config.poolTimes ?? {};
   const delay = durationText(drainDelay);
   return {
+    max_connections: config.maxConnections ?? DEFAULTS.session.max_connections,
     drain_delay: delay === DEFAULTS.session.drain_delay ? undefined : delay,
     drain_timeout: durationText(drainTimeout),
     readmission_timeout: durationText(readmissionTimeout),
+    stored_transaction_ids: config.storedXids,
   };
 }
 
