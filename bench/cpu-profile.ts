@@ -104,11 +104,11 @@ export function locator(root: string): Locate {
   return ({ url, lineNumber, columnNumber }) => {
     if (!url.startsWith('file:')) return url === '' ? '' : `${url}:${lineNumber + 1}`;
     const file = fileURLToPath(url);
-    const packaged = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(file);
-    if (packaged !== null) return packaged[1];
     const entry = mapOf(file)?.findEntry(lineNumber, columnNumber);
-    if (entry === undefined || !('originalSource' in entry)) return `${relative(root, file)}:${lineNumber + 1}`;
-    return `${relative(root, resolve(dirname(file), entry.originalSource))}:${entry.originalLine + 1}`;
+    const isMapped = entry !== undefined && 'originalSource' in entry;
+    const source = isMapped ? resolve(dirname(file), entry.originalSource) : file;
+    const packaged = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(source);
+    return packaged?.[1] ?? `${relative(root, source)}:${(isMapped ? entry.originalLine : lineNumber) + 1}`;
   };
 }
 

@@ -4,7 +4,7 @@ FROM node:24-bookworm-slim AS build
 WORKDIR /source
 COPY . .
 ARG PGMM_COMMIT
-RUN npm ci --ignore-scripts --omit=optional && npm run build && packaging/install-program /usr/lib/pgmm
+RUN npm ci --ignore-scripts && npm run build && packaging/install-program /usr/lib/pgmm
 
 FROM node:24-bookworm-slim
 # The donor of a logical copy needs pg_dump of its server's major version or newer (docs/how-to/reclone.md).

@@ -1,4 +1,4 @@
-// The step of the build that follows tsc: copies the SQL files, and records their checksums for catalog/sql-files.ts.
+// The step of the build that copies the SQL files, and records their checksums for catalog/sql-files.ts.
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -2,7 +2,9 @@
 import { loadProgram } from './cli/program.ts';
 import { asServiceUser } from './cli/service.ts';
 import { isBug } from './runtime/errors.ts';
+import { showSourcesInStackTraces } from './runtime/stack-traces.ts';
 
+showSourcesInStackTraces();
 try {
   await asServiceUser(
     () => loadProgram(process.argv[2]),

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { toReport } from '../cluster/error-reports.ts';
 import { ACTIVITY_ACTIONS } from '../cluster/messages.ts';
 import type { ActivityAnswer, ActivityMessage, ActivityRequest } from '../cluster/messages.ts';

@@ -3,14 +3,10 @@ import { readFileSync } from 'node:fs';
 import { MARKUP } from './page/markup.ts';
 import { STYLE } from './page/style.ts';
 
-/**
- * The status page's scripts, concatenated so that they share one JavaScript scope. The source map links that the build
- * appends are removed, because the proxy does not serve source maps.
- */
+/** The status page's scripts, concatenated so that they share one JavaScript scope. */
 const SCRIPT = ['dom.js', 'samples.js', 'plots.js', 'show.js', 'poll.js']
   .map((name) => readFileSync(new URL(`page/browser/${name}`, import.meta.url), 'utf8'))
-  .join('\n')
-  .replaceAll(/^\/\/# sourceMappingURL=.*/gm, '');
+  .join('\n');
 
 /**
  * The status page, as one self-contained file. Its data comes from /status, and is inserted as text, never as HTML.

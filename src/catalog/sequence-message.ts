@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { literal } from '../runtime/sql-text.ts';
 import type { NamedSequence } from '../sql/scopes/sequences.ts';
 import { signed, verified } from './signature.ts';

@@ -40,7 +40,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
   'Trying out:': { dev: async () => (await import('./dev.ts')).devCommand() },
 };
 
-/** Builds the `pgmm` program. If `name` is a command, only that command is loaded, as loading all takes a second. */
+/** Builds the `pgmm` program. If `name` is a command, only that command is loaded, which saves time. */
 export async function loadProgram(name = ''): Promise<Command> {
   const program = new Command('pgmm')
     .description('make ordinary PostgreSQL servers one database that is writable on every node')
@@ -49,6 +49,7 @@ export async function loadProgram(name = ''): Promise<Command> {
       const { config } = command.opts<{ config?: string }>();
       if (config !== undefined) useConfigFile(resolve(config));
     });
+  if (name === '--version' || name === '-V') return program;
   // `pgmm completion` needs the options of all commands.
   const loadsOne = name !== 'completion' && Object.values(GROUPS).some((commands) => Object.hasOwn(commands, name));
   for (const [group, commands] of Object.entries(GROUPS))

@@ -1,6 +1,6 @@
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { UNKNOWN_OID, UNKNOWN_TABLES } from '../replication/decode/undecodable.ts';
 import { formatLsn, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { UNKNOWN_OID, UNKNOWN_TABLES } from '../replication/decode/undecodable.ts';
 import { parseLsn } from '../runtime/ids.ts';
 import { count } from '../runtime/state-file.ts';

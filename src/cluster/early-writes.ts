@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { count, readStateFile } from '../runtime/state-file.ts';

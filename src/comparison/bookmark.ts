@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
 import type { Logger } from '../runtime/log.ts';
 import { readStateFile } from '../runtime/state-file.ts';

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import type { Logger } from '../runtime/log.ts';
 import { readStateFile } from '../runtime/state-file.ts';

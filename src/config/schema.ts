@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { nodeId } from '../runtime/ids.ts';
 import { DEFAULTS } from './defaults.ts';
 import type { OwnPasswords, PASSWORDS } from './own-passwords.ts';

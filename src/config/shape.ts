@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { configSchema } from './schema.ts';
 
 /** Returns the names of the settings in the group at `path`, or an empty list if the path is not a group. */

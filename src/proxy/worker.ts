@@ -21,6 +21,7 @@ import { RemoteVictims } from '../workers/remote/victims.ts';
 import { Stamp } from '../workers/stamp.ts';
 import { sessionLimits, sessionServer } from './listener-settings.ts';
 import { signedMessages } from './signed-messages.ts';
+import { showSourcesInStackTraces } from '../runtime/stack-traces.ts';
 
 /**
  * The interval between reports to the core process, in milliseconds. The reports also serve as the worker's heartbeat.
@@ -157,4 +158,5 @@ class Worker {
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);
 tuneV8();
 await loadParser();
+showSourcesInStackTraces();
 new Worker().start();

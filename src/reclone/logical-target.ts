@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { ControlClient } from '../postgres/control-client.ts';
 import { CopyLoader } from './logical-copy/loader.ts';
 import type { CopyHeader } from './logical-copy/frames.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { shellWord } from '../runtime/command-text.ts';
 import { quote } from '../runtime/sql-text.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 
 /** The error code of an attempt that changed nothing, and that may succeed with new snapshots. */
 export const RETRY = 'retry';

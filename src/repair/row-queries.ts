@@ -1,5 +1,5 @@
 // The queries for multimaster.repair_read(). Each result is validated, because a table owner's code can forge it.
-import { z } from 'zod';
+import * as z from 'zod';
 import { literal } from '../runtime/sql-text.ts';
 import { PAGE_BYTES, ROW, TID, type Row } from './protocol.ts';
 

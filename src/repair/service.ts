@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { BypassRecord, UnscannedWal } from '../cluster/bypass-record.ts';
 import { CommandError, type CommandService } from '../cluster/links/command-channel.ts';
 import type { Comparison } from '../comparison/comparison.ts';

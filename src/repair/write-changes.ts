@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { z } from 'zod';
+import * as z from 'zod';
 import { CommandError } from '../cluster/links/command-channel.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { quote } from '../runtime/sql-text.ts';

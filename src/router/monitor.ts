@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { z } from 'zod';
+import * as z from 'zod';
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { ROUTER_PARAMETER, STATUS_INTERVAL, STATUS_STREAM } from '../wire/router-messages.ts';

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 
 /** The schema of a non-negative integer, such as a log index, a term or a count. */
 export const count = z.int().nonnegative();

@@ -1,5 +1,5 @@
 import { dirname, join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { hasOwnTable } from '../catalog/own-schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';

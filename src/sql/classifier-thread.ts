@@ -6,8 +6,11 @@ import type { KnownNames } from './classify-long.ts';
 import type { Statement } from './classify.ts';
 import { hashNames } from './names.ts';
 import { loadParser } from './text/parser.ts';
+import { showSourcesInStackTraces } from '../runtime/stack-traces.ts';
 
 /** The entry point of the thread that classifies long or deeply nested texts; see background.ts. */
+
+showSourcesInStackTraces();
 
 /** The maximum number of statements in one reply, so that the receiver can serve its sessions between replies. */
 const STATEMENTS_PER_REPLY = 500;

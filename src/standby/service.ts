@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { CommandService } from '../cluster/links/command-channel.ts';
 import { operation } from '../comparison/verify/service.ts';
 import type { ControlClient } from '../postgres/control-client.ts';

@@ -4,7 +4,7 @@ import type { Server, Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { z } from 'zod';
+import * as z from 'zod';
 import { DevError, errorCode, reason } from './dev-error.ts';
 import { replaceFile } from './directory.ts';
 import type { PlaygroundDirectory } from './directory.ts';

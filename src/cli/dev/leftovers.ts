@@ -1,6 +1,6 @@
 import { existsSync, readFileSync, rmdirSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { errorCode } from './dev-error.ts';
 import type { PlaygroundDirectory } from './directory.ts';
 import { poll } from './poll.ts';

@@ -1,8 +1,8 @@
-import { get } from 'node:http';
 import { Child } from './child.ts';
 import { HOST } from './ports.ts';
 import { poll } from './poll.ts';
 import { Service } from './service.ts';
+import { httpGet } from '../http-get.ts';
 
 /** How long a proxy has to stop before it gets SIGKILL, as under Docker. */
 export const STOP_GRACE_MS = 10_000;
@@ -36,32 +36,22 @@ export class ProxyProcess extends Service {
   }
 
   protected async ready(): Promise<boolean> {
-    const { status, body } = await fetchText(`http://${HOST}:${this.#options.adminPort}/healthz`);
-    if (status === 200) return true;
-    throw new Error(`/healthz answers ${status}: ${body.trim().slice(0, 300)}`);
+    return await this.#check('/healthz');
   }
 
   /** Waits until the proxy has joined the cluster and accepts writes. */
   async writable(timeoutMs: number, signal?: AbortSignal): Promise<void> {
-    const probe = async (): Promise<boolean> => {
-      const { status, body } = await fetchText(`http://${HOST}:${this.#options.adminPort}/readyz`);
-      if (status === 200) return true;
-      throw new Error(`/readyz answers ${status}: ${body.trim().slice(0, 300)}`);
-    };
-    await poll(`${this.name} accepts writes`, probe, { timeoutMs, signal });
+    await poll(`${this.name} accepts writes`, () => this.#check('/readyz'), { timeoutMs, signal });
   }
-}
 
-async function fetchText(url: string): Promise<{ status: number; body: string }> {
-  return await new Promise((resolve, reject) => {
-    const request = get(url, { timeout: 2000, agent: false }, (response) => {
-      let body = '';
-      response.setEncoding('utf8');
-      response.on('data', (text: string) => (body += text));
-      response.on('end', () => resolve({ status: response.statusCode ?? 0, body }));
-      response.on('error', reject);
-    });
-    request.on('timeout', () => request.destroy(new Error(`${request.path} does not answer`)));
-    request.on('error', reject);
-  });
+  async #check(path: string): Promise<true> {
+    const timeout = AbortSignal.timeout(2000);
+    const { status, body } = await httpGet(path, `http://${HOST}:${this.#options.adminPort}`, {}, timeout).catch(
+      (error: unknown) => {
+        throw timeout.aborted ? new Error(`${path} does not answer`) : error;
+      },
+    );
+    if (status === 200) return true;
+    throw new Error(`${path} answers ${status}: ${body.trim().slice(0, 300)}`);
+  }
 }

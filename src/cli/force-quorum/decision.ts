@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { FORMER_OUTCOMES } from '../../cluster/clients/former-outcomes.ts';
 import { sync } from '../../reclone/files.ts';
 import { commandText } from '../../runtime/command-text.ts';

@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { formatNodeIds } from '../../cluster/messages.ts';
 import { sync } from '../../reclone/files.ts';

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { commandText } from '../../runtime/command-text.ts';
 import { count } from '../../runtime/state-file.ts';
 

@@ -2,6 +2,7 @@ import { isIPv6 } from 'node:net';
 import type { ClusterStatus } from '../../admin/status.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
+import { httpGet } from '../http-get.ts';
 
 /** Milliseconds that a node may take to answer. */
 const TIMEOUT = 3000;
@@ -25,17 +26,18 @@ export const adminOf = ({ peer }: NodeConfig): string => httpAddress(peer.host, 
  */
 export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<ClusterStatus> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
-  let response: Response;
-  try {
-    response = await fetch(new URL('/status', url), { headers, signal: AbortSignal.timeout(TIMEOUT) });
-  } catch (error) {
-    const { message, cause } = error as Error;
-    throw new Error(`does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
-  }
-  if (response.status === 401) throw new Error('requires a token: set PGMM_ADMIN_TOKEN to the output of "pgmm token"');
-  if (response.status === 403) throw new Error(`refuses: ${(await response.text()).trim()}`);
-  if (!response.ok) throw new Error(`answers ${response.status}`);
-  return (await response.json()) as ClusterStatus;
+  const { status, body } = await httpGet('/status', url, headers, AbortSignal.timeout(TIMEOUT)).catch(
+    (error: unknown) => {
+      const { message, cause, code } = error as NodeJS.ErrnoException;
+      throw new Error(`does not answer: ${cause instanceof Error ? cause.message : message || String(code)}`, {
+        cause: error,
+      });
+    },
+  );
+  if (status === 401) throw new Error('requires a token: set PGMM_ADMIN_TOKEN to the output of "pgmm token"');
+  if (status === 403) throw new Error(`refuses: ${body.trim()}`);
+  if (status !== 200) throw new Error(`answers ${status}`);
+  return JSON.parse(body) as ClusterStatus;
 }
 
 /** Fetches the status of the local proxy. Error messages include the node and its address. */

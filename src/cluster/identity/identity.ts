@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { z } from 'zod';
+import * as z from 'zod';
 import { errorCode } from '../../postgres/errors.ts';
 import { FrameReader } from './frames.ts';
 

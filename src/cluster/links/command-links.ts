@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import net from 'node:net';
-import { z } from 'zod';
+import * as z from 'zod';
 import { COMMANDS_SINCE } from '../../commit/core/protocol-version.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { CommandChannel, CommandError, serveChannel, UNREACHABLE, type CommandService } from './command-channel.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types.ts';
 import type { Message } from '../../consensus/core/messages.ts';
 import type { VoterState } from '../../consensus/core/voting-right.ts';

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { SignatureSecrets } from '../../catalog/signature.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { replaceDurablySync } from '../../runtime/durable-file.ts';

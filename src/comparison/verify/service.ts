@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { z } from 'zod';
+import * as z from 'zod';
 import { USER_TYPES, type UserType } from '../../catalog/user-types.ts';
 import { CommandError, type CommandService } from '../../cluster/links/command-channel.ts';
 import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';

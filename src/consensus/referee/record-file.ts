@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { count, readStateFile } from '../../runtime/state-file.ts';
 import type { RefereeRecord } from '../core/referee-setup.ts';
 import { nodeDisk } from '../disk.ts';

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { z } from 'zod';
+import * as z from 'zod';
 
 /** One file of a backup; `sha256` in hexadecimal. */
 export interface ManifestFile {

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 
 /** A user-defined tablespace. pg_default and pg_global are excluded, because they are in the data directory. */
 export interface Tablespace {

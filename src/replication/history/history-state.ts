@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, logIndex, parseLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';

@@ -61,9 +61,14 @@ describe('the lock of a directory', () => {
       const nobody = 65_534;
       writeFileSync(file(), JSON.stringify({ pid: process.pid, began }));
       for (const path of [dir, file()]) chownSync(path, nobody, nobody);
-      const module = new URL('../../../dist/runtime/directory-lock.js', import.meta.url).href;
+      const module = new URL('../../../src/runtime/directory-lock.ts', import.meta.url).href;
       const script = `import('${module}').then((m) => { process.setuid(${nobody}); m.lockDirectory('.')(); })`;
-      expect(spawnSync(process.execPath, ['-e', script], { cwd: dir, encoding: 'utf8' })).toMatchObject({ status: 0 });
+      expect(
+        spawnSync(process.execPath, ['--import', import.meta.resolve('tsx'), '-e', script], {
+          cwd: dir,
+          encoding: 'utf8',
+        }),
+      ).toMatchObject({ status: 0 });
     },
   );
 

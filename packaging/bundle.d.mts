@@ -1,0 +1,1 @@
+export function bundle(root: string, exposed?: readonly string[]): Promise<void>;
