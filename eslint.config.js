@@ -1,5 +1,10 @@
 import tseslint from 'typescript-eslint';
 
+const SPREAD_LITERAL = {
+          selector: 'ObjectExpression > SpreadElement > ObjectExpression',
+          message: 'Write the properties directly: a spread object is not checked for excess properties.',
+        };
+
 export default tseslint.config(
   { ignores: ['dist/', 'node_modules/', 'coverage/', 'pgmm-dev/'] },
   {
@@ -12,10 +17,7 @@ export default tseslint.config(
       'no-console': 'error',
       'no-restricted-syntax': [
         'error',
-        {
-          selector: 'ObjectExpression > SpreadElement > ObjectExpression',
-          message: 'Write the properties directly: a spread object is not checked for excess properties.',
-        },
+        SPREAD_LITERAL,
       ],
       '@typescript-eslint/consistent-type-imports': ['error', { fixStyle: 'separate-type-imports' }],
       '@typescript-eslint/switch-exhaustiveness-check': [
@@ -76,5 +78,18 @@ export default tseslint.config(
     // A test double is often async only because its interface requires that.
     files: ['test/**/*.ts', 'bench/**/*.ts'],
     rules: { '@typescript-eslint/require-await': 'off' },
+  },
+  {
+    files: ['test/**/*.ts'],
+    rules: {
+      'no-restricted-syntax': [
+        'error',
+        SPREAD_LITERAL,
+        {
+          selector: 'CallExpression[arguments.length=0][callee.property.name=toThrow][callee.object.property.name!=not]',
+          message: 'Name the expected error: any other, even a bug in the test, would pass too.',
+        },
+      ],
+    },
   },
 );

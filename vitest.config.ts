@@ -1,6 +1,7 @@
 import { defineConfig } from 'vitest/config';
 import { RunReporter } from './test/runner/reporter.ts';
 import { SHARED_CLUSTERS } from './test/support/shared-cluster.ts';
+import { LongestFirst } from './test/runner/sequencer.ts';
 
 const PROPERTIES = 'test/support/setup/properties.ts';
 const WITH_SERVERS = { setupFiles: [PROPERTIES, 'test/support/setup/server-file.ts'] };
@@ -26,6 +27,7 @@ const project = (groupOrder: number, name: string, folders: string[], maxWorkers
 export default defineConfig({
   test: {
     globalSetup: 'test/support/setup/templates.ts',
+    sequence: { sequencer: LongestFirst },
     teardownTimeout: 60_000,
     reporters: ['default', new RunReporter()],
     projects: [

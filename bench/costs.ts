@@ -35,7 +35,7 @@ export async function costs(names: readonly TransactionName[], options: CostsOpt
     const env = { ...disk.env, NODE_OPTIONS: `--import=${HOOK.href}`, PGMM_ALLOCATION_DIR: directory };
     // A slow commit would otherwise start health checks, which flush too.
     const settings = { ...PATIENT, member: { slow_threshold: '1min' }, session: { workers: 0 } };
-    cluster = await startCluster({ postgresBin: disk.postgresBin, env, settings });
+    cluster = await startCluster({ defaultTimers: true, postgresBin: disk.postgresBin, env, settings });
     await cluster.ready();
     for (const node of NODES) clients.push(await connect(cluster.node(node).uri));
     await clients[0].query(SCHEMA);

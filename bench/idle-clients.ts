@@ -27,7 +27,14 @@ export async function idleClientMemory(options: IdleOptions, interrupts: Interru
   const { idleClients, workers, postgresBin } = options;
   const room = Math.max(idleClients, WARM_UP) + SPARE;
   const settings = { session: { max_connections: room, workers } };
-  const cluster = await startCluster({ asSuperuser: true, nodes: 1, relays: false, postgresBin, settings });
+  const cluster = await startCluster({
+    defaultTimers: true,
+    asSuperuser: true,
+    nodes: 1,
+    relays: false,
+    postgresBin,
+    settings,
+  });
   const clients: pg.Client[] = [];
   const leave = (): Promise<unknown> => Promise.all(clients.splice(0).map((client) => client.end()));
   try {

@@ -68,6 +68,7 @@ async function measureReads(options: PoolerOptions, interrupts: Interrupts): Pro
   const pgbench = await Pgbench.find(options.pgbench);
   if (parts.includes('queries')) console.log(pgbouncerVersion(options.pgbouncer));
   const cluster = await startCluster({
+    defaultTimers: true,
     asSuperuser: true,
     nodes,
     postgresBin,

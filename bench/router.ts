@@ -22,6 +22,7 @@ export async function router(options: PairOptions & { pgbench?: string; postgres
   const pgbench = await Pgbench.find(options.pgbench);
   const interrupts = new Interrupts();
   const cluster = await startCluster({
+    defaultTimers: true,
     asSuperuser: true,
     postgresBin: options.postgresBin,
     relays: false,

@@ -38,7 +38,7 @@ import type { VersusOptions } from './versus.ts';
 import { WORKLOAD_NAMES } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
-// Measure the product's default. A test cluster would audit every commit.
+// Measure the product's default. One node of a test cluster would audit every commit.
 process.env['PGMM_WAL_AUDIT'] ??= 'auto';
 
 const DEFAULT_WORKLOADS: WorkloadName[] = ['select', 'select-prepared', 'simple-update', 'insert', 'update', 'tpcb'];

@@ -94,7 +94,17 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
   const firstPort = await freeFirstPort(nodes);
   for (const id of ids) options.network?.delay(new PortPlan(firstPort, nodes).peer(id));
-  const cluster = await startCluster({ asSuperuser: true, nodes, firstPort, postgresBin, relays, env, settings, main });
+  const cluster = await startCluster({
+    defaultTimers: true,
+    asSuperuser: true,
+    nodes,
+    firstPort,
+    postgresBin,
+    relays,
+    env,
+    settings,
+    main,
+  });
   const metrics = async (): Promise<string[]> => Promise.all(ids.map((id) => page(cluster.node(id).metrics)));
   const areWritable = async (): Promise<boolean> =>
     (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));

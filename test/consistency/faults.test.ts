@@ -1,4 +1,3 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -16,6 +15,7 @@ import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 import { withoutLease } from '../support/running-cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 /**
  * PGMM_CONSISTENCY_SEED chooses the transactions and faults. PGMM_CONSISTENCY_ROUNDS is the number of faults at each
@@ -61,7 +61,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
   const resolved = { committed: 0, aborted: 0 };
 
   beforeAll(async () => {
-    cluster = await (await startCluster()).ready();
+    cluster = await (await startCluster({ defaultTimers: true })).ready();
     probe = await WriteProbe.create(cluster);
     target = {
       name: 'cluster',
@@ -115,8 +115,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
   });
 
   it('detects a deliberate corruption of one node after the faults', async () => {
-    const client = new pg.Client({ connectionString: cluster.node(2).postgresUri });
-    await client.connect();
+    const client = await openClient(cluster.node(2).postgresUri);
     const found: Record<string, string[]> = {};
     try {
       await client.query('SET session_replication_role = replica');

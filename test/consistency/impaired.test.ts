@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { Fixture, PATIENCE } from '../faults/impaired/fixture.ts';
+import { ImpairedCluster, PATIENCE } from '../faults/impaired/cluster.ts';
 import { Nemesis, type Fault } from '../faults/nemesis.ts';
 import { Rng } from '../sim/rng.ts';
 import { has } from '../support/programs.ts';
@@ -19,7 +19,7 @@ describe.runIf(has('gcc'))(`consistency with impaired nodes, seed ${SEED}`, { ti
     [3, 'SERIALIZABLE'],
     [5, 'READ COMMITTED'],
   ] as const)('%i nodes in %s', async (nodes, level) => {
-    const f = await Fixture.start({ nodes });
+    const f = await ImpairedCluster.start({ nodes });
     onTestFinished(() => f.stop());
     const { cluster, ids } = f;
     const slowDisk: Fault = {

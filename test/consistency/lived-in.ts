@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { LIVED_IN_ACTIONS, prepareLivedInTargets } from '../differential/lived-in.ts';
 import { search } from '../differential/search.ts';
-import { PATIENT } from '../support/cluster.ts';
 import { LivedInCluster, NODES } from '../support/lived-in/cluster.ts';
 import { startPostgres } from '../support/postgres.ts';
 import { queryOnce } from '../support/query-once.ts';
@@ -14,7 +13,7 @@ const SECONDS = numberFrom('PGMM_CONSISTENCY_SECONDS', 4);
 const PROGRAMS = 3 * SECONDS;
 const LONG = { timeout: 600_000 };
 /** No node fails here, but on a loaded machine a commit can wait long behind the large transactions. */
-const SETTINGS = { ...PATIENT, commit: { decision_timeout: '120s' } };
+const SETTINGS = { commit: { decision_timeout: '120s' } };
 
 /** Declares the tests of a lived-in cluster. PGMM_LIVED_IN_MAIN runs them on the dist/main.js of another build. */
 export function testLivedIn(postgresBin: string): void {

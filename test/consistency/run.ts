@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import pg from 'pg';
+import type pg from 'pg';
 import { Rng } from '../sim/rng.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { countKinds } from './checker/check.ts';
@@ -8,6 +8,7 @@ import { settleDoubts, type Settled } from './doubts.ts';
 import type { Level } from './levels.ts';
 import { Session, type Target } from './session.ts';
 import type { Finding, Workload, WorkloadKind } from './workloads/workload.ts';
+import { openClient } from '../support/clients.ts';
 
 /** Milliseconds after which a workload that commits nothing is given up. */
 const MOST_OVERTIME = 60_000;
@@ -169,7 +170,5 @@ async function fence(nodes: readonly pg.Client[]): Promise<void> {
 }
 
 async function connect(connectionString: string): Promise<pg.Client> {
-  const client = new pg.Client({ connectionString });
-  await client.connect();
-  return client;
+  return await openClient(connectionString);
 }

@@ -1,4 +1,3 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
@@ -12,6 +11,7 @@ import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 import { withoutLease } from '../support/running-cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 /**
  * PGMM_CONSISTENCY_SEED chooses the transactions, PGMM_CONSISTENCY_SECONDS sets the length of each run, and
@@ -120,8 +120,7 @@ describe(`consistency of nodes that commit in the order "relaxed", seed ${SEED}`
   it('has used all of its committers', async () => {
     const used = `SELECT count(*)::int AS n FROM pg_replication_origin_status WHERE external_id ~ 'of4$' AND remote_lsn > '0/0'`;
     for (const node of NODES) {
-      const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-      await client.connect();
+      const client = await openClient(cluster.node(node).postgresUri);
       expect((await client.query<{ n: number }>(used)).rows).toEqual([{ n: 4 }]);
       await client.end();
     }

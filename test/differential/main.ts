@@ -1,6 +1,6 @@
 /** `npm run differential`: runs generated programs on one plain server and on a cluster, and prints what differs. */
 import { parseArgs } from 'node:util';
-import { PATIENT, startCluster } from '../support/cluster.ts';
+import { startCluster, AUDIT_ALL } from '../support/cluster.ts';
 import { LivedInCluster } from '../support/lived-in/cluster.ts';
 import { startPostgres, testedBin } from '../support/postgres.ts';
 import { prepareDatabases, searchSchedules } from './concurrent/search.ts';
@@ -54,8 +54,15 @@ async function runPairs(): Promise<SearchResult> {
 }
 
 async function runProgramsOrSchedules(): Promise<SearchResult> {
-  const settings = { ...(values.concurrent && PATIENT), session: { workers } };
-  const options = { asSuperuser: true, relays: false, settings, main: values.main, postgresBin: testedBin };
+  const settings = { session: { workers } };
+  const options = {
+    asSuperuser: true,
+    relays: false,
+    settings,
+    env: AUDIT_ALL,
+    main: values.main,
+    postgresBin: testedBin,
+  };
   const [plain, cluster] = await Promise.all([
     startPostgres({ settings: { fsync: 'off' } }),
     values['lived-in'] ? LivedInCluster.start(options) : startCluster(options),

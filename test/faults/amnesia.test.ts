@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -11,6 +11,7 @@ import { adopt, copyDirectory, dataOf, replaceData } from '../support/data-copy.
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const run = promisify(execFile);
 const PATIENCE = { timeoutMs: 90_000 };
@@ -26,8 +27,7 @@ describe('a node whose data or log has been lost or replaced', () => {
   afterAll(() => cluster.stop());
 
   async function query(node: number, sql: string): Promise<Record<string, unknown>[]> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri);
     try {
       return (await client.query<Record<string, unknown>>(sql)).rows;
     } finally {
@@ -99,8 +99,7 @@ describe('a node whose data or log has been lost or replaced', () => {
   }
 
   async function direct(node: number, sql: string): Promise<pg.QueryResult<Record<string, unknown>>> {
-    const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).postgresUri);
     try {
       return await client.query<Record<string, unknown>>(sql);
     } finally {

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { isReady } from '../support/ready.ts';
@@ -14,7 +14,7 @@ const direct = (node: number, sql: string): Promise<unknown> => queryOnce(cluste
 
 beforeAll(async () => {
   // While node 2 is away, no replay orders the transactions of node 1. There are more writers than apply sessions.
-  const settings = { ...PATIENT, apply: { sessions: 2 } };
+  const settings = { apply: { sessions: 2 } };
   cluster = await (await startCluster({ nodes: 2, witness: true, relays: false, settings })).ready();
   await write('CREATE TABLE copies AS SELECT 1 AS k FROM generate_series(1, 500); CREATE TABLE filler (n int)');
 });

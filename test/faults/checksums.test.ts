@@ -2,18 +2,27 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { buildExposing } from '../support/builds.ts';
+import { makeTempDir } from '../support/temp-dir.ts';
 
 const FAULTS = ['drop', 'repeat', 'alter'];
+/** The modules that damage.mjs loads. */
+const DAMAGED = [
+  'replication/decode/spool.ts',
+  'commit/checksum.ts',
+  'cluster/local-data.ts',
+  'replication/history/history-server.ts',
+];
 const REFUSED = { code: 'XX001', message: 'checksum verification failed for the changes of a transaction' };
 
-let c: ReplayCluster;
+let c: Fixture;
 
 beforeAll(async () => {
+  const main = await buildExposing(DAMAGED, makeTempDir('build'));
   const env = { PGMM_TEST_PRELOAD: new URL('damage.mjs', import.meta.url).href };
-  c = await ReplayCluster.start({ settings: { ...PATIENT, election: { timeout: '1s' } }, env });
+  c = await Fixture.start({ settings: { election: { timeout: '1s' } }, env, main });
   await c.on(1, 'CREATE TABLE t (id int, s text)', 'CREATE TABLE keyed (id int PRIMARY KEY, s text)');
   await c.on(1, 'INSERT INTO keyed VALUES (0)');
 });

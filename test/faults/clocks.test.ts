@@ -1,7 +1,7 @@
 /** Wall clocks that are hours wrong, and jump while the cluster works. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -10,6 +10,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const HOURS = 3_600_000;
 const NODES = [1, 2, 3];
@@ -25,10 +26,9 @@ describe('clocks that jump by hours', () => {
 
   beforeAll(async () => {
     const preload = new URL('../support/shifted-clock.mjs', import.meta.url).href;
-    cluster = await startCluster({ relays: false, env: { NODE_OPTIONS: `--import ${preload}` } });
+    cluster = await startCluster({ defaultTimers: true, relays: false, env: { NODE_OPTIONS: `--import ${preload}` } });
     await cluster.ready();
-    const client = new pg.Client({ connectionString: cluster.node(1).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(1).uri);
     await client.query('CREATE TABLE hot (id int PRIMARY KEY, n int NOT NULL)');
     await client.query('INSERT INTO hot VALUES (1, 0)');
     for (const id of NODES) await client.query('INSERT INTO hot VALUES ($1, 0)', [id + 10]);
@@ -59,8 +59,7 @@ describe('clocks that jump by hours', () => {
     }
 
     async #run(): Promise<void> {
-      const client = new pg.Client({ connectionString: cluster.node(this.node).uri });
-      await client.connect();
+      const client = await openClient(cluster.node(this.node).uri);
       while (!this.stopped) {
         this.hot += await this.#count(client, 1);
         this.own += await this.#count(client, this.node + 10);
@@ -109,8 +108,7 @@ describe('clocks that jump by hours', () => {
     for (const { done } of counters) await done;
     expect(counters.flatMap(({ unexpected }) => unexpected)).toEqual([]);
     expect(await epochs()).toEqual(before);
-    const client = new pg.Client({ connectionString: cluster.node(1).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(1).uri);
     const { rows } = await client.query<{ n: number }>('SELECT n FROM hot ORDER BY id');
     await client.end();
     const sum = counters.reduce((total, { hot }) => total + hot, 0);

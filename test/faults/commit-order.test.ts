@@ -9,6 +9,7 @@ import { restartProxy } from '../support/committers.ts';
 import { pace } from '../support/pace.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 const CLIENTS = 6;
@@ -143,8 +144,7 @@ describe('nodes that commit in the order "relaxed"', () => {
 
   async function ask(node: number, sql: string, direct = false): Promise<string[][]> {
     const { uri, postgresUri } = cluster.node(node);
-    const client = new pg.Client({ connectionString: direct ? postgresUri : uri });
-    await client.connect();
+    const client = await openClient(direct ? postgresUri : uri);
     try {
       return (await client.query<string[]>({ text: sql, rowMode: 'array' })).rows;
     } finally {
@@ -235,8 +235,7 @@ describe('nodes that commit in the order "relaxed"', () => {
   });
 
   it('commit in strict order while a transaction older than the committers is open', async () => {
-    const older = new pg.Client({ connectionString: cluster.node(3).postgresUri });
-    await older.connect();
+    const older = await openClient(cluster.node(3).postgresUri);
     await older.query('BEGIN; SELECT pg_current_xact_id()');
     configure(3, { order: 'relaxed', committers: 2 });
     for (let start = 1; start <= 2; start++) {

@@ -1,11 +1,12 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { TestCollector } from '../support/collector.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const TOKEN = 'Bearer token-of-the-collector';
 
@@ -20,15 +21,14 @@ describe("a node's commit reporting", () => {
     writeFileSync(join(folder, 'token'), `${TOKEN}\n`);
     const telemetry = { endpoint: await collector.start(), authorization_file: join(folder, 'token'), sample_every: 1 };
     cluster = await startCluster({
+      defaultTimers: true,
       relays: false,
       settings: { telemetry, log: { level: 'debug', slow_commit: '200ms' } },
     });
     await cluster.ready();
-    client = new pg.Client(cluster.node(1).uri);
-    await client.connect();
+    client = await openClient(cluster.node(1).uri);
     await client.query('SET LOCAL synchronous_commit = remote_apply; CREATE TABLE t (v text)');
-    const direct = new pg.Client({ connectionString: cluster.node(3).postgresUri });
-    await direct.connect();
+    const direct = await openClient(cluster.node(3).postgresUri);
     await direct.query(`SET session_replication_role = replica; ALTER TABLE t ADD CHECK (v <> 'private row')`);
     await direct.end();
   });

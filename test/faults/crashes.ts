@@ -1,6 +1,6 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
@@ -12,6 +12,7 @@ import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { isUnknown } from './operations.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3] as const;
 const PATIENCE = { timeoutMs: 90_000 };
@@ -49,7 +50,9 @@ export function testCrashes(cases: readonly Case[]): void {
 
   beforeAll(async () => {
     mkdirSync(faults, { recursive: true });
-    cluster = await (await startCluster({ relays: false, env: { PGMM_FAULT_DIR: faults } })).ready();
+    cluster = await (
+      await startCluster({ defaultTimers: true, relays: false, env: { PGMM_FAULT_DIR: faults } })
+    ).ready();
     await query(1, 'CREATE TABLE t (id int PRIMARY KEY)');
   });
   // A case that has failed must not leave the next one a dead node or an armed fault.
@@ -66,10 +69,7 @@ export function testCrashes(cases: readonly Case[]): void {
   });
 
   async function connect(node: number, uri = cluster.node(node).uri): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: uri });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(uri, { mayBeLost: true });
   }
 
   async function query(node: number, sql: string): Promise<void> {

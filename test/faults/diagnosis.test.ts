@@ -1,6 +1,6 @@
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { diagnose } from '../../src/admin/diagnosis/diagnose.ts';
 import { checkDiagnosis } from '../../src/cli/check/diagnosis.ts';
@@ -11,6 +11,7 @@ import { loadConfig } from '../../src/config/load.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { queryOnce } from '../support/query-once.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeout: 60_000, interval: 250 };
 
@@ -20,6 +21,7 @@ describe('the facts of the diagnosis', () => {
 
   beforeAll(async () => {
     cluster = await startCluster({
+      defaultTimers: true,
       relays: false,
       asSuperuser: true,
       settings: { session: { max_connections: 3 } },
@@ -42,8 +44,7 @@ describe('the facts of the diagnosis', () => {
     const clients: pg.Client[] = [];
     const useUp = async (uri: string): Promise<never> => {
       for (;;) {
-        const client = new pg.Client(uri);
-        await client.connect();
+        const client = await openClient(uri);
         clients.push(client);
       }
     };

@@ -4,5 +4,5 @@ import { RELEASES } from '../support/releases.ts';
 import { describeRelease } from './releases/suite.ts';
 
 describe.runIf(has('all releases in git'))('earlier releases', () => {
-  for (const release of RELEASES.slice(2, -1)) describeRelease(release);
+  for (const release of RELEASES.slice(3, -1)) describeRelease(release);
 });

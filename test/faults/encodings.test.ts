@@ -1,10 +1,9 @@
 /** Text arrives byte for byte, also where PostgreSQL cannot convert it to UTF-8 and back. */
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import type { StatusAnswer } from '../../src/admin/status.ts';
 import { FrontendWriter } from '../../src/wire/frontend.ts';
 import { RawClient } from '../postgres/session-raw.ts';
-import { PATIENT } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** In this file, each character of a string stands for one byte. */
@@ -17,18 +16,16 @@ const SAMPLES = [
 ];
 const NODES = [1, 2, 3];
 
-let c: ReplayCluster;
+const comparison = { share: 60, interval: '5s' };
+const c = useCluster({
+  asSuperuser: true,
+  settings: { election: { timeout: '1s' }, comparison },
+});
 
 beforeAll(async () => {
-  const comparison = { share: 60, interval: '5s' };
-  c = await ReplayCluster.start({
-    asSuperuser: true,
-    settings: { ...PATIENT, election: { timeout: '1s' }, comparison },
-  });
   for (const [encoding] of SAMPLES)
     await c.on(1, `CREATE DATABASE "${encoding}" TEMPLATE template0 ENCODING '${encoding}' LOCALE 'C'`);
 });
-afterAll(() => c.stop());
 
 const connect = (uri: string, encoding: string): Promise<RawClient> =>
   RawClient.connect(Number(new URL(uri).port), { database: encoding, synchronous_commit: 'remote_apply' });

@@ -6,7 +6,7 @@ import { fill } from '../support/fill.ts';
 import { has } from '../support/programs.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -14,7 +14,7 @@ const PATIENCE = { timeoutMs: 90_000 };
 
 describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
   let dir: string;
-  let c: ReplayCluster;
+  let c: Fixture;
   /**
    * The mount points of two small disks: one for node 2's data_dir, and one for all of node 3's files, including its
    * log.
@@ -32,7 +32,7 @@ describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
       mkdirSync(disk, { recursive: true });
       execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', disk]);
     }
-    c = await ReplayCluster.start({ dir });
+    c = await Fixture.start({ defaultTimers: true, dir });
     await c.run('CREATE TABLE t (v text)');
   });
   afterAll(async () => {

@@ -11,6 +11,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const PATIENCE = { timeoutMs: 120_000 };
@@ -52,8 +53,7 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
     // A write on the last surviving node waits for this timeout.
     const settings = { commit: { decision_timeout: '5s' } };
     cluster = await (await startCluster({ relays: false, settings })).ready();
-    const client = new pg.Client({ connectionString: cluster.node(1).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(1).uri);
     await client.query('CREATE TABLE kept (id int PRIMARY KEY)');
     await client.end();
   });
@@ -75,8 +75,7 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
       for (const node of NODES) await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
       for (const node of NODES) await waitFor(`a write on node ${node}`, () => write(node), PATIENCE);
       expect(await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 })).toMatchObject({ same: true });
-      const client = new pg.Client({ connectionString: cluster.node(2).uri });
-      await client.connect();
+      const client = await openClient(cluster.node(2).uri);
       const { rows } = await client.query<{ id: number }>('SELECT id FROM kept');
       const prepared = await client.query('SELECT gid FROM pg_prepared_xacts');
       await client.end();

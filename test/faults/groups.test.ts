@@ -11,6 +11,7 @@ import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { isUnknown } from './operations.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const CLIENTS = 16;
@@ -30,9 +31,7 @@ class Load {
   }
 
   async #run(uri: string, first: number): Promise<void> {
-    const client = new pg.Client({ connectionString: uri });
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient(uri, { mayBeLost: true });
     for (let id = first; !this.#isOver; id += CLIENTS) {
       try {
         await client.query(`INSERT INTO t VALUES (${id})`);
@@ -77,8 +76,7 @@ describe.each([
   }
 
   async function query(uri: string, sql: string): Promise<Record<string, unknown>[]> {
-    const client = new pg.Client({ connectionString: uri });
-    await client.connect();
+    const client = await openClient(uri);
     try {
       return (await client.query<Record<string, unknown>>(sql)).rows;
     } finally {

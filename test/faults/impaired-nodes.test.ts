@@ -6,7 +6,7 @@ import { waitForFinding } from '../support/findings.ts';
 import { has } from '../support/programs.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { waitFor } from '../support/wait-for.ts';
-import { Fixture, PATIENCE } from './impaired/fixture.ts';
+import { ImpairedCluster, PATIENCE } from './impaired/cluster.ts';
 
 /** No exclusion in this file can come from a late vote. */
 const LONG_VOTES = { member: { vote_timeout: '10min' }, commit: { decision_timeout: '10min' } };
@@ -14,10 +14,10 @@ const LONG_VOTES = { member: { vote_timeout: '10min' }, commit: { decision_timeo
 const ROWS = 60;
 
 describe.runIf(has('gcc'))('one impaired node of three', () => {
-  let f: Fixture;
+  let f: ImpairedCluster;
 
   beforeAll(async () => {
-    f = await Fixture.start({ settings: LONG_VOTES });
+    f = await ImpairedCluster.start({ settings: LONG_VOTES });
   });
   afterEach(() => f.heal());
   afterAll(() => f.stop());
@@ -107,7 +107,7 @@ describe.runIf(has('gcc'))('a slow node that cannot be excluded', () => {
     ['it has the only other copy of the data', { nodes: 2, witness: true, settings: LONG_VOTES }],
     ['member.exclude_impaired is off', { settings: { member: { exclude_impaired: false } } }],
   ])('is named, and remains a member if %s', async (_, options) => {
-    const f = await Fixture.start(options);
+    const f = await ImpairedCluster.start(options);
     onTestFinished(() => f.stop());
     const before = await f.epochs();
     f.disk.set(300, f.path(2));

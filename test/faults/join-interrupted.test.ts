@@ -9,6 +9,7 @@ import { Inserters } from '../support/inserters.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { CONNECTION_LOST } from '../support/clients.ts';
 
 const DIRECT = { direct: true };
 const IS_MEMBER = 'is a member, and accepts writes';
@@ -162,7 +163,7 @@ describe.skipIf(installedBin === undefined)('a cluster that adds nodes during fa
     await own.advance(5);
     dead = leader;
     await dead.stopProxy('SIGKILL');
-    await expect(own.stop()).rejects.toThrow();
+    await expect(own.stop()).rejects.toThrow(CONNECTION_LOST);
     await load.advance(5);
     expect(await enter(four)).toContain(IS_MEMBER);
     await load.stop();

@@ -1,18 +1,19 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { joinCommand } from '../../src/cli/join.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
-import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster, program } from '../support/cluster.ts';
 import { freePort } from '../support/free-ports.ts';
-import { pace } from '../support/pace.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
+import { startWriters, type Writers } from '../support/writers.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
@@ -29,10 +30,12 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   let file: string;
   let port: number;
   let proxy: ChildProcess | undefined;
-  const writers = { isOver: false, done: [0, 0, 0, 0], running: [] as Promise<void>[] };
+  let writers: Writers;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, postgresBin: installedBin })).ready();
+    cluster = await (
+      await startCluster({ settings: { admin: { join: 'manual' } }, relays: false, postgresBin: installedBin })
+    ).ready();
     server = await startPostgres({ bin: installedBin });
     dir = makeTempDir('join');
     file = join(dir, 'pgmm.yaml');
@@ -40,14 +43,11 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     const client = await connect(cluster.node(1).uri);
     await client.query('CREATE TABLE t (id text PRIMARY KEY)');
     await client.end();
-    writers.running = [1, 2, 3].map((node) => write(node));
   }, 400_000);
   afterAll(async () => {
-    writers.isOver = true;
-    await Promise.allSettled(writers.running);
     if (proxy?.exitCode === null && proxy.signalCode === null) {
       const ended = new Promise((resolve) => proxy?.once('exit', resolve));
-      proxy.kill('SIGTERM');
+      proxy.kill('SIGINT');
       await ended;
     }
     await server.stop();
@@ -56,20 +56,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   });
 
   async function connect(uri: string): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: uri, query_timeout: 60_000 });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
-  }
-
-  /** Inserts rows in a loop. Any error fails the test, because a join must not disturb clients. */
-  async function write(node: number): Promise<void> {
-    const client = await connect(cluster.node(node).uri);
-    while (!writers.isOver) {
-      await client.query('INSERT INTO t VALUES ($1)', [`${node}-${writers.done[node]++}`]);
-      await pace();
-    }
-    await client.end();
+    return await openClient({ connectionString: uri, query_timeout: 60_000 }, { mayBeLost: true });
   }
 
   async function joins(...options: string[]): Promise<string> {
@@ -81,7 +68,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   /** Reads a server's rows, after waiting until it has committed all writes. */
   async function rowsAt(uri: string): Promise<string> {
     const client = await connect(uri);
-    const all = 1 + writers.done.reduce((sum, count) => sum + count);
+    const all = 1 + writers.acknowledged;
     const rows = await waitFor(
       `${uri} has all rows`,
       async () => {
@@ -98,6 +85,9 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   const read = (path: string): FileConfig => parse(readFileSync(path, 'utf8')) as FileConfig;
 
   it('becomes a node under load, with the same data', { timeout: 400_000 }, async () => {
+    // Any error fails the test, because a join must not disturb clients.
+    const clients = await Promise.all([1, 2, 3].map((node) => connect(cluster.node(node).uri)));
+    writers = startWriters(clients, (one, n) => one.query('INSERT INTO t VALUES ($1)', [n]));
     const secretFile = join(dir, 'secret');
     const member = ['--member', cluster.node(1).metrics, '--secret-file', secretFile];
     const own = ['--address', '127.0.0.1', '--port', String(port), '--data-dir', join(dir, 'data')];
@@ -118,21 +108,20 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
       expect(lines).toEqual(['applied: nodes[4]']);
     }
 
-    const words = ['--import', import.meta.resolve('tsx'), 'src/main.ts', 'run', '--config', file];
+    const words = [...program(false), 'run', '--config', file];
     proxy = spawn(process.execPath, words, { stdio: ['ignore', 'ignore', 'inherit'] });
     await waitFor('its proxy answers', async () => (await fetch(`http://127.0.0.1:${port + 2}/healthz`)).ok, PATIENCE);
     expect(await joins()).toContain('node 4 is a member, and accepts writes');
     for (const node of [1, 2, 3])
       await waitFor(`node ${node} counts its vote`, () => cluster.log(node, 'proxy').includes('node 4 is now a voter'));
 
-    const before = [...writers.done];
-    await waitFor('all go on', () => [1, 2, 3].every((node) => writers.done[node] > before[node] + 3), PATIENCE);
+    const before = [...writers.counts];
+    await waitFor('all go on', () => writers.counts.every((count, at) => count > before[at] + 3), PATIENCE);
     const client = await connect(`postgresql://postgres@127.0.0.1:${port}/postgres`);
     await client.query("INSERT INTO t VALUES ('4-0')");
-    writers.isOver = true;
-    await Promise.all(writers.running);
+    await writers.stop();
     const { rows } = await client.query<{ n: string }>('SELECT count(*) AS n FROM t');
-    expect(Number(rows[0].n)).toBe(1 + writers.done.reduce((sum, count) => sum + count));
+    expect(Number(rows[0].n)).toBe(1 + writers.acknowledged);
     await client.end();
 
     const contents = await Promise.all(

@@ -1,11 +1,11 @@
 /** Small transactions beside a large one. The live slot's walsender is paused, so that no test depends on speed. */
-import pg from 'pg';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import type pg from 'pg';
+import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import type { LargeTransaction } from '../../src/replication/large-transactions.ts';
-import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
+import { WITH_WORKERS } from '../support/cluster.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** Inserts 6 MB. */
@@ -15,15 +15,13 @@ const LIVE = `SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_name
 const LONG = { timeoutMs: 60_000 };
 
 describe.each(BOTH_VERSIONS)('on $name', { timeout: 120_000 }, ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ ...WITH_WORKERS, postgresBin });
   const clients: pg.Client[] = [];
   const paused: number[] = [];
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ ...PATIENT_WITH_WORKERS, postgresBin });
     await c.on(1, 'CREATE TABLE large (id uuid PRIMARY KEY, v text)', 'CREATE TABLE small (v text)');
   });
-  afterAll(() => c.stop());
   afterEach(async () => {
     resumeDecoder();
     await Promise.all(clients.splice(0).map((client) => client.end()));
@@ -40,8 +38,7 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 120_000 }, ({ postgresBin })
   }
 
   async function direct(sql: string): Promise<{ pid: number }[]> {
-    const server = new pg.Client(c.cluster.node(1).postgresUri);
-    await server.connect();
+    const server = await c.direct(1);
     return (await server.query<{ pid: number }>(sql).finally(() => server.end())).rows;
   }
 

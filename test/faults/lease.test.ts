@@ -1,17 +1,13 @@
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { leaseCases } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient, CONNECTION_LOST } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 
-let c: ReplayCluster;
-
-beforeAll(async () => {
-  c = await ReplayCluster.start({ relays: true, settings: { session: { workers: 0 } } });
-});
-afterAll(() => c.stop());
+const c = useCluster({ defaultTimers: true, relays: true, settings: { session: { workers: 0 } } });
 
 describe('the write lease, without workers', () => leaseCases(() => c));
 
@@ -27,10 +23,7 @@ describe('the holder of the write lease', () => {
   };
 
   async function connect(node: number): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: c.cluster.node(node).uri });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(c.cluster.node(node).uri, { mayBeLost: true });
   }
 
   beforeAll(async () => {
@@ -55,7 +48,11 @@ describe('the holder of the write lease', () => {
       }),
     );
     await c.cluster.dev(...cure);
-    await expect(holder.query('COMMIT')).rejects.toThrow();
+    const failure = await holder.query('COMMIT').then(
+      () => 'committed',
+      (error: unknown) => (error instanceof pg.DatabaseError ? error.code : String(error)),
+    );
+    expect(failure).toMatch(new RegExp(`^(40001|57P01|57P03)$|${CONNECTION_LOST.source}`));
     await waitFor('node 3 is a member again', () => isOk(3, '/readyz'), { timeoutMs: 120_000 });
     await expect.poll(writers).toEqual([expect.toBeOneOf([1, 2])]);
     expect((await others[0].query('TABLE counter')).rows).toEqual([{ n: before + 10 }]);

@@ -6,6 +6,7 @@ import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 const SLOTS = `SELECT slot_name, active_pid, wal_status FROM pg_replication_slots WHERE slot_name LIKE 'pgmm_live%'`;
@@ -14,14 +15,13 @@ describe('a node whose live slot is lost', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await (await startCluster({ defaultTimers: true, relays: false })).ready();
     await on(cluster.node(1).uri, 'CREATE TABLE t (id serial PRIMARY KEY, filler text)');
   });
   afterAll(() => cluster.stop());
 
   async function on(uri: string, ...statements: string[]): Promise<Record<string, unknown>[]> {
-    const client = new pg.Client({ connectionString: uri });
-    await client.connect();
+    const client = await openClient(uri);
     try {
       let rows: Record<string, unknown>[] = [];
       for (const sql of statements) ({ rows } = await client.query<Record<string, unknown>>(sql));
@@ -64,9 +64,7 @@ describe('a node whose live slot is lost', () => {
   });
 
   it('re-creates a slot that is dropped while in use, and aborts a transaction that began before', async () => {
-    const client = new pg.Client({ connectionString: cluster.node(3).uri });
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient(cluster.node(3).uri, { mayBeLost: true });
     await client.query('BEGIN');
     await client.query(`INSERT INTO t (filler) VALUES ('begun before')`);
     // One statement terminates the walsender and drops the slot, because the proxy acquires the slot again after half a
@@ -133,9 +131,7 @@ describe('a node whose live slot is lost', () => {
 
   /** Inserts rows until the connection breaks. */
   async function write(node: number, name: string, acknowledged: string[]): Promise<void> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri, { mayBeLost: true });
     for (let i = 0; ; i++) {
       const value = `${name} ${i}`;
       try {

@@ -13,6 +13,7 @@ import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 const ROWS = 300_000;
@@ -81,7 +82,14 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
 
   beforeAll(async () => {
     faults = makeTempDir('faults');
-    const reclone = { mode: 'automatic', method: 'logical', max_rate: '12MB', keep_old: false };
+    const reclone = {
+      mode: 'automatic',
+      method: 'logical',
+      max_rate: '12MB',
+      data_directory: null,
+      stop: null,
+      start: null,
+    };
     cluster = await startCluster({
       asSuperuser: true,
       relays: false,
@@ -107,10 +115,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
   const databaseUri = (uri: string, database: string) => Object.assign(new URL(uri), { pathname: `/${database}` }).href;
 
   async function connect(node: number, database = 'postgres'): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: databaseUri(cluster.node(node).uri, database) });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(databaseUri(cluster.node(node).uri, database), { mayBeLost: true });
   }
 
   /** Runs a query directly on the node's PostgreSQL. */
@@ -119,8 +124,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     sql: string,
     database = 'postgres',
   ): Promise<Row[]> {
-    const client = new pg.Client({ connectionString: databaseUri(cluster.node(node).postgresUri, database) });
-    await client.connect();
+    const client = await openClient(databaseUri(cluster.node(node).postgresUri, database));
     try {
       return (await client.query<Row>(sql)).rows;
     } finally {
@@ -260,8 +264,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
       { note: 'QUIET' },
       { note: 'QUIET!' },
     ]);
-    const keeper = new pg.Client({ connectionString: databaseUri(cluster.node(3).uri, 'app') });
-    await keeper.connect();
+    const keeper = await openClient(databaseUri(cluster.node(3).uri, 'app'));
     for (let i = 0; i < 3; i++) await keeper.query('INSERT INTO shop.child DEFAULT VALUES');
     await keeper.end();
     await expectSame();

@@ -1,4 +1,4 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { maintenanceCommand } from '../../src/cli/maintenance.ts';
@@ -7,6 +7,7 @@ import { askStatus } from '../../src/cli/status/ask.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient, CONNECTION_LOST } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 /** The node that is in maintenance. */
@@ -34,10 +35,7 @@ describe('a node in maintenance', () => {
   });
 
   async function connect(node: number): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri, query_timeout: 30_000 });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient({ connectionString: cluster.node(node).uri, query_timeout: 30_000 }, { mayBeLost: true });
   }
 
   /**
@@ -72,8 +70,7 @@ describe('a node in maintenance', () => {
   }
 
   async function rowsAt(node: number): Promise<Set<string>> {
-    const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).postgresUri);
     const { rows } = await client.query<{ id: string }>('SELECT id FROM t');
     await client.end();
     return new Set(rows.map(({ id }) => id));
@@ -102,7 +99,7 @@ describe('a node in maintenance', () => {
     await open.query('COMMIT');
     for (const id of ['open', 'open too']) acknowledged.add(id);
     expect(await alone).toContain(`no client is left on node ${AWAY}`);
-    await expect(open.query('SELECT 1')).rejects.toThrow();
+    await expect(open.query('SELECT 1')).rejects.toThrow(CONNECTION_LOST);
   });
 
   it(

@@ -1,12 +1,12 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const NODES = [1, 2, 3];
@@ -45,8 +45,7 @@ it('votes without its database, reports it missing, and continues once it exists
   );
   expect(cluster.log(1, 'proxy')).toContain('database \\"app\\" exists in the cluster, but not on this server');
   for (const node of NODES) {
-    const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).postgresUri);
     for (const name of [...VICTIMS, 'kept']) await client.query(`CREATE DATABASE early_${name}`);
     await client.query('CREATE DATABASE app');
     await client.query('CREATE DATABASE old');
@@ -56,8 +55,7 @@ it('votes without its database, reports it missing, and continues once it exists
 });
 
 async function query(uri: string, database: string, text: string): Promise<unknown[]> {
-  const client = new pg.Client({ connectionString: uri.replace(/[^/]*$/, database) });
-  await client.connect();
+  const client = await openClient(uri.replace(/[^/]*$/, database));
   const { rows } = await client.query<unknown[]>({ text, rowMode: 'array' }).finally(() => client.end());
   return rows.flat();
 }
@@ -89,8 +87,7 @@ it.each(VICTIMS)(
 
 it('reconnects to a database when PostgreSQL crashes while a rename is undone', { timeout: 300_000 }, async () => {
   const { uri, postgresUri } = cluster.node(1);
-  const blocker = new pg.Client({ connectionString: postgresUri });
-  await blocker.connect();
+  const blocker = await openClient(postgresUri);
   await blocker.query(`BEGIN; COMMENT ON DATABASE early_kept IS 'locked'`);
   // The proxy uses this backend next, and it could outlive a killed postmaster. PostgreSQL restarts by itself.
   const backend = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm databases'`;
@@ -116,8 +113,7 @@ it(
   'continues after the database with the latest writes is removed from the configuration',
   { timeout: 300_000 },
   async () => {
-    const client = new pg.Client({ connectionString: cluster.node(1).uri.replace(/[^/]*$/, 'old') });
-    await client.connect();
+    const client = await openClient(cluster.node(1).uri.replace(/[^/]*$/, 'old'));
     await client.query('CREATE TABLE t (id int)');
     await cluster.dev('kill', '3', 'proxy');
     const write = () =>

@@ -1,6 +1,5 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -14,6 +13,7 @@ import { contradictions, type Marks } from './checks.ts';
 import { FaultClient, FaultReader } from './clients.ts';
 import { later, Nemesis, type Fault } from './nemesis.ts';
 import { MARKS, SCHEMA } from './operations.ts';
+import { openClient } from '../support/clients.ts';
 
 /**
  * The seed determines the sequence of faults. PGMM_FAULT_SEED selects another sequence, and PGMM_FAULT_ROUNDS sets its
@@ -30,9 +30,8 @@ describe(`a cluster under faults, seed ${SEED}`, () => {
   let ids = 0;
 
   beforeAll(async () => {
-    cluster = await (await startCluster()).ready();
-    const client = new pg.Client({ connectionString: cluster.node(1).uri });
-    await client.connect();
+    cluster = await (await startCluster({ defaultTimers: true })).ready();
+    const client = await openClient(cluster.node(1).uri);
     for (const sql of SCHEMA) await client.query(sql);
     await client.end();
   });
@@ -122,8 +121,7 @@ describe(`a cluster under faults, seed ${SEED}`, () => {
   }
 
   async function marks(node: number): Promise<Marks> {
-    const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).postgresUri);
     const read = async (sql: string) => (await client.query<{ id: number }>(sql)).rows.map(({ id }) => id);
     const found = {
       transfer: await read(MARKS.transfer),

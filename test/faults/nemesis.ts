@@ -1,7 +1,7 @@
-import pg from 'pg';
 import { processInfo, sendSignal } from '../../src/cli/dev/processes.ts';
 import { Rng } from '../sim/rng.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 /** A fault that `begin` injects and `end` undoes. `nodes` lists the nodes that may be unable to write meanwhile. */
 export interface Fault {
@@ -96,9 +96,7 @@ export class Nemesis {
       kind: `kill backend ${name === '' ? 'of a client' : name}`,
       nodes: [node],
       begin: async () => {
-        const client = new pg.Client({ connectionString: this.#cluster.node(node).postgresUri });
-        client.on('error', () => undefined);
-        await client.connect();
+        const client = await openClient(this.#cluster.node(node).postgresUri, { mayBeLost: true });
         const { rows } = await client.query<{ pid: number }>(
           `SELECT pid FROM pg_stat_activity WHERE application_name = $1 AND pid <> pg_backend_pid()
            AND backend_type IN ('client backend', 'walsender') ORDER BY backend_start`,

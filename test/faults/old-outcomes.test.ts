@@ -2,14 +2,14 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { queryOnce } from '../support/query-once.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const NODES = [1, 2, 3];
 const RETAINED = 100;
 
 it('knows the outcome of a recent transaction when the admission of its node has left the log', async () => {
-  const c = await ReplayCluster.start({ settings: { raft: { retain_entries: RETAINED } } });
+  const c = await Fixture.start({ settings: { raft: { retain_entries: RETAINED } } });
   onTestFinished(() => c.stop());
   await c.on(1, 'CREATE TABLE t (id int)');
 

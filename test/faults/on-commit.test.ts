@@ -1,14 +1,14 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 
 it('an unknown outcome terminates a session whose ON COMMIT actions are still due', async () => {
   const faults = makeTempDir('faults');
   onTestFinished(() => removeTempDir(faults));
   const settings = { commit: { decision_timeout: '5s' } };
-  const c = await ReplayCluster.start({ nodes: 2, settings, env: { PGMM_FAULT_DIR: faults } });
+  const c = await Fixture.start({ nodes: 2, settings, env: { PGMM_FAULT_DIR: faults } });
   onTestFinished(() => c.stop());
   await c.on(
     1,

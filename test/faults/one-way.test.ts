@@ -12,7 +12,7 @@ describe('a node that receives messages but cannot send any', () => {
   let probe: WriteProbe;
 
   beforeAll(async () => {
-    cluster = await (await startCluster()).ready();
+    cluster = await (await startCluster({ defaultTimers: true })).ready();
     probe = await WriteProbe.create(cluster);
   });
   afterAll(() => cluster.stop());

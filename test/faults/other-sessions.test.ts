@@ -1,17 +1,15 @@
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { beforeAll, expect, it } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
 import { queryOnce } from '../support/query-once.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
-let c: ReplayCluster;
+const c = useCluster({ defaultTimers: true, asSuperuser: true, settings: { session: { workers: 0 } } });
 const on = (node: number, user?: string, database?: string) => sessionOn(c.cluster.node(node), user, database);
 
 beforeAll(async () => {
-  c = await ReplayCluster.start({ asSuperuser: true, settings: { session: { workers: 0 } } });
   await c.on(1, 'CREATE ROLE ann LOGIN CREATEDB');
 });
-afterAll(() => c.stop());
 
 it('DROP DATABASE points its owner to FORCE, which ends the sessions of other nodes', async () => {
   const owner = await on(1, 'ann');

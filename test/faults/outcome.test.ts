@@ -1,16 +1,17 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 describe('the outcome of a transaction', () => {
   let cluster: TestCluster;
   const clients: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ withoutLease: true })).ready();
+    cluster = await (await startCluster({ defaultTimers: true, withoutLease: true })).ready();
     for (const node of [1, 2, 3]) clients.push(await connect(node));
     await clients[0].query('CREATE TABLE t (id int PRIMARY KEY)');
   });
@@ -20,10 +21,7 @@ describe('the outcome of a transaction', () => {
   });
 
   async function connect(node: number): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(cluster.node(node).uri, { mayBeLost: true });
   }
 
   /** Asks every node for the outcome, passing the gid both as a literal and as a parameter. */
@@ -110,8 +108,7 @@ describe('the outcome of a transaction', () => {
       code: '22023',
     });
     await expect(clients[0].query(`SELECT multimaster.outcome('nonsense')`)).rejects.toMatchObject({ code: '22023' });
-    const direct = new pg.Client({ connectionString: cluster.node(1).postgresUri });
-    await direct.connect();
+    const direct = await openClient(cluster.node(1).postgresUri);
     await expect(direct.query(`SELECT multimaster.outcome('pgmm:dev:1:2:3:4')`)).rejects.toMatchObject({
       code: '55000',
     });

@@ -1,6 +1,5 @@
 import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { TestAuthority, type CertificateFiles } from '../support/certificates.ts';
@@ -8,6 +7,7 @@ import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const NODES = [1, 2, 3];
@@ -35,8 +35,7 @@ describe('TLS between nodes', () => {
   });
 
   async function ask(node: number, sql: string): Promise<unknown[]> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri, query_timeout: 30_000 });
-    await client.connect();
+    const client = await openClient({ connectionString: cluster.node(node).uri, query_timeout: 30_000 });
     try {
       return (await client.query<Record<string, unknown>>(sql)).rows;
     } finally {

@@ -1,4 +1,3 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { STOP_GRACE_MS } from '../../src/cli/dev/proxy-process.ts';
@@ -6,6 +5,7 @@ import { STOP_LIMIT } from '../../src/cli/run.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 
@@ -20,14 +20,13 @@ describe('a proxy that is stopped on purpose', () => {
   let next = 0;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, settings: NO_TIMEOUTS })).ready();
+    cluster = await (await startCluster({ defaultTimers: true, relays: false, settings: NO_TIMEOUTS })).ready();
     await write(1, 'CREATE TABLE t (id int PRIMARY KEY)');
   });
   afterAll(() => cluster.stop());
 
   async function write(node: number, sql = `INSERT INTO t VALUES (${++next})`): Promise<void> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri, query_timeout: 30_000 });
-    await client.connect();
+    const client = await openClient({ connectionString: cluster.node(node).uri, query_timeout: 30_000 });
     try {
       await client.query(sql);
     } finally {

@@ -14,6 +14,7 @@ import { has } from '../support/programs.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient, CONNECTION_LOST } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 60_000 };
 const LONG = { timeout: 200_000 };
@@ -23,7 +24,7 @@ let cluster: TestCluster;
 const clients: pg.Client[] = [];
 
 beforeAll(async () => {
-  cluster = await (await startCluster({ settings: { session: SESSION } })).ready();
+  cluster = await (await startCluster({ defaultTimers: true, settings: { session: SESSION } })).ready();
   await queryOnce(
     cluster.node(1).uri,
     `CREATE TABLE t (id serial PRIMARY KEY, what text);
@@ -35,10 +36,8 @@ afterEach(() => Promise.all(clients.splice(0).map((client) => client.end())));
 afterAll(() => cluster.stop());
 
 async function connect(node: number): Promise<pg.Client> {
-  const client = new pg.Client(cluster.node(node).uri);
   // The tests check the errors of queries. This event only repeats that the connection has closed.
-  client.on('error', () => undefined);
-  await client.connect();
+  const client = await openClient(cluster.node(node).uri, { mayBeLost: true });
   clients.push(client);
   return client;
 }
@@ -52,7 +51,7 @@ const healthChecks = (node: number): Promise<number[]> =>
 
 async function maintenance(node: number, wanted: 'on' | 'off'): Promise<void> {
   // test/support/proxy-with.mjs writes the file that includes SESSION.
-  const file = `${new PlaygroundDirectory(cluster.dir).node(node).config}.changed.yaml`;
+  const file = new PlaygroundDirectory(cluster.dir).node(node).config;
   await maintenanceCommand(() => undefined).parseAsync([wanted, '--config', file], { from: 'user' });
 }
 
@@ -189,7 +188,7 @@ it('ends the writing sessions of a node that is cut off, unless it rejoins in ti
     [...writes, ...others].map(async (write) => {
       const client = await connect(3);
       await expect(client.query(write)).rejects.toMatchObject({ code: '57P03', severity: 'FATAL' });
-      await expect(client.query('SELECT 1')).rejects.toThrow();
+      await expect(client.query('SELECT 1')).rejects.toThrow(CONNECTION_LOST);
     }),
   );
   await reader.query('BEGIN; SELECT random() FROM counter; COMMIT');

@@ -1,6 +1,5 @@
 /** Two nodes and a referee in Redis. The tests kill each of the three, suspend it, or erase its state. */
 import { readFileSync, writeFileSync } from 'node:fs';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -11,6 +10,7 @@ import { has } from '../support/programs.ts';
 import { isReady } from '../support/ready.ts';
 import { TestRedis } from '../support/redis.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 
@@ -21,7 +21,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
 
   beforeAll(async () => {
     redis = await TestRedis.start();
-    cluster = await (await startCluster({ nodes: 2, referee: redis.url })).ready();
+    cluster = await (await startCluster({ defaultTimers: true, nodes: 2, referee: redis.url })).ready();
     await everyoneIsBack();
     await write(1, 'CREATE TABLE t (id int PRIMARY KEY, node int)');
   });
@@ -51,8 +51,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
 
   /** Runs a write on the node, and returns its duration in milliseconds. */
   async function write(node: number, sql = `INSERT INTO t VALUES (${++next}, ${node})`): Promise<number> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri);
     try {
       const begun = performance.now();
       await client.query(sql);

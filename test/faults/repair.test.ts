@@ -1,7 +1,6 @@
 import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -10,11 +9,12 @@ import { withMembers } from '../../src/cli/repair/members.ts';
 import { repairInRounds } from '../../src/cli/repair/rounds.ts';
 import { targetsOfConfig } from '../../src/cli/verify/targets.ts';
 import { loadConfig } from '../../src/config/load.ts';
-import { PATIENT, program, startCluster, type TestCluster } from '../support/cluster.ts';
+import { program, startCluster, type TestCluster } from '../support/cluster.ts';
 import { inDatabase, queryOnce } from '../support/query-once.ts';
 import { WriteProbe } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const ADVANCE_SEQUENCE = /```sql([^`]*)/.exec(readFileSync('docs/how-to/repair.md', 'utf8'))![1];
@@ -24,7 +24,7 @@ let faults: string;
 
 beforeAll(async () => {
   faults = makeTempDir('faults');
-  cluster = await startCluster({ relays: false, settings: PATIENT, env: { PGMM_FAULT_DIR: faults } });
+  cluster = await startCluster({ relays: false, env: { PGMM_FAULT_DIR: faults } });
   probe = await WriteProbe.create(await cluster.ready());
 });
 afterAll(async () => {
@@ -312,8 +312,7 @@ describe('pgmm repair', () => {
       INSERT INTO account SELECT generate_series(1, 20000), 0`);
     const done = new AbortController();
     const write = async (node: number, at: number): Promise<number> => {
-      const client = new pg.Client(cluster.node(node).uri);
-      await client.connect();
+      const client = await openClient(cluster.node(node).uri);
       const both = [`UPDATE account SET v = v + 1 WHERE id = ${at + 1}`, `INSERT INTO entry VALUES (${at + 1})`];
       let commits = 0;
       try {
@@ -339,8 +338,7 @@ describe('pgmm repair', () => {
   it('aborts no open transaction while it waits for a table, and changes nothing after Ctrl-C', async () => {
     await create('busy');
     await direct(3, 'UPDATE busy SET v = 9 WHERE id = 2');
-    const client = new pg.Client(cluster.node(3).uri);
-    await client.connect();
+    const client = await openClient(cluster.node(3).uri);
     await client.query('BEGIN; UPDATE busy SET v = 5 WHERE id = 1');
     const words = ['--config', configOf(2), '--database', 'postgres', '--table', 'public.busy', '--from', '1'];
     const command = spawn(process.execPath, [...program(false), 'repair', ...words], {

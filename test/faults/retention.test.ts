@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { parse, stringify } from 'yaml';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
@@ -11,6 +11,7 @@ import { pace } from '../support/pace.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
@@ -28,9 +29,7 @@ describe('a node that is absent for longer than the retention limit', () => {
       await cluster.dev('start', String(node), 'proxy');
       await back(node);
     }
-    client = new pg.Client({ connectionString: cluster.node(1).uri });
-    client.on('error', () => undefined);
-    await client.connect();
+    client = await openClient(cluster.node(1).uri, { mayBeLost: true });
     await client.query('CREATE TABLE t (id serial PRIMARY KEY, filler text)');
   });
   afterAll(async () => {
@@ -96,8 +95,7 @@ describe('a node that is absent for longer than the retention limit', () => {
       await cluster.dev('start', String(donor), 'both');
       let written = 0;
       const writing = new AbortController();
-      const other = new pg.Client({ connectionString: cluster.node(3 - donor).uri });
-      await other.connect();
+      const other = await openClient(cluster.node(3 - donor).uri);
       const load = (async () => {
         while (!writing.signal.aborted) {
           await other.query('INSERT INTO t DEFAULT VALUES').then(
@@ -123,8 +121,7 @@ describe('a node that is absent for longer than the retention limit', () => {
       expect(readdirSync(join(cluster.dir, 'node3')).filter((name) => name.includes('.pgmm-'))).toEqual([]);
       // After the copy, the nodes must still generate distinct sequence values.
       for (const node of [1, 2, 3]) {
-        const one = new pg.Client({ connectionString: cluster.node(node).uri });
-        await one.connect();
+        const one = await openClient(cluster.node(node).uri);
         for (let i = 0; i < 3; i++) await one.query('INSERT INTO t DEFAULT VALUES');
         await one.end();
       }

@@ -38,7 +38,7 @@ beforeAll(async () => {
       JSON.stringify({ listen: { host: '127.0.0.1', port: firstPort + node - 1, tls } }),
     );
   const options = { settings: { session: { workers: 1 } }, env: { PGMM_TEST_NODES: folder }, firstPort, router: true };
-  cluster = await (await startCluster(options)).ready();
+  cluster = await (await startCluster({ ...options, defaultTimers: true })).ready();
   await queryOnce(cluster.node(1).uri, `CREATE TABLE ledger (n int, tenant text DEFAULT current_setting('a.tenant'))`);
 });
 

@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT, PATIENT_WITH_WORKERS, type ClusterOptions } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { WITH_WORKERS, type ClusterOptions } from '../support/cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -22,12 +22,12 @@ const HIDE_FUNCTION = 'ALTER SCHEMA types RENAME TO former';
 const IS_GRANTED = `SELECT has_table_privilege('public', 'live.later', 'SELECT')`;
 const nested = (sql: string): string => `DO $$ BEGIN EXECUTE $e$${sql}$e$; END $$`;
 
-let c: ReplayCluster;
+let c: Fixture;
 const sessions: pg.Client[] = [];
 
 function useCluster(options: ClusterOptions): void {
   beforeAll(async () => {
-    c = await ReplayCluster.start(options);
+    c = await Fixture.start(options);
   });
   beforeEach(async () => {
     await c.on(1, SETUP);
@@ -68,7 +68,7 @@ async function expectOrdered(first: string, node: number, second: string): Promi
 }
 
 describe('a schema change beside an open transaction', () => {
-  useCluster(PATIENT_WITH_WORKERS);
+  useCluster(WITH_WORKERS);
 
   describe.each([1, 2])('on node %i waits', (node) => {
     it.each([
@@ -148,7 +148,7 @@ describe.each([
   ['the only member', { nodes: 2, witness: true }],
   ['two members of three', { nodes: 3 }],
 ])('%s', (_, options) => {
-  useCluster({ ...options, settings: PATIENT });
+  useCluster({ ...options });
 
   async function whileAbsent(work: () => Promise<void>): Promise<void> {
     await c.cluster.dev('kill', String(options.nodes), 'proxy');

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { joinToken } from '../../src/join/welcome.ts';
 import { fetchWelcome } from '../../src/cli/join/members.ts';
-import { PATIENT } from '../support/cluster.ts';
 import { Inserters } from '../support/inserters.ts';
 import { Machine, SECRET, startAll } from '../support/machine.ts';
 
@@ -51,7 +50,7 @@ describe("a change of the cluster's secret", () => {
     [backup, archive] = [join(one.dir, 'backup'), one.directory('archive')];
     const archiving = { archive_mode: 'on', archive_command: `cp %p ${archive}/n && mv ${archive}/n ${archive}/%f` };
     await Promise.all(all.map((machine) => machine.install(undefined, machine === one ? archiving : {})));
-    for (const machine of all) machine.configure(all, { ...PATIENT, session: { workers: machine === one ? 1 : 0 } });
+    for (const machine of all) machine.configure(all, { session: { workers: machine === one ? 1 : 0 } });
     await startAll(all);
     await one.values('CREATE TABLE t (id serial PRIMARY KEY)');
     await one.pgmm('backup', '--to', backup);
@@ -84,7 +83,7 @@ describe("a change of the cluster's secret", () => {
   });
 
   it('invalidates the join tokens of the old secret', async () => {
-    await expect(fetchWelcome(all[0].admin, joinToken(SECRET))).rejects.toThrow();
+    await expect(fetchWelcome(all[0].admin, joinToken(SECRET))).rejects.toThrow('refuses the token');
     expect(await fetchWelcome(all[0].admin, joinToken(secret(1)))).toMatchObject({ secret: secret(1) });
   });
 

@@ -1,10 +1,11 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { extended } from '../postgres/session-raw.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const SUM = 'SELECT sum(balance)::int AS sum FROM accounts';
@@ -26,9 +27,7 @@ describe('SERIALIZABLE', () => {
   });
 
   async function connect(node: number, parameters = ''): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri + parameters });
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri + parameters, { mayBeLost: true });
     open.push(client);
     return client;
   }

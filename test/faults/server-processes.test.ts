@@ -1,8 +1,7 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { endOf } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -18,7 +17,7 @@ const VACUUMS = `FROM pg_stat_activity WHERE query LIKE 'autovacuum: VACUUM%publ
 type Release = () => Promise<unknown>;
 
 describe('a lock on another node that no client of the proxy holds', () => {
-  let c: ReplayCluster;
+  const c = useCluster({ serverSettings: ['autovacuum_naptime = 1'] });
   let server: pg.Client;
   const opened: pg.Client[] = [];
 
@@ -73,7 +72,6 @@ describe('a lock on another node that no client of the proxy holds', () => {
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: PATIENT, serverSettings: ['autovacuum_naptime = 1'] });
     await c.on(1, `CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END'`);
     await c.on(1, 'CREATE TABLE other (n int)');
   });
@@ -93,7 +91,7 @@ describe('a lock on another node that no client of the proxy holds', () => {
     });
     await Promise.all(opened.splice(0).map((client) => client.end()));
   });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   it.each([
     ['autovacuum that prevents wraparound', wraparound],

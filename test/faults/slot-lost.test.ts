@@ -1,10 +1,10 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
@@ -18,8 +18,7 @@ describe('a node that is absent while PostgreSQL removes the WAL retained for it
   afterAll(() => cluster.stop());
 
   async function on(uri: string, sql: string): Promise<Record<string, unknown>[]> {
-    const client = new pg.Client({ connectionString: uri });
-    await client.connect();
+    const client = await openClient(uri);
     try {
       return (await client.query<Record<string, unknown>>(sql)).rows;
     } finally {

@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { parse, stringify } from 'yaml';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
@@ -11,6 +11,7 @@ import { pace } from '../support/pace.ts';
 import { isReady } from '../support/ready.ts';
 import { withoutDecoding } from '../support/stopped-backends.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 const SLOW = 3;
@@ -24,7 +25,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
   const life = { isOver: false };
 
   beforeAll(async () => {
-    cluster = await (await startCluster()).ready();
+    cluster = await (await startCluster({ defaultTimers: true })).ready();
     for (const node of [1, 2, 3]) {
       const file = join(cluster.dir, `node${node}`, 'pgmm.yaml');
       const config = parse(readFileSync(file, 'utf8')) as Record<string, unknown>;
@@ -33,8 +34,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
       await cluster.dev('start', String(node), 'proxy');
       await waitFor(`node ${node} is back`, () => isReady(cluster, node), PATIENCE);
     }
-    client = new pg.Client({ connectionString: cluster.node(1).uri });
-    await client.connect();
+    client = await openClient(cluster.node(1).uri);
     await client.query('CREATE TABLE t (id serial PRIMARY KEY)');
   });
   afterAll(async () => {

@@ -1,18 +1,20 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { later } from './nemesis.ts';
 
 const NODES = [1, 2];
 const HEARTBEAT_TIMEOUT_MS = 4000;
 
 describe('two nodes whose machine stalls for longer than heartbeat.timeout', () => {
-  let c: ReplayCluster;
+  const c = useCluster({
+    defaultTimers: true,
+    nodes: 2,
+    settings: { heartbeat: { timeout: `${HEARTBEAT_TIMEOUT_MS}ms` } },
+  });
   beforeAll(async () => {
-    c = await ReplayCluster.start({ nodes: 2, settings: { heartbeat: { timeout: `${HEARTBEAT_TIMEOUT_MS}ms` } } });
     await c.run('CREATE TABLE t (id int PRIMARY KEY)');
   });
-  afterAll(() => c.stop());
 
   const epochs = (): Promise<unknown[]> =>
     Promise.all(

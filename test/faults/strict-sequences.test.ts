@@ -5,7 +5,6 @@ import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { waitFor } from '../support/wait-for.ts';
-import { TIMING } from '../support/timing.ts';
 import { checkPostgres } from '../../src/cli/check.ts';
 import { loadConfig } from '../../src/config/load.ts';
 
@@ -133,7 +132,7 @@ describe('strict order', { timeout: 400_000 }, () => {
     await waiting.rows(`CREATE ROLE ann LOGIN; SET lock_timeout = '4s'`);
     const [running, before] = [await sessionOn(cluster.node(1), 'ann'), await take(1)];
     const { end } = await running.sleep(`SELECT pg_sleep(100), nextval('strict')`);
-    expect(await waiting.rows(insert('strict')).catch(String), TIMING).toEqual([[before + 1]]);
+    expect(await waiting.rows(insert('strict')).catch(String)).toEqual([[before + 1]]);
     await running.cancelVia(cluster.node(1));
     expect(await end).toBe('57014');
   });

@@ -1,6 +1,5 @@
 import { chownSync, existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -10,6 +9,7 @@ import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
@@ -22,8 +22,7 @@ describe('tablespaces with a different location on each node', () => {
   afterAll(() => cluster.stop());
 
   async function on(uri: string, ...statements: string[]): Promise<Record<string, unknown>[]> {
-    const client = new pg.Client({ connectionString: uri });
-    await client.connect();
+    const client = await openClient(uri);
     try {
       let rows: Record<string, unknown>[] = [];
       for (const sql of statements) ({ rows } = await client.query<Record<string, unknown>>(sql));

@@ -1,10 +1,8 @@
 /** A transaction that PostgreSQL cannot decode fails, and its node goes on. */
-import pg from 'pg';
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { beforeAll, expect, it, onTestFinished } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { PATIENT } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture, useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const BAD = `INSERT INTO t VALUES (0, '1')`;
@@ -24,13 +22,11 @@ const SCHEMA = [
   'CREATE TABLE t (n int, m mute)',
 ];
 
-let c: ReplayCluster;
+const c = useCluster({ asSuperuser: true, settings: { election: { timeout: '1s' } } });
 
 beforeAll(async () => {
-  c = await ReplayCluster.start({ asSuperuser: true, settings: { ...PATIENT, election: { timeout: '1s' } } });
   await c.run(...SCHEMA);
 });
-afterAll(() => c.stop());
 
 const log = (): string => c.cluster.log(1, 'proxy');
 const failures = (): number => log().split('PostgreSQL could not decode a transaction').length - 1;
@@ -94,8 +90,7 @@ it('loses none of the transactions around it', async () => {
 it('gets past such transactions after a restart, and reports one that has bypassed the proxy', async () => {
   expect(await c.refusal(1, BAD)).toMatchObject(REFUSED);
   await c.cluster.dev('kill', '1', 'proxy');
-  const direct = new pg.Client(c.cluster.node(1).postgresUri);
-  await direct.connect();
+  const direct = await c.direct(1);
   await direct.query('SET session_replication_role = replica');
   await direct.query(`BEGIN; ${BAD}; ${MANY}; PREPARE TRANSACTION 'foreign'`);
   await c.cluster.dev('start', '1');
@@ -111,7 +106,7 @@ it('gets past such transactions after a restart, and reports one that has bypass
 });
 
 it('fails on the only member too, so that the absent node can catch up', { timeout: 180_000 }, async () => {
-  const pair = await ReplayCluster.start({ asSuperuser: true, nodes: 2, witness: true });
+  const pair = await Fixture.start({ asSuperuser: true, nodes: 2, witness: true });
   onTestFinished(() => pair.stop());
   await pair.on(1, ...SCHEMA);
   await pair.client(2).end();

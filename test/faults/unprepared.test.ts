@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
@@ -8,6 +8,7 @@ import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const faults = makeTempDir('faults');
@@ -20,10 +21,8 @@ const byFunction = (n: number): string =>
 const byProcedure = (n: number): string => `DO $$ BEGIN INSERT INTO t VALUES (${n}); COMMIT; END $$`;
 
 async function query(uri: string, sql: string): Promise<pg.QueryResult> {
-  const client = new pg.Client({ connectionString: uri });
   // A connection error also rejects the query.
-  client.on('error', () => undefined);
-  await client.connect();
+  const client = await openClient(uri, { mayBeLost: true });
   return client.query(sql).finally(() => client.end());
 }
 

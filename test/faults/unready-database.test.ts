@@ -1,15 +1,15 @@
-import pg from 'pg';
 import { expect, onTestFinished, test } from 'vitest';
-import { PATIENT_WITH_WORKERS, startCluster } from '../support/cluster.ts';
+import { WITH_WORKERS, startCluster } from '../support/cluster.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { inDatabase, queryOnce } from '../support/query-once.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const INSERT = 'INSERT INTO t VALUES (1)';
 
 test('a database without its slots refuses writes, and the transactions of another database commit', async () => {
-  const cluster = await startCluster({ ...PATIENT_WITH_WORKERS, nodes: 1, asSuperuser: true });
+  const cluster = await startCluster({ ...WITH_WORKERS, nodes: 1, asSuperuser: true });
   onTestFinished(() => cluster.stop());
   const { uri, postgresUri } = (await cluster.ready()).node(1);
   const otherUri = inDatabase(uri, 'other');
@@ -30,8 +30,7 @@ test('a database without its slots refuses writes, and the transactions of anoth
     });
   expect(await queryOnce(uri, 'TABLE t')).toEqual([]);
 
-  const other = new pg.Client(otherUri);
-  await other.connect();
+  const other = await openClient(otherUri);
   await other.query(`BEGIN; ${INSERT}`);
   await queryOnce(postgresUri, `ROLLBACK PREPARED 'blocker'`);
   await expect

@@ -3,7 +3,6 @@ import { execFile } from 'node:child_process';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import pg from 'pg';
 import { parse, stringify } from 'yaml';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
@@ -13,6 +12,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { Cable } from '../support/namespaces.ts';
 import { has } from '../support/programs.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const run = promisify(execFile);
 const PATIENCE = { timeoutMs: 120_000, everyMs: 200 };
@@ -49,8 +49,12 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
   };
   /** Queries a node's PostgreSQL through its Unix socket, which works across network namespaces. */
   const behind = async (node: number, sql: string): Promise<Record<string, unknown>[]> => {
-    const client = new pg.Client({ host: socket, port: plan.postgres(node), user: 'postgres', database: 'postgres' });
-    await client.connect();
+    const client = await openClient({
+      host: socket,
+      port: plan.postgres(node),
+      user: 'postgres',
+      database: 'postgres',
+    });
     try {
       return (await client.query<Record<string, unknown>>(sql)).rows;
     } finally {
@@ -68,7 +72,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
 
   beforeAll(async () => {
     cable = await Cable.lay();
-    cluster = await (await startCluster({ relays: false, within: Cable.on(cable.here) })).ready();
+    cluster = await (await startCluster({ defaultTimers: true, relays: false, within: Cable.on(cable.here) })).ready();
     plan = new PortPlan(cluster.firstPort, cluster.nodes);
     const configFile = (node: number) => join(cluster.dir, `node${node}`, 'pgmm.yaml');
     type Nodes = { id: number; peer: { host: string; port: number } }[];
@@ -141,7 +145,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
     ]);
     console.log('noticed after ms:', noticed);
     // Node 3 alone is not a majority of three, so it must refuse writes.
-    await expect(onNode(3, 'UPDATE account SET balance = 3 WHERE id = 2')).rejects.toThrow();
+    await expect(onNode(3, 'UPDATE account SET balance = 3 WHERE id = 2')).rejects.toMatchObject({ code: '57P03' });
 
     await cable.plug();
     for (const node of [1, 2, 3])

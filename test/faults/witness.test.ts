@@ -1,6 +1,5 @@
 import { readFileSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -9,6 +8,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { copyDirectory } from '../support/data-copy.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const WITNESS = '3';
@@ -18,14 +18,13 @@ describe('two nodes and a witness', () => {
   let next = 0;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, nodes: 2, witness: true })).ready();
+    cluster = await (await startCluster({ defaultTimers: true, relays: false, nodes: 2, witness: true })).ready();
     await write(1, 'CREATE TABLE t (id int PRIMARY KEY)');
   });
   afterAll(() => cluster.stop());
 
   async function write(node: number, sql = `INSERT INTO t VALUES (${++next})`): Promise<true> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri);
     try {
       await client.query(sql);
       return true;
@@ -176,8 +175,7 @@ describe('two nodes and a witness', () => {
   );
 
   async function count(node: number): Promise<number> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri);
     try {
       return Number((await client.query<{ n: string }>('SELECT count(*) AS n FROM t')).rows[0].n);
     } finally {

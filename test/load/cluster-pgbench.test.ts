@@ -5,6 +5,8 @@ import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { has } from '../support/programs.ts';
+import { queryOnce } from '../support/query-once.ts';
+import { waitFor } from '../support/wait-for.ts';
 
 const run = promisify(execFile);
 /** Seconds of load in each query mode. The default suits CI; use a minute for a manual run. */
@@ -39,8 +41,6 @@ describe.runIf(has('psql', 'pgbench'))('pgbench against every node at once', () 
     await cluster.stop();
   });
 
-  let compared = 0;
-
   it.each(MODES)('leaves three equal nodes in mode %s', async (mode) => {
     // TPC-B updates the same branch rows on all nodes, whereas the simple-update script (-N) rarely conflicts.
     const contended = NODES.map((node) => pgbench(cluster.node(node).uri, mode));
@@ -55,12 +55,28 @@ describe.runIf(has('psql', 'pgbench'))('pgbench against every node at once', () 
     }
     const report = await verify(targetsOfPlayground(cluster.dir));
     expect(report.differences).toEqual([]);
-    compared += report.databases[0].commits;
   });
 
-  // The count is summed over all modes, because one verify run may find that the nodes have just released the WAL from
-  // which it reads the commit order.
-  it('leaves commits in the same order', () => expect(compared).toBeGreaterThan(0));
+  it('commits in the same order on every node', async () => {
+    const inServers = (sql: string) =>
+      Promise.all(NODES.map((node) => queryOnce<{ row: string }>(cluster.node(node).postgresUri, sql)));
+    await inServers(`SELECT FROM pg_create_logical_replication_slot('commit_order', 'test_decoding')`);
+    const runs = await Promise.all(NODES.map((node) => pgbench(cluster.node(node).uri, 'simple', '-N')));
+    const orders = await inServers(`SELECT data AS row FROM pg_logical_slot_get_changes('commit_order', NULL, NULL)
+      WHERE data LIKE 'table public.pgbench_history: INSERT%'`);
+    expect(orders[0]).toHaveLength(runs.reduce((sum, { processed }) => sum + processed, 0));
+    for (const order of orders) expect(order).toEqual(orders[0]);
+  });
+
+  it('has its commit order compared by verify', async () => {
+    // A single run may find that the nodes have just released the WAL from which it reads the order.
+    const report = await waitFor('verify compares commits', async () => {
+      await pgbench(cluster.node(1).uri, 'simple', '-N');
+      const found = await verify(targetsOfPlayground(cluster.dir));
+      return (!found.same || found.databases[0].commits > 0) && found;
+    });
+    expect(report.differences).toEqual([]);
+  });
 
   it('keeps the sums that one server would keep', async () => {
     // The simple-update script changes only accounts and history. TPC-B also changes branches and tellers.

@@ -1,10 +1,9 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { Rng } from '../sim/rng.ts';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { seedFrom } from '../support/seed.ts';
@@ -16,6 +15,7 @@ import { Worker, type Duty } from '../faults/day/duty.ts';
 import * as operators from '../faults/day/operators.ts';
 import { later } from '../faults/nemesis.ts';
 import { MARKS, SCHEMA } from '../faults/operations.ts';
+import { openClient } from '../support/clients.ts';
 
 /** The length of the simulated day. PGMM_DAY_SEED selects a different random workload. */
 const SECONDS = Number(process.env['PGMM_DAY_SECONDS'] ?? 20);
@@ -30,11 +30,10 @@ describe(`a day's traffic, seed ${SEED}`, () => {
 
   beforeAll(async () => {
     // The operators change server settings, create databases, and terminate the proxy's own backends.
-    const options = { asSuperuser: true, relays: false, postgresBin: installedBin, settings: PATIENT };
+    const options = { asSuperuser: true, relays: false, postgresBin: installedBin };
     cluster = await (await startCluster(options)).ready();
     await waitFor('all nodes take writes', allReady, PATIENCE);
-    const client = new pg.Client({ connectionString: cluster.node(1).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(1).uri);
     for (const sql of [...SCHEMA, ...applications.SCHEMA, ...operators.SCHEMA]) await client.query(sql);
     await client.end();
   });
@@ -108,8 +107,7 @@ describe(`a day's traffic, seed ${SEED}`, () => {
   }
 
   async function column<T>(node: number, sql: string): Promise<T[]> {
-    const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).postgresUri);
     const { rows } = await client.query<[T]>({ text: sql, rowMode: 'array' });
     await client.end();
     return rows.map(([value]) => value);

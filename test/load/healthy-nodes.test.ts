@@ -1,11 +1,11 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { Fixture } from '../faults/impaired/fixture.ts';
+import { ImpairedCluster } from '../faults/impaired/cluster.ts';
 import { has } from '../support/programs.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { numberFrom } from '../support/seed.ts';
+import { openClient } from '../support/clients.ts';
 
 const BATCH_ROWS = numberFrom('PGMM_BATCH_ROWS', 10_000_000);
 
@@ -13,13 +13,13 @@ describe.runIf(has('gcc', 'pgbench'))(
   'with default settings, no healthy node is excluded',
   { timeout: 900_000 },
   () => {
-    let f: Fixture;
+    let f: ImpairedCluster;
     let before: number[];
     const on = (node: number, sql: string) => queryOnce(f.cluster.node(node).uri, sql);
     const pgbench = (words: string) => promisify(execFile)('pgbench', [...words.split(' '), f.cluster.node(1).uri]);
 
     beforeAll(async () => {
-      f = await Fixture.start({ env: { PGMM_WAL_AUDIT: 'auto' } });
+      f = await ImpairedCluster.start({ env: { PGMM_WAL_AUDIT: 'auto' } });
       await pgbench('-i -I dtGp');
     });
     beforeEach(async () => {
@@ -48,8 +48,7 @@ describe.runIf(has('gcc', 'pgbench'))(
     it('when a batch delays the flushes of its own node', () =>
       expectSameMembers(async () => {
         await on(1, 'CREATE TABLE wide (filler text)');
-        const client = new pg.Client(f.cluster.node(1).uri);
-        await client.connect();
+        const client = await openClient(f.cluster.node(1).uri);
         f.disk.set(150, f.path(1));
         await client.query('BEGIN');
         for (let part = 0; part < 20; part++)
@@ -61,8 +60,7 @@ describe.runIf(has('gcc', 'pgbench'))(
 
     it('during a long wait for a lock', () =>
       expectSameMembers(async () => {
-        const holder = new pg.Client(f.cluster.node(3).uri);
-        await holder.connect();
+        const holder = await openClient(f.cluster.node(3).uri);
         await holder.query('BEGIN; UPDATE pgbench_branches SET bbalance = 1');
         const release = () => holder.query('COMMIT');
         await Promise.all([on(1, 'UPDATE pgbench_branches SET bbalance = 2'), f.advance(110).then(release)]);

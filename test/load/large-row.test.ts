@@ -1,7 +1,7 @@
-import pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const SIZE = 200_000_000;
@@ -13,8 +13,7 @@ beforeAll(async () => {
 afterAll(() => cluster.stop());
 
 async function query(node: number, sql: string, values: unknown[] = []): Promise<unknown[]> {
-  const client = new pg.Client({ connectionString: cluster.node(node).uri });
-  await client.connect();
+  const client = await openClient(cluster.node(node).uri);
   const { rows } = await client.query<Record<string, unknown>>(sql, values);
   await client.end();
   return rows;

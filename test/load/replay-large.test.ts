@@ -1,6 +1,6 @@
 import { readFileSync, readdirSync } from 'node:fs';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 
@@ -13,14 +13,12 @@ const ROWS = Math.round((SIZE * 1_000_000) / ROW_BYTES);
 const TIMEOUT = 60_000 + SIZE * 1500;
 
 describe(`replay of ${SIZE} MB in one transaction`, () => {
-  let c: ReplayCluster;
+  const c = useCluster();
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
     await c.run('CREATE TABLE large (id int PRIMARY KEY, n int, v text)');
     await c.run('CREATE TABLE large_bag (n int, v text)');
   });
-  afterAll(() => c.stop());
   afterEach(async () => {
     await waitFor('the spools are empty', () => spooled().length === 0, { describe: spooled });
   });

@@ -73,7 +73,7 @@ describe('an admin port with a certificate', () => {
     silent[0].write('\x16');
     const closed = Promise.all(silent.map((socket) => once(socket.resume(), 'close')));
     expect(await answer(https, '/healthz')).toBe(200);
-    await machine.stopProxy();
+    expect(await machine.stopProxy()).toBe(0);
     await closed;
     expect(machine.log).not.toContain('could not stop cleanly');
   });

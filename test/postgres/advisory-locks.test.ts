@@ -7,6 +7,7 @@ import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 const FAILOVER = { timeoutMs: 60_000 };
 
@@ -356,8 +357,7 @@ describe.each([
       stream.destroy();
       await waiting.result;
       const pid = await value(b, 'SELECT pg_backend_pid() AS v');
-      const direct = new pg.Client({ connectionString: cluster.node(2).postgresUri });
-      await direct.connect();
+      const direct = await openClient(cluster.node(2).postgresUri);
       await direct.query('SELECT pg_terminate_backend($1)', [pid]);
       await direct.end();
       await waitFor('the lock of a terminated session is free', () => isFree('80'));

@@ -7,8 +7,9 @@ import { recloneCommand } from '../../src/cli/reclone.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const SETUP = [
   'CREATE ROLE author; GRANT CREATE ON SCHEMA public TO author',
@@ -46,8 +47,7 @@ const OTHER_PLUGIN = join(dirname(DEBIAN_BIN), 'lib', 'test_decoding');
 
 /** Recent releases of PostgreSQL load only the plugins that a setting names. */
 async function allowPlugins(connectionString: string): Promise<void> {
-  const client = new pg.Client({ connectionString });
-  await client.connect();
+  const client = await openClient(connectionString);
   const setting = `SELECT setting FROM pg_settings WHERE name = 'output_plugin_libraries'`;
   if ((await client.query(setting)).rowCount === 1) {
     const names = [...Object.keys(PLUGINS), OTHER_PLUGIN].map((name) => pg.escapeLiteral(name));
@@ -80,12 +80,12 @@ async function byProtocol(client: pg.Client, plugin: Plugin, slot: string = plug
 describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of changes at a proxy', () => {
   let server: TestPostgres;
   let plain: pg.Client;
-  let c: ReplayCluster;
+  let c: Fixture;
 
   beforeAll(async () => {
     [server, c] = await Promise.all([
       startPostgres({ bin: DEBIAN_BIN }),
-      ReplayCluster.start({ asSuperuser: true, postgresBin: DEBIAN_BIN }),
+      Fixture.start({ asSuperuser: true, postgresBin: DEBIAN_BIN }),
     ]);
     plain = await server.connect();
     for (const uri of [server.uri(), ...[1, 2].map((id) => c.cluster.node(id).postgresUri)]) await allowPlugins(uri);
@@ -128,8 +128,7 @@ describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of ch
   it('does not keep a node from catching up on rewritten tables', async () => {
     await c.cluster.dev('kill', '2');
     await c.cluster.dev('start', '3');
-    const direct = new pg.Client({ connectionString: c.cluster.node(3).postgresUri });
-    await direct.connect();
+    const direct = await c.direct(3);
     const both = 'SELECT (SELECT array_agg(chance) FROM u), (SELECT count(*) FROM m), (SELECT count(*) FROM t) AS t';
     const { rows } = await c.on(1, both);
     await expect.poll(async () => (await direct.query<object>(both)).rows).toEqual(rows);
@@ -149,7 +148,7 @@ describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of ch
 
 describe('two subscriptions with origin = none, in opposite directions', () => {
   it('deliver each row once', async () => {
-    const [server, c] = await Promise.all([startPostgres(), ReplayCluster.start({ asSuperuser: true, nodes: 2 })]);
+    const [server, c] = await Promise.all([startPostgres(), Fixture.start({ asSuperuser: true, nodes: 2 })]);
     try {
       const plain = await server.connect();
       const schema = 'CREATE TABLE t (v text); CREATE PUBLICATION p FOR TABLE t';

@@ -1,12 +1,9 @@
 import pg from 'pg';
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { expect, it, onTestFinished } from 'vitest';
+import { useCluster } from '../support/fixture.ts';
+import { openClient } from '../support/clients.ts';
 
-let c: ReplayCluster;
-beforeAll(async () => {
-  c = await ReplayCluster.start({ nodes: 2 });
-});
-afterAll(() => c.stop());
+const c = useCluster({ nodes: 2 });
 
 it.each([
   [`CLUSTER t USING "it's"`, "it's"],
@@ -26,8 +23,7 @@ it.each([
 it("the other nodes mark the index without running a user's function as a superuser", async () => {
   const uri = new URL(c.cluster.node(1).uri);
   uri.username = 'postgres';
-  const admin = new pg.Client(uri.href);
-  await admin.connect();
+  const admin = await openClient(uri.href);
   onTestFinished(async () => {
     await admin.query('DROP EVENT TRIGGER IF EXISTS watch');
     await admin.end();

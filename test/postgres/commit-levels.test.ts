@@ -1,9 +1,10 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { withoutCommits } from '../support/stopped-backends.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 /** One way for a session to set synchronous_commit and then insert the row `id`. */
 interface Way {
@@ -92,9 +93,7 @@ describe('commit levels', () => {
 
   async function connect(node: number, config: pg.ClientConfig = {}): Promise<pg.Client> {
     const { hostname: host, port } = new URL(cluster.node(node).uri);
-    const client = new pg.Client({ host, port: Number(port), user: 'postgres', database: 'postgres', ...config });
-    await client.connect();
-    return client;
+    return await openClient({ host, port: Number(port), user: 'postgres', database: 'postgres', ...config });
   }
 
   /** Opens a session on node 2 with the role, database or connection settings that `way` needs. */

@@ -1,9 +1,10 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { LOG_ROW_READS, scansDuring, type Scan } from '../support/row-reads.ts';
 import { CASES, CASES_WITH_CODE, SCHEMA, SCHEMA_CHANGES, SCHEMA_WITH_CODE } from './commit-reads-cases.ts';
+import { openClient } from '../support/clients.ts';
 
 /** An origin and a peer. A second peer would run the same statements as the first. */
 const NODES = [1, 2];
@@ -48,9 +49,7 @@ const addRows = (tables: readonly string[], first: number, last: number): string
 ];
 
 async function connect(uri: string, options = ''): Promise<pg.Client> {
-  const client = new pg.Client({ connectionString: uri, application_name: APPLICATION, options });
-  await client.connect();
-  return client;
+  return await openClient({ connectionString: uri, application_name: APPLICATION, options });
 }
 
 async function inNewSession(uri: string, statements: readonly string[]): Promise<void> {
@@ -151,7 +150,7 @@ describe.each([
   beforeAll(async () => {
     // Autovacuum would discard the cached plans when it analyzes the grown catalogs.
     const serverSettings = ['shared_preload_libraries = auto_explain', 'autovacuum = off'];
-    cluster = await startCluster({ nodes: NODES.length, relays: false, settings: PATIENT, serverSettings });
+    cluster = await startCluster({ nodes: NODES.length, relays: false, serverSettings });
     await cluster.ready();
     await throughProxy([schema, ...addRows(tables, 1, 100)]);
     await onServers([CREATE_TEMPORARY_SCHEMAS, ANALYZE_CATALOGS]);

@@ -1,14 +1,12 @@
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import type { StatusAnswer } from '../../src/admin/status.ts';
 import { formatStatus } from '../../src/cli/status/format.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 describe('nodes that compare their data in the background', () => {
-  let c: ReplayCluster;
+  const c = useCluster({ settings: { comparison: { share: 60, interval: '200ms' } } });
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: { comparison: { share: 60, interval: '200ms' } } });
     await c.run(
       'CREATE TABLE account (region text, id int, n int, PRIMARY KEY (region, id))',
       `INSERT INTO account SELECT 'it''s', g, 0 FROM generate_series(1, 12000) g`,
@@ -19,7 +17,6 @@ describe('nodes that compare their data in the background', () => {
       'CREATE INDEX ON keyless (n) WHERE n > f(0)',
     );
   });
-  afterAll(() => c.stop());
 
   const get = (node: number, path: string): Promise<Response> => fetch(new URL(path, c.cluster.node(node).metrics));
   const status = async (node: number): Promise<StatusAnswer> =>
@@ -29,8 +26,7 @@ describe('nodes that compare their data in the background', () => {
 
   /** Changes one server without the knowledge of any proxy. */
   async function damage(node: number, sql: string): Promise<void> {
-    const client = new pg.Client({ connectionString: c.cluster.node(node).postgresUri });
-    await client.connect();
+    const client = await c.direct(node);
     await client.query(`SET session_replication_role = replica; ${sql}`).finally(() => client.end());
   }
 

@@ -3,7 +3,7 @@ import { chmodSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -33,7 +33,7 @@ const erase = (catalog: string, oid: string): string => `SELECT erase('${catalog
 const ERASE_TABLE = erase('pg_class', `'victim'::regclass`);
 
 describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
-  let c: ReplayCluster;
+  let c: Fixture;
   let directory: string;
 
   /** Waits until the query runs as a read. The proxy treats every call as a write until it has reread the catalogs. */
@@ -51,7 +51,7 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
     const library = join(directory, 'erase.so');
     const linked = ['-nostdlib', '-Wl,--no-as-needed', join(DEBIAN_BIN, '../lib/tablefunc.so')];
     execFileSync('gcc', ['-shared', '-fPIC', '-o', library, ...linked, '-xc', '-'], { input: SOURCE });
-    c = await ReplayCluster.start({ asSuperuser: true, postgresBin: DEBIAN_BIN });
+    c = await Fixture.start({ asSuperuser: true, postgresBin: DEBIAN_BIN });
     await c.on(
       1,
       ...['tablefunc', 'hstore', 'citext', 'pg_trgm'].map((name) => `CREATE EXTENSION ${name}`),

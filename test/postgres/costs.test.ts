@@ -1,13 +1,13 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { connect, countCosts, logStatements, makeMainWriter, NODES, SCHEMA } from '../support/costs.ts';
 
 let cluster: TestCluster;
 let clients: pg.Client[];
 
 beforeAll(async () => {
-  const settings = { ...PATIENT, election: { ...PATIENT.election, follow_writer: '200ms' } };
+  const settings = { election: { follow_writer: '200ms' } };
   const env = { PGMM_WAL_AUDIT: 'auto' };
   cluster = await (await startCluster({ relays: false, settings, env, serverSettings: ['autovacuum = off'] })).ready();
   clients = await Promise.all(NODES.map((node) => connect(cluster.node(node).uri)));

@@ -1,31 +1,24 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { cancelOnServer } from '../../src/session/backend/cancel.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 /** A long timeout, because slot creation interrupts its wait to report it only every five seconds. */
 const PATIENCE = { timeoutMs: 60_000 };
 
 describe('databases', () => {
-  let cluster: ReplayCluster;
-
-  beforeAll(async () => {
-    cluster = await ReplayCluster.start({ asSuperuser: true });
-  });
-
-  afterAll(() => cluster.stop());
+  const cluster = useCluster({ asSuperuser: true });
 
   /** Runs the statements in a database through a node's proxy, and returns the rows of the last one. */
   async function within(node: number, database: string, ...statements: string[]): Promise<unknown[][]> {
     const url = new URL(cluster.cluster.node(node).uri);
     url.pathname = `/${encodeURIComponent(database)}`;
-    const client = new pg.Client({ connectionString: url.href });
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient(url.href, { mayBeLost: true });
     try {
       await client.query('SET synchronous_commit = remote_apply');
       let rows: unknown[][] = [];
@@ -72,8 +65,7 @@ describe('databases', () => {
   });
 
   it('keep no node from writing while they are created, though its connections to PostgreSQL are ended', async () => {
-    const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
-    await direct.connect();
+    const direct = await cluster.direct(2);
     const writer = await cluster.connect(2);
     const membership = async () => {
       const response = await fetch(new URL('/status', cluster.cluster.node(1).metrics));
@@ -113,8 +105,7 @@ describe('databases', () => {
   it('cost other databases nothing while idle, and accept writes at once', async () => {
     await cluster.on(1, 'CREATE DATABASE quiet');
     const readers = async (node: number) => {
-      const direct = new pg.Client({ connectionString: cluster.cluster.node(node).postgresUri });
-      await direct.connect();
+      const direct = await cluster.direct(node);
       try {
         const { rows } = await direct.query(
           `SELECT FROM pg_stat_activity WHERE datname = 'quiet' AND backend_type = 'walsender'`,
@@ -156,7 +147,9 @@ describe('databases', () => {
     const [writer, builder] = [1, 1].map(() => new pg.Client(url.href).on('error', () => undefined));
     await Promise.all([writer.connect(), builder.connect()]);
     await writer.query('BEGIN; INSERT INTO t VALUES (1)');
-    const built = expect(builder.query('CREATE INDEX CONCURRENTLY ON t (id)')).rejects.toThrow();
+    const built = expect(builder.query('CREATE INDEX CONCURRENTLY ON t (id)')).rejects.toThrow(
+      'terminating connection',
+    );
     const waiting = `SELECT FROM pg_stat_activity WHERE datname = 'busy' AND wait_event_type = 'Lock'`;
     await waitFor('the index waits for the writer', async () => (await cluster.on(1, waiting)).rowCount);
     // The proxy records each cancel request in the database, one at a time, so it is still writing during the DROP.

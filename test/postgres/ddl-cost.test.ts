@@ -1,7 +1,8 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
+import { openClient } from '../support/clients.ts';
 
 const SCHEMA = `CREATE TABLE kept (id serial PRIMARY KEY, body text); CREATE TABLE other (id int);
   CREATE TYPE mood AS ENUM ('calm'); CREATE SCHEMA elsewhere;
@@ -59,8 +60,7 @@ for (const [version, postgresBin] of [['the tested version'], ['PostgreSQL 15', 
       (await client.query<unknown[]>({ text, rowMode: 'array' })).rows[0][0];
 
     async function connect(node: number): Promise<void> {
-      client = new pg.Client(cluster.node(node).uri);
-      await client.connect();
+      client = await openClient(cluster.node(node).uri);
     }
 
     async function increase(counter: string, sql: string): Promise<number> {
@@ -73,7 +73,7 @@ for (const [version, postgresBin] of [['the tested version'], ['PostgreSQL 15', 
 
     beforeAll(async () => {
       const serverSettings = ['track_functions = all', 'autovacuum = off'];
-      const options = { nodes: 2, asSuperuser: true, relays: false, settings: PATIENT };
+      const options = { nodes: 2, asSuperuser: true, relays: false };
       cluster = await startCluster({ ...options, postgresBin, serverSettings });
       await cluster.ready();
       await connect(1);

@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import pg from 'pg';
-import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { WITH_WORKERS } from '../support/cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
@@ -150,12 +150,12 @@ interface OneServer {
 }
 
 describe('two schema changes at once', () => {
-  let cluster: ReplayCluster;
+  let cluster: Fixture;
   let server: TestPostgres;
   let sessions: pg.Client[];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ ...PATIENT_WITH_WORKERS, asSuperuser: true });
+    cluster = await Fixture.start({ ...WITH_WORKERS, asSuperuser: true });
     server = await startPostgres();
     sessions = await Promise.all([server.connect(), server.connect()]);
   });
@@ -233,8 +233,7 @@ describe('two schema changes at once', () => {
 
   it('refuses an index whose generated name is taken on another node', async () => {
     await runAll(cluster.client(1), [...CLEAN, TABLE]);
-    const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
-    await direct.connect();
+    const direct = await cluster.direct(2);
     // Create the sequence on node 2 only. As in a replay, the statement is not sent to other nodes.
     await runAll(direct, ['SET session_replication_role = replica', 'CREATE SEQUENCE race_t_expr_idx']);
     const create = 'CREATE INDEX ON race_t ((v + 1))';

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
 import type { Rng } from '../sim/rng.ts';
-import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { WITH_WORKERS } from '../support/cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { LoadWriter, type WriterTransaction } from './load-writers.ts';
 
 const ROWS = 300;
@@ -67,12 +67,11 @@ const CASES: readonly Case[] = [
 ];
 
 describe('DDL under steady writes on all nodes', () => {
-  let cluster: ReplayCluster;
+  const cluster = useCluster(WITH_WORKERS);
   let admins: pg.Client[];
   let writers: LoadWriter[] = [];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start(PATIENT_WITH_WORKERS);
     for (const [table, more] of [
       ['load', ', extra text'],
       ['other', ''],
@@ -95,7 +94,6 @@ describe('DDL under steady writes on all nodes', () => {
 
   afterAll(async () => {
     await Promise.all(admins.map((admin) => admin.end()));
-    await cluster.stop();
   });
 
   async function writersGoOn(): Promise<void> {

@@ -1,6 +1,6 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 /** Creates table `later`, whose deferred trigger executes the SQL of each inserted row at COMMIT. */
 const LATER = `CREATE TABLE later (sql text);
@@ -12,16 +12,14 @@ const UNPREPARED = `DO $$ BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE own () ON COMMI
 const RELABEL = 'SELECT relabel()';
 
 describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ asSuperuser: true, postgresBin, nodes: 2 });
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ asSuperuser: true, postgresBin, nodes: 2 });
     await c.run(`CREATE TYPE state AS ENUM ('a');
       CREATE FUNCTION relabel() RETURNS void LANGUAGE sql AS $$ UPDATE pg_enum SET enumlabel = 'z' $$;
       CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * random(); END';
       CREATE FUNCTION as_text(timestamptz) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1::text'`);
   });
-  afterAll(() => c.stop());
 
   it('is refused where it writes to a catalog', async () => {
     const refusal = async (...sql: string[]): Promise<unknown> => (await c.refusal(c.next(), ...sql))?.message;

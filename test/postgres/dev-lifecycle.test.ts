@@ -10,7 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterEach, describe, expect, it } from 'vitest';
 import { FROM_NPM, findBinaries } from '../../src/cli/dev/binaries.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -23,6 +23,7 @@ import { freeFirstPort, occupy } from '../support/free-ports.ts';
 import { installedBin, startPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 describe('the life of a playground', () => {
   const clusters: TestCluster[] = [];
@@ -50,8 +51,7 @@ describe('the life of a playground', () => {
   }
 
   async function run(uri: string, sql: string): Promise<pg.QueryResult> {
-    const client = new pg.Client(uri);
-    await client.connect();
+    const client = await openClient(uri);
     try {
       return await client.query(sql);
     } finally {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { search } from '../differential/search.ts';
 import { prepareTargets } from '../differential/target.ts';
-import { startCluster } from '../support/cluster.ts';
+import { startCluster, AUDIT_ALL } from '../support/cluster.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import { RUN_SEED } from '../support/seed.ts';
 
@@ -15,7 +15,7 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: FIRST
     it(`agree on the programs from seed ${firstSeed} on`, { timeout: 600_000 }, async () => {
       const [plain, cluster] = await Promise.all([
         startPostgres({ bin: postgresBin }),
-        startCluster({ asSuperuser: true, relays: false, postgresBin }),
+        startCluster({ asSuperuser: true, relays: false, env: AUDIT_ALL, postgresBin }),
       ]);
       try {
         const findings: string[] = [];

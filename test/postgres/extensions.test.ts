@@ -2,12 +2,11 @@ import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { checkWorkers } from '../../src/cli/check/extensions.ts';
 import type { Config } from '../../src/config/schema.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture, useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const PACKAGES = ['cron', 'partman', 'postgis-3', 'repack'] as const;
@@ -21,16 +20,11 @@ function recipe(heading: string): string[] {
 }
 
 describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))('extensions', () => {
-  let c: ReplayCluster;
-
-  beforeAll(async () => {
-    c = await ReplayCluster.start({
-      asSuperuser: true,
-      postgresBin: DEBIAN_BIN,
-      serverSettings: [`shared_preload_libraries = 'pg_cron, pg_stat_statements'`, `cron.host = '127.0.0.1'`],
-    });
+  const c = useCluster({
+    asSuperuser: true,
+    postgresBin: DEBIAN_BIN,
+    serverSettings: [`shared_preload_libraries = 'pg_cron, pg_stat_statements'`, `cron.host = '127.0.0.1'`],
   });
-  afterAll(() => c.stop());
 
   it('PostGIS builds a topology, and its values are the same on all nodes', async () => {
     await c.each('CREATE EXTENSION postgis', 'CREATE EXTENSION postgis_topology');
@@ -61,12 +55,11 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
       expect(await c.refusal(2, `INSERT INTO boxes VALUES (${values})`)).toMatchObject({ code: '0A000' });
     await c.run(`INSERT INTO boxes VALUES (${third}::text::box2d, '{}')`);
     await c.expectSame();
-    const direct = new pg.Client({ connectionString: c.cluster.node(2).postgresUri });
-    await direct.connect();
+    const direct = await c.direct(2);
     await direct
       .query(`SET session_replication_role = replica; UPDATE boxes SET b = ${third}`)
       .finally(() => direct.end());
-    await expect(c.expectSame(0)).rejects.toThrow();
+    expect((await c.differences(0)).join('\n')).toContain('boxes');
     await c.run('DROP TABLE boxes');
   });
 
@@ -180,7 +173,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
 
 describe('pgvector', () => {
   it('finds the same neighbors on all nodes', async (context) => {
-    const c = await ReplayCluster.start({ asSuperuser: true, nodes: 2 });
+    const c = await Fixture.start({ asSuperuser: true, nodes: 2 });
     try {
       if ((await c.rows(`SELECT FROM pg_available_extensions WHERE name = 'vector'`)).length === 0) context.skip();
       await c.run('CREATE EXTENSION vector', 'CREATE TABLE item (id int PRIMARY KEY, v vector(3), h halfvec(2))');

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { Packr } from 'msgpackr';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { greet, type LinkKind } from '../../src/cluster/links/handshake.ts';
 import { loadConfig } from '../../src/config/load.ts';
@@ -13,6 +13,7 @@ import { startupMessage } from '../../src/wire/startup-packet.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { RawClient, describe as lines, send } from './session-raw.ts';
+import { openClient } from '../support/clients.ts';
 
 let cluster: TestCluster;
 let one: Config;
@@ -22,8 +23,7 @@ let witness: pg.Client;
 beforeAll(async () => {
   cluster = await (await startCluster({ asSuperuser: true, relays: false })).ready();
   one = loadConfig(join(cluster.dir, 'node1', 'pgmm.yaml'));
-  witness = new pg.Client({ host: '127.0.0.1', port: one.listen.port, user: 'postgres', database: 'postgres' });
-  await witness.connect();
+  witness = await openClient({ host: '127.0.0.1', port: one.listen.port, user: 'postgres', database: 'postgres' });
   await witness.query('CREATE TABLE t (n int PRIMARY KEY)');
 });
 afterAll(async () => {
@@ -52,8 +52,7 @@ async function throwAt(port: number, bytes: Buffer): Promise<void> {
 
 /** Runs a query in a new session on a node. */
 async function rowsOn(node: number, sql: string): Promise<unknown[]> {
-  const client = new pg.Client({ connectionString: cluster.node(node).uri });
-  await client.connect();
+  const client = await openClient(cluster.node(node).uri);
   try {
     return (await client.query<object>(sql)).rows;
   } finally {

@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { parse, stringify } from 'yaml';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -9,6 +9,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
@@ -16,9 +17,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
   const open: pg.Client[] = [];
 
   async function connect(uri: string, more: pg.ClientConfig = {}): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: uri, ...more });
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient({ connectionString: uri, ...more }, { mayBeLost: true });
     open.push(client);
     return client;
   }

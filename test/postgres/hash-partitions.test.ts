@@ -1,8 +1,7 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { queryOnce } from '../support/query-once.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 const LABELS = `('b', 'd', 'f', 'h', 'j', 'l', 'n', 'p')`;
 
@@ -12,14 +11,13 @@ const hashed = (name: string, type: string, key = 'k'): string[] => [
 ];
 
 describe.each(BOTH_VERSIONS)('hash partitions on $name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ postgresBin, relays: false });
 
   /** `rows` fails unless all nodes give the same result. */
   const labelsOf = (type: string): Promise<(string | null)[][]> =>
     c.rows(`SELECT enumlabel, oid FROM pg_enum WHERE enumtypid = '${type}'::regtype ORDER BY enumsortorder`);
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin, settings: PATIENT, relays: false });
     await c.on(2, 'CREATE TEMP TABLE uses_oids (a text)');
     await c.run(
       `CREATE TYPE e AS ENUM ${LABELS}`,
@@ -31,7 +29,6 @@ describe.each(BOTH_VERSIONS)('hash partitions on $name', ({ postgresBin }) => {
     }
     await c.run('CREATE DOMAIN olders AS older[]; CREATE TYPE named AS (r regrole)');
   });
-  afterAll(() => c.stop());
 
   it.each([
     ['enums', 'e', 'v'],

@@ -1,17 +1,15 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const UPSERT = 'INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE';
 
 describe('row locks that no locking clause names', () => {
-  let c: ReplayCluster;
+  // An audit of every commit would find the locks even if the fast path overlooked them.
+  const env = { PGMM_WAL_AUDIT: 'auto' };
+  const c = useCluster({ nodes: 2, withoutLease: true, env });
 
   beforeAll(async () => {
-    // An audit of every commit would find the locks even if the fast path overlooked them.
-    const env = { PGMM_WAL_AUDIT: 'auto' };
-    c = await ReplayCluster.start({ nodes: 2, withoutLease: true, settings: PATIENT, env });
     await c.run(
       ...['t', 'same', 'kept'].flatMap((table) => [
         `CREATE TABLE ${table} (id int PRIMARY KEY, v int DEFAULT 0)`,
@@ -28,7 +26,6 @@ describe('row locks that no locking clause names', () => {
       return (await c.cluster.intercepted(1, 'confined')) > 0;
     });
   });
-  afterAll(() => c.stop());
   beforeEach(async () => {
     await c.on(1, 'UPDATE t SET v = 0');
     await c.on(1, 'BEGIN');

@@ -1,8 +1,8 @@
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type { Request } from '../differential/program.ts';
 import { Session } from '../differential/session.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const SCHEMA = `
@@ -25,14 +25,12 @@ const CALLER = `CREATE FUNCTION g() RETURNS void LANGUAGE sql AS 'SELECT f()'`;
 type Requests = readonly (string | Request)[];
 
 describe.each(BOTH_VERSIONS)('what functions hide from the proxy, on $name', ({ postgresBin }) => {
-  let cluster: ReplayCluster;
+  const cluster = useCluster({ asSuperuser: true, postgresBin, nodes: 2 });
   let session: Session;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ asSuperuser: true, postgresBin, nodes: 2 });
     await cluster.run(SCHEMA);
   });
-  afterAll(() => cluster.stop());
   beforeEach(async () => {
     session = await Session.open(cluster.cluster.node(1).uri);
   });

@@ -1,6 +1,6 @@
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import type pg from 'pg';
+import { beforeAll, describe, expect, it } from 'vitest';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { extended } from './session-raw.ts';
 
@@ -8,17 +8,14 @@ const INDEXES = `SELECT indexrelid::regclass::text, indisvalid FROM pg_index WHE
 const DATABASES = `SELECT datname::text FROM pg_database WHERE datname LIKE 'job%'`;
 
 describe('statements that run outside a transaction', () => {
-  let cluster: ReplayCluster;
+  const cluster = useCluster({ asSuperuser: true });
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ asSuperuser: true });
     await cluster.each(
       'CREATE TABLE job_t (id int PRIMARY KEY, a int)',
       'INSERT INTO job_t SELECT i, i % 10 FROM generate_series(1, 100) i',
     );
   });
-
-  afterAll(() => cluster.stop());
 
   const jobsEnded = (): Promise<unknown> =>
     waitFor(
@@ -39,8 +36,7 @@ describe('statements that run outside a transaction', () => {
   });
 
   it('are not repeated if the connection that records their completion is lost', async () => {
-    const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
-    await direct.connect();
+    const direct = await cluster.direct(2);
     const holder = await cluster.connect(2);
     const jobConnections = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm jobs'`;
     try {

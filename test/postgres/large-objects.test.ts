@@ -1,8 +1,9 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 /** A query that describes all large objects of a node. It hashes the stored pages, so holes are compared too. */
 const OBJECTS = `
@@ -17,10 +18,7 @@ describe('large objects', () => {
   let servers: pg.Client[];
 
   const connect = async (uri: string): Promise<pg.Client> => {
-    const client = new pg.Client({ connectionString: uri });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(uri, { mayBeLost: true });
   };
 
   beforeAll(async () => {

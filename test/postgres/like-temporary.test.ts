@@ -1,6 +1,6 @@
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 /** A query for the table properties that schema digests do not cover. */
 const DETAILS = `
@@ -15,10 +15,9 @@ const DETAILS = `
   WHERE schemaname = 'public' ORDER BY 1`;
 
 describe.each(BOTH_VERSIONS)('a table LIKE a temporary one, on $name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ postgresBin, nodes: 2 });
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin, nodes: 2 });
     await c.on(
       1,
       'CREATE TABLE parent (k int NOT NULL DEFAULT 1 CHECK (k > 0), note text)',
@@ -38,7 +37,6 @@ describe.each(BOTH_VERSIONS)('a table LIKE a temporary one, on $name', ({ postgr
     );
   });
   afterEach(() => c.on(1, 'DISCARD TEMP'));
-  afterAll(() => c.stop());
 
   it.each([
     'CREATE TABLE made (LIKE x) INHERITS (parent)',

@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { Rng } from '../sim/rng.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 /**
  * Returns the statements of one transaction. Several statements run in a block. `unique` is different in every call.
@@ -39,8 +40,7 @@ export class LoadWriter {
   }
 
   static async start(options: WriterOptions): Promise<LoadWriter> {
-    const client = new pg.Client({ connectionString: options.uri });
-    await client.connect();
+    const client = await openClient(options.uri);
     const writer = new LoadWriter(client, options);
     writer.#done = writer.#run();
     return writer;

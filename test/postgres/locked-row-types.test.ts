@@ -1,17 +1,13 @@
 /** A transaction can lock a row type without changing it, and thereby block the decoding of its own values. */
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
+import { afterAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 describe.each(BOTH_VERSIONS)('$name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ nodes: 2, postgresBin });
   let number = 0;
 
-  beforeAll(async () => {
-    c = await ReplayCluster.start({ nodes: 2, postgresBin, settings: PATIENT });
-  });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   it.each([
     ['CREATE TYPE @ AS (a int)', 'ALTER TYPE @ DROP ATTRIBUTE IF EXISTS x'],

@@ -1,8 +1,7 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { endOf } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const VOTE_SECONDS = 15;
@@ -13,7 +12,8 @@ const HIDDEN = `SELECT run('${ADD}')`;
 const increment = (id: number): string => `UPDATE orders SET n = n + 1 WHERE id = ${id}`;
 
 describe.each([0, 2])('a migration, with %i workers', (workers) => {
-  let c: ReplayCluster;
+  const member = { vote_timeout: `${VOTE_SECONDS}s` };
+  const c = useCluster({ settings: { member, session: { workers }, apply: { sessions: 2 } } });
   const opened: pg.Client[] = [];
 
   async function session(node: number, ...statements: readonly string[]): Promise<pg.Client> {
@@ -34,8 +34,6 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     (await c.rows(`SELECT FROM pg_attribute WHERE attrelid = 'orders'::regclass AND attname = 'note'`)).length > 0;
 
   beforeAll(async () => {
-    const member = { vote_timeout: `${VOTE_SECONDS}s` };
-    c = await ReplayCluster.start({ settings: { ...PATIENT, member, session: { workers }, apply: { sessions: 2 } } });
     await c.on(1, `CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END'`);
     await c.on(1, `CREATE FUNCTION add_note() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${ADD}; END'`);
   });
@@ -51,7 +49,7 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     await Promise.all(opened.splice(0).map((client) => client.end()));
     await c.on(1, 'DROP TABLE lines, orders, other');
   });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   it.each([
     ['another node', 2, ADD],

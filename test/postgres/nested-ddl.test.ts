@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { describe, expect, it } from 'vitest';
+import { useCluster } from '../support/fixture.ts';
 
 /** Tests the schema statements that functions, DO blocks and triggers execute. */
 describe('schema statements inside others', () => {
-  let c: ReplayCluster;
-
-  beforeAll(async () => {
-    c = await ReplayCluster.start({ asSuperuser: true });
-  });
-  afterAll(() => c.stop());
+  const c = useCluster({ asSuperuser: true });
 
   const rows = async (sql: string): Promise<string[]> => (await c.rows(sql)).map((row) => row.join('|'));
   const block = (body: string): string => `DO $do$ BEGIN ${body} END $do$`;

@@ -65,7 +65,7 @@ it.each([
     },
   };
   const received = await receivedDuring(async () => {
-    await expect(notifications.deliver(Promise.resolve(unreliable))).rejects.toThrow();
+    await expect(notifications.deliver(Promise.resolve(unreliable))).rejects.toThrow('terminating connection');
     await notifications.deliver(connect());
   });
   expect(received).toEqual(['a', 'b']);

@@ -2,8 +2,8 @@ import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { RULE_COLUMN } from '../../src/sql/notifications/notify.ts';
 import { TestCluster } from '../support/cluster.ts';
-import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 describe('notifications', () => {
   let cluster: TestCluster;
@@ -215,8 +215,7 @@ describe('notifications', () => {
   });
 
   it('of writes that bypass the proxy are PostgreSQL’s own', async () => {
-    const direct = new pg.Client({ connectionString: cluster.node(1).postgresUri });
-    await direct.connect();
+    const direct = await openClient(cluster.node(1).postgresUri);
     await direct.query(`SELECT pg_notify('jobs', 'here')`);
     await direct.end();
     await waitFor('the listener of node 1 to hear it', () => received[0].length > 0);
@@ -242,7 +241,7 @@ describe('notifications', () => {
         const payload = `${node} ${pid} ${round}`;
         const same = round % 2 === 0 ? `NOTIFY jobs, 'same';` : '';
         await client.query(`${same} NOTIFY jobs, '${payload}'; ${same}`);
-        expect(own, TIMING).toContain(`jobs ${payload}`);
+        expect(own).toContain(`jobs ${payload}`);
       }
       await client.end();
     };

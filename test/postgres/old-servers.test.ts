@@ -1,12 +1,11 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { isOwnRow } from '../../src/catalog/sql/fragments.ts';
-import { PATIENT } from '../support/cluster.ts';
 import { inSingleUserMode } from '../support/initdb.ts';
 import { age, canAge } from '../support/lived-in/age.ts';
 import { testedBin } from '../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 
 const bin = canAge(testedBin) ? testedBin : DEBIAN_BIN;
 
@@ -45,13 +44,12 @@ END $$`;
 const NEXT_OID = `pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index')`;
 
 describe.runIf(has('postgresql-15'))('on old servers', () => {
-  let c: ReplayCluster;
+  let c: Fixture;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({
+    c = await Fixture.start({
       asSuperuser: true,
       postgresBin: bin,
-      settings: PATIENT,
       prepare: async (dataDir, node) => {
         // Advance the OID counter first, because single-user mode would assign OIDs from the range of built-in objects.
         await age(bin, dataDir, { oid: 50_000 });

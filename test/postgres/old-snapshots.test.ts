@@ -1,7 +1,6 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
+import { describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 // Each case runs in a schema of its own, for whose name `#` stands.
 const SETUP = `CREATE SCHEMA #; CREATE TABLE #.t (id int PRIMARY KEY, n int); CREATE TABLE #.keyless (id int);
@@ -34,7 +33,7 @@ const REFUSED = [
 describe.each(BOTH_VERSIONS)(
   'a transaction whose snapshot is older than a schema change, on $name',
   ({ postgresBin }) => {
-    let nodes: ReplayCluster;
+    const nodes = useCluster({ nodes: 2, asSuperuser: true, postgresBin });
     let cases = 0;
     const named = (text: string): string => text.replaceAll('#', `case${cases}`);
 
@@ -48,11 +47,6 @@ describe.each(BOTH_VERSIONS)(
       await nodes.on(1, 'ROLLBACK');
       return error;
     }
-
-    beforeAll(async () => {
-      nodes = await ReplayCluster.start({ nodes: 2, asSuperuser: true, settings: PATIENT, postgresBin });
-    });
-    afterAll(() => nodes.stop());
 
     it.each(SUCCEEDING)('commits after %s', async (change, sql) => {
       expect(await runAfter(change, sql)).toBeUndefined();

@@ -1,26 +1,23 @@
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
-import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { WITH_WORKERS } from '../support/cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 /** A part of every password in this file. */
 const SECRET = 'Zq7xKw9vJ';
 
 describe('the password of a role', () => {
-  let c: ReplayCluster;
+  const serverSettings = [`shared_preload_libraries = 'passwordcheck'`, `log_statement = 'all'`];
+  const c = useCluster({ ...WITH_WORKERS, asSuperuser: true, serverSettings });
 
   beforeAll(async () => {
-    const serverSettings = [`shared_preload_libraries = 'passwordcheck'`, `log_statement = 'all'`];
-    c = await ReplayCluster.start({ ...PATIENT_WITH_WORKERS, asSuperuser: true, serverSettings });
     await c.on(1, 'CREATE ROLE ann', 'CREATE TABLE t (a int)');
   });
-  afterAll(() => c.stop());
 
   /** Returns a role's verifier, and asserts that all nodes have the same. */
   const verifierOf = async (role: string): Promise<string | null> =>
@@ -166,8 +163,7 @@ describe('the password of a role', () => {
   });
 
   it('causes a warning in verify while its verifiers differ', async () => {
-    const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
-    await direct.connect();
+    const direct = await c.direct(1);
     await direct.query(`ALTER ROLE ann PASSWORD '${SECRET}'`).finally(() => direct.end());
     const report = await verify(targetsOfPlayground(c.cluster.dir));
     expect(report.same).toBe(true);

@@ -7,7 +7,6 @@ import { checkPostgres } from '../../src/cli/check.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { loadConfig } from '../../src/config/load.ts';
 import { PASSWORDS_FILE } from '../../src/config/own-passwords.ts';
-import { PATIENT } from '../support/cluster.ts';
 import { Inserters } from '../support/inserters.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
@@ -60,7 +59,6 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
       await one.values('SELECT pg_reload_conf()', DIRECT);
       writeFileSync(fileOf(one), 'one\n');
       one.configure(all, {
-        ...PATIENT,
         postgres: { host: HOST, port: one.port + 3, user: 'pgmm', password_file: 'password' },
         session: { workers: one === all[1] ? 2 : 0 },
         apply: { sessions: 2 },

@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 
 const TABLE = 'CREATE TABLE t (id int PRIMARY KEY, v text)';
 const PATIENCE = { timeout: 60_000 };
@@ -9,12 +9,12 @@ const PATIENCE = { timeout: 60_000 };
 describe('a publication FOR ALL TABLES, read through a proxy', () => {
   let server: TestPostgres;
   let subscriber: pg.Client;
-  let c: ReplayCluster;
+  let c: Fixture;
 
   beforeAll(async () => {
     [server, c] = await Promise.all([
       startPostgres({ bin: installedBin, settings: { fsync: 'off' } }),
-      ReplayCluster.start({ asSuperuser: true, nodes: 2 }),
+      Fixture.start({ asSuperuser: true, nodes: 2 }),
     ]);
     subscriber = await server.connect();
     await subscriber.query(TABLE);

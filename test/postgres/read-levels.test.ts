@@ -1,4 +1,4 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { cancelOnServer } from '../../src/session/backend/cancel.ts';
 import { startCluster } from '../support/cluster.ts';
@@ -6,6 +6,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { withoutCommits } from '../support/stopped-backends.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const ROUNDS = 100;
 
@@ -28,10 +29,10 @@ describe('read levels of a cluster', () => {
 
   async function connect(node: number, config: pg.ClientConfig = {}): Promise<pg.Client> {
     const { hostname: host, port } = new URL(cluster.node(node).uri);
-    const client = new pg.Client({ host, port: Number(port), user: 'postgres', database: 'postgres', ...config });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(
+      { host, port: Number(port), user: 'postgres', database: 'postgres', ...config },
+      { mayBeLost: true },
+    );
   }
 
   const value = async (client: pg.Client, sql: string): Promise<unknown> =>

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { REQUEST_FILE } from '../../src/reclone/recloner.ts';
 import { startCluster } from '../support/cluster.ts';
@@ -8,6 +8,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
@@ -30,8 +31,7 @@ describe.each(methods.filter(([method, bin]) => method === 'physical' || bin !==
     afterAll(() => cluster.stop());
 
     async function on(uri: string, ...statements: string[]): Promise<number> {
-      const client = new pg.Client({ connectionString: uri });
-      await client.connect();
+      const client = await openClient(uri);
       try {
         let last: pg.QueryResult<{ v?: string }> | undefined;
         for (const sql of statements) last = await client.query<{ v?: string }>(sql);

@@ -1,11 +1,13 @@
 import { readFileSync, writeFileSync } from 'node:fs';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
+import { NO_PAUSE, startWriters, type Write } from '../support/writers.ts';
 
 describe('a reloaded configuration', () => {
   let cluster: TestCluster;
@@ -31,20 +33,18 @@ describe('a reloaded configuration', () => {
   }
 
   async function connect(): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: cluster.node(1).uri });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(cluster.node(1).uri, { mayBeLost: true });
   }
 
   it('applies what it can under load, and names what requires a restart', async () => {
     const writer = await connect();
     await writer.query('CREATE TABLE t (n int PRIMARY KEY)');
-    const state = { isOver: false, written: 0 };
-    const load = (async () => {
-      while (!state.isOver) await writer.query(`INSERT INTO t VALUES (${state.written++})`);
-    })();
-    await waitFor('writes go on', () => state.written > 5);
+    const write: Write = async (client, n) => {
+      await client.query(`INSERT INTO t VALUES (${n})`);
+      expect((await client.query('SELECT count(*)::int FROM t')).rows).toEqual([{ count: n + 1 }]);
+    };
+    const load = startWriters([writer], write, NO_PAUSE);
+    await load.advance(6);
 
     change({ session: { max_connections: 1 }, heartbeat: { timeout: '3s' } });
     expect(await reload('--dry-run')).toEqual([
@@ -61,13 +61,8 @@ describe('a reloaded configuration', () => {
     // A second reload does not report the applied setting again.
     expect(await reload()).toEqual(['requires a restart of the proxy: heartbeat.timeout']);
 
-    const before = state.written;
-    await waitFor('writes go on', () => state.written > before + 5);
-    state.isOver = true;
-    await load;
-    const { rows } = await writer.query<{ n: string }>('SELECT count(*) AS n FROM t');
-    expect(Number(rows[0].n)).toBe(state.written);
-    await writer.end();
+    await load.advance(6);
+    await load.stop();
   });
 
   it('changes nothing if the file is invalid, and reports the position', async () => {

@@ -1,8 +1,7 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { endOf } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const SCHEMA = `
@@ -14,7 +13,7 @@ const BOUND = { text: 'INSERT INTO member VALUES ($1, $2)', values: [1, 'new'] }
 const WAITERS = `SELECT pid FROM pg_stat_activity WHERE wait_event = 'transactionid' AND usename = current_user`;
 
 describe.each([0, 2])('an INSERT of a key that another node is removing, with %i workers', (workers) => {
-  let c: ReplayCluster;
+  const c = useCluster({ settings: { session: { workers }, lease: { patience: '300ms' } } });
   let holder: pg.Client;
   let waiter: pg.Client;
 
@@ -28,7 +27,6 @@ describe.each([0, 2])('an INSERT of a key that another node is removing, with %i
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: { ...PATIENT, session: { workers }, lease: { patience: '300ms' } } });
     await c.on(1, SCHEMA);
   });
   beforeEach(async () => {
@@ -40,7 +38,7 @@ describe.each([0, 2])('an INSERT of a key that another node is removing, with %i
     await Promise.all([holder.end(), waiter.end()]);
     await c.on(1, 'DELETE FROM member; DELETE FROM team');
   });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   describe.each(['BEGIN', 'SELECT'])('after %s', (first) => {
     beforeEach(() => waiter.query(first));

@@ -1,7 +1,7 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const FUNCTIONS = [
@@ -13,13 +13,11 @@ const FUNCTIONS = [
 ];
 
 describe.each(BOTH_VERSIONS)('a value that is computed for a row, on $name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ asSuperuser: true, postgresBin });
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ asSuperuser: true, postgresBin });
     await c.each(...FUNCTIONS);
   });
-  afterAll(() => c.stop());
 
   it('is compared in the transaction that creates the first such table', async () => {
     const table = 'CREATE TABLE first (n int, g float GENERATED ALWAYS AS (chance(n)) STORED)';

@@ -3,15 +3,15 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const faults = makeTempDir('faults');
-let c: ReplayCluster;
+let c: Fixture;
 
 beforeAll(async () => {
-  c = await ReplayCluster.start({ env: { PGMM_FAULT_DIR: faults } });
+  c = await Fixture.start({ env: { PGMM_FAULT_DIR: faults } });
   await c.run('CREATE TABLE t (id int PRIMARY KEY, v text)');
 });
 afterAll(async () => {

@@ -1,11 +1,12 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { isReady } from '../support/ready.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const FILES = {
   'pgmm_rows.control': `default_version = '1.0'`,
@@ -38,14 +39,14 @@ const FILES = {
 
 describe('replay of extensions', () => {
   const dir = makeTempDir('extensions');
-  let c: ReplayCluster;
+  let c: Fixture;
   /** Whether the server can load the test's extensions, which needs extension_control_path (PostgreSQL 18). */
   let possible = false;
 
   beforeAll(async () => {
     mkdirSync(join(dir, 'extension'));
     for (const [name, text] of Object.entries(FILES)) writeFileSync(join(dir, 'extension', name), text);
-    c = await ReplayCluster.start({ asSuperuser: true });
+    c = await Fixture.start({ asSuperuser: true });
     for (const node of [1, 2, 3]) {
       const server = await onServer(node);
       const known = await server.query(`SELECT FROM pg_settings WHERE name = 'extension_control_path'`);
@@ -70,10 +71,7 @@ describe('replay of extensions', () => {
   });
 
   async function onServer(node: number): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: c.cluster.node(node).postgresUri });
-    client.on('error', () => undefined);
-    await client.connect();
-    return client;
+    return await openClient(c.cluster.node(node).postgresUri, { mayBeLost: true });
   }
 
   const rows = async (): Promise<(string | null)[][]> =>

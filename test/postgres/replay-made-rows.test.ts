@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { describe, expect, it } from 'vitest';
+import { WITH_WORKERS } from '../support/cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 describe('rows that schema statements produce', () => {
-  let c: ReplayCluster;
-
-  beforeAll(async () => {
-    c = await ReplayCluster.start({ ...PATIENT_WITH_WORKERS, asSuperuser: true });
-  });
-  afterAll(() => c.stop());
+  const c = useCluster({ ...WITH_WORKERS, asSuperuser: true });
 
   it('are equal on all nodes for a table that is created from a query', async () => {
     await c.each(

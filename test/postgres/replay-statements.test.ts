@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { describe, expect, it } from 'vitest';
+import { WITH_WORKERS } from '../support/cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 
 describe('replay of statements', () => {
-  let c: ReplayCluster;
-
-  beforeAll(async () => {
-    c = await ReplayCluster.start(PATIENT_WITH_WORKERS);
-  });
-  afterAll(() => c.stop());
+  const c = useCluster(WITH_WORKERS);
 
   const rows = async (sql: string): Promise<string[]> => (await c.rows(sql)).map((row) => row.join('|'));
 

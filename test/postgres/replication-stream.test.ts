@@ -1,11 +1,10 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplicationStream } from '../../src/replication/decode/replication-stream.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import type { PgError } from '../../src/runtime/errors.ts';
 import { ZERO_LSN } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const versions: [string, string | undefined][] = [['from npm', undefined]];
@@ -51,17 +50,14 @@ describe.each(versions)('an error of the walsender while it streams, on PostgreS
 });
 
 describe('a node whose decoder is cancelled', () => {
-  let c: ReplayCluster;
+  const c = useCluster();
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
     await c.run('CREATE TABLE t (id int PRIMARY KEY)');
   });
-  afterAll(() => c.stop());
 
   it('reconnects, and keeps accepting writes', async () => {
-    const before = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
-    await before.connect();
+    const before = await c.direct(1);
     const { rowCount } = await before.query(
       `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name LIKE '% decoder'`,
     );

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import type { RouterOptions } from '../../src/router/router.ts';
 import { cancelOnServer } from '../../src/session/backend/cancel.ts';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { addressOf, startRouter, type TestRouter } from '../support/router/router.ts';
 import { Tap, type Cut } from '../support/router/tap.ts';
@@ -48,7 +48,7 @@ beforeAll(async () => {
     writeFileSync(file, lines + readFileSync(file, 'utf8'));
     return Promise.resolve();
   };
-  cluster = await (await startCluster({ asSuperuser: true, relays: false, settings: PATIENT, prepare })).ready();
+  cluster = await (await startCluster({ asSuperuser: true, relays: false, prepare })).ready();
   await direct(SCHEMA);
   taps = [1, 2, 3].map((node) => new Tap(addressOf(cluster, node).port));
   seeds = await Promise.all(taps.map((tap) => tap.listen()));

@@ -1,7 +1,7 @@
-import pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import type pg from 'pg';
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installedBin } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** Statements of a session on one node before COMMIT. */
@@ -63,12 +63,11 @@ const AGREEING: [string, Session, Session][] = [
 ];
 
 describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s', (_name, postgresBin) => {
-  let c: ReplayCluster;
+  // An audit of every commit would find the locks even if the fast path overlooked them.
+  const env = { PGMM_WAL_AUDIT: 'auto' };
+  const c = useCluster({ env, withoutLease: true, asSuperuser: true, postgresBin });
 
   beforeAll(async () => {
-    // An audit of every commit would find the locks even if the fast path overlooked them.
-    const env = { PGMM_WAL_AUDIT: 'auto' };
-    c = await ReplayCluster.start({ env, withoutLease: true, asSuperuser: true, postgresBin });
     // The first test needs node 1 without a connection for lock scans, which a schema change would open.
     await c.on(
       2,
@@ -81,7 +80,6 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
       'CREATE TABLE part_low PARTITION OF part FOR VALUES FROM (0) TO (100)',
     );
   });
-  afterAll(() => c.stop());
 
   beforeEach(async () => {
     for (const client of c.clients) await client.query('ROLLBACK');
@@ -118,8 +116,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
 
   // This test must run first, before the node has opened the connection on which it scans for locks.
   it('refuses a commit if the lock scan fails, and scans again for the next commit', async () => {
-    const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
-    await direct.connect();
+    const direct = await c.direct(1);
     await direct.query('SET session_replication_role = replica');
     const lock = [row('SHARE'), NOTES[0]];
     // The lock scan needs pg_walfile_name() when it connects, and currtid2() every time.
@@ -228,8 +225,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   });
 
   it('sees a lock in a new function that has not been analyzed yet', async () => {
-    const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
-    await direct.connect();
+    const direct = await c.direct(1);
     // This lock blocks the proxy's analysis of the schema, but no other statement of the test.
     await direct.query('BEGIN; LOCK TABLE pg_catalog.pg_policy');
     try {

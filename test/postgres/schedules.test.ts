@@ -5,7 +5,7 @@ import { SCHEMAS } from '../differential/concurrent/schemas.ts';
 import { prepareDatabases, searchSchedules, type Pair } from '../differential/concurrent/search.ts';
 import { shrink } from '../differential/shrink.ts';
 import { preparePlain, prepareTargets } from '../differential/target.ts';
-import { PATIENT, startCluster } from '../support/cluster.ts';
+import { startCluster, AUDIT_ALL } from '../support/cluster.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { numberFrom, RUN_SEED } from '../support/seed.ts';
 
@@ -69,7 +69,7 @@ describe('concurrent sessions on different nodes', () => {
   it(`behave as on one server in the schedules from seed ${RUN_SEED} on`, TIMEOUT, async () => {
     const [plain, cluster] = await Promise.all([
       startPostgres({ settings: SETTINGS }),
-      startCluster({ asSuperuser: true, relays: false, settings: PATIENT }),
+      startCluster({ asSuperuser: true, relays: false, env: AUDIT_ALL }),
     ]);
     try {
       const pairs = await prepareDatabases(await prepareTargets(plain, await cluster.ready()), 4);

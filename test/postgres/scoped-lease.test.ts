@@ -1,8 +1,7 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { endOf } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const SCHEMA = `
@@ -22,7 +21,7 @@ const insert = (name: string): string => `INSERT INTO token VALUES ('${name}')`;
 const pidOf = (client: pg.Client): number => (client as unknown as { processID: number }).processID;
 
 describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) => {
-  let c: ReplayCluster;
+  const c = useCluster({ settings: { session: { workers } } });
   const opened: pg.Client[] = [];
 
   async function begun(node: number, ...statements: readonly (string | pg.QueryConfig)[]): Promise<pg.Client> {
@@ -47,7 +46,6 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: { ...PATIENT, session: { workers } } });
     await c.on(1, SCHEMA);
   });
   beforeEach(() => c.on(1, 'INSERT INTO account SELECT generate_series(1, 30), 0'));
@@ -55,7 +53,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     await Promise.all(opened.splice(0).map((client) => client.end()));
     await c.on(1, 'DELETE FROM payment', 'DELETE FROM account', 'DELETE FROM token');
   });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   it('lets transactions on different rows stay open on all nodes, without stand-ins', async () => {
     const clients = [

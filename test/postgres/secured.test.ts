@@ -3,7 +3,7 @@ import { chownSync, copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createSecureContext, type ConnectionOptions } from 'node:tls';
 import { promisify } from 'node:util';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -17,6 +17,7 @@ import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const HOST = '127.0.0.1';
 const OWN_PASSWORD = 'password-of-the-proxy';
@@ -41,10 +42,8 @@ describe('a node with TLS on both sides of its proxy', () => {
 
   async function connect(caller: Caller = {}): Promise<pg.Client> {
     const defaults = { host: HOST, port: cluster.firstPort, user: 'ann', password: PASSWORD, database: 'postgres' };
-    const client = new pg.Client({ ...defaults, ...caller });
     // The 'error' event can be ignored: a terminated session also fails its query, which the tests check.
-    client.on('error', () => undefined);
-    await client.connect();
+    const client = await openClient({ ...defaults, ...caller }, { mayBeLost: true });
     clients.push(client);
     return client;
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
+import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { BOTH_VERSIONS, testedBin } from '../support/postgres.ts';
 
 const FIRST_BLOCK = 32_768;
@@ -20,7 +20,7 @@ describe.each(BOTH_VERSIONS)('the blocks of a sequence on $name', ({ postgresBin
   let other: pg.Client;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, postgresBin, settings: PATIENT })).ready();
+    cluster = await (await startCluster({ relays: false, postgresBin })).ready();
   });
   afterAll(() => cluster.stop());
   beforeEach(async () => {

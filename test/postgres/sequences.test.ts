@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import pg from 'pg';
 import { TestCluster } from '../support/cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 // These tests turn `sequences.ordered` off, so a node stays in its block until it must leave it.
 // test/quick/sequence-order.test.ts covers the default.
@@ -174,8 +175,7 @@ describe('sequences', () => {
   it.each(['READ COMMITTED', 'REPEATABLE READ'])('have a new block when a %s commit needs one', async (level) => {
     await ids(1);
     const [taken] = await ids(2);
-    const superuser = new pg.Client(Object.assign(new URL(cluster.node(1).uri), { username: 'postgres' }).href);
-    await superuser.connect();
+    const superuser = await openClient(Object.assign(new URL(cluster.node(1).uri), { username: 'postgres' }).href);
     // In one Query, the last statement follows the commit without delay.
     const results = await superuser.query<{ end: number }>(`BEGIN ISOLATION LEVEL ${level};
       INSERT INTO t (v) SELECT count(nextval('t_id_seq')) FROM generate_series(1, 25000); COMMIT;
@@ -187,8 +187,7 @@ describe('sequences', () => {
 
   it('move to a new block while a transaction that has used them is open', async () => {
     const [, [taken]] = await Promise.all([ids(1), ids(2)]);
-    const open = new pg.Client({ connectionString: cluster.node(1).uri });
-    await open.connect();
+    const open = await openClient(cluster.node(1).uri);
     await open.query('BEGIN; INSERT INTO t DEFAULT VALUES');
     await nodes[0].query(`SELECT count(nextval('t_id_seq')) FROM generate_series(1, 25000)`);
     await expect.poll(async () => (await ids(1))[0]).toBeGreaterThan(taken);

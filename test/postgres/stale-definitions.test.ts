@@ -1,9 +1,8 @@
 /** Rows reach every node with their table's current definition, whatever a walsender has cached. */
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** A schema change, a later write, and the rows of table t afterwards. `@` stands for the case's schema. */
@@ -40,18 +39,15 @@ const CASES: readonly Case[] = [
 const MANY_ROWS = `INSERT INTO stage SELECT md5(i::text) FROM generate_series(1, 3000) i`;
 
 describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ postgresBin });
   let server: pg.Client;
   let schemas = 0;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin, settings: PATIENT });
-    server = new pg.Client(c.cluster.node(1).postgresUri);
-    await server.connect();
+    server = await c.direct(1);
   });
   afterAll(async () => {
     await server.end();
-    await c.stop();
   });
 
   /** Creates a schema, and returns a function that puts its name in a text. */

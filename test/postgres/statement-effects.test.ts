@@ -1,9 +1,8 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { withOlderNode } from '../support/mixed-versions.ts';
 import { has } from '../support/programs.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { SETUP, WITH_OTHER_EFFECTS, WITH_SAME_EFFECTS, WITHOUT_EFFECT } from './statement-effects-cases.ts';
 
@@ -12,7 +11,7 @@ const PEER = 3;
 const isMixed = has('postgresql-15');
 
 let programs: string;
-let nodes: ReplayCluster;
+let nodes: Fixture;
 let server: pg.Client;
 let cases = 0;
 
@@ -24,9 +23,8 @@ const holdsOnPeer = async (sql: string): Promise<boolean> => (await onPeer(`SELE
 beforeAll(async () => {
   programs = makeTempDir('programs');
   const versions = isMixed ? await withOlderNode(programs, PEER) : {};
-  nodes = await ReplayCluster.start({ ...versions, asSuperuser: true, settings: PATIENT });
-  server = new pg.Client(nodes.cluster.node(PEER).postgresUri);
-  await server.connect();
+  nodes = await Fixture.start({ ...versions, asSuperuser: true });
+  server = await nodes.direct(PEER);
   await server.query('SET session_replication_role = replica');
 }, 300_000);
 

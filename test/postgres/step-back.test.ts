@@ -1,9 +1,8 @@
 import { connect } from 'node:net';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { endOf } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const SCHEMA = `
@@ -26,7 +25,7 @@ const VAGUE = 'UPDATE post SET n = n + 1 WHERE abs(id) = 1';
 const pidOf = (client: pg.Client): number => (client as unknown as { processID: number }).processID;
 
 describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
-  let c: ReplayCluster;
+  const c = useCluster({ settings: { session: { workers } } });
   let holder: pg.Client;
   const nodes = new Map<pg.Client, number>();
 
@@ -55,7 +54,6 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
   const counter = async (): Promise<number> => Number((await c.rows('SELECT n FROM post WHERE id = 1'))[0][0]);
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: { ...PATIENT, session: { workers } } });
     await c.on(1, SCHEMA);
   });
   beforeEach(async () => {
@@ -69,7 +67,7 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
     nodes.clear();
     await c.on(1, 'DELETE FROM post');
   });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   it.each([
     ['in a block', ['BEGIN'], { text: VAGUE }],

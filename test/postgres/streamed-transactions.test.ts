@@ -1,9 +1,8 @@
 /** Transactions that PostgreSQL decodes while they run, on a server whose other databases are in use. */
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const documents = (first: number, last: number, bytes = 96_000): string =>
@@ -13,13 +12,12 @@ const tables = (kind: string, prefix: string, length = 10): string =>
   Array.from({ length }, (_, i) => `CREATE ${kind} ${prefix}${i} (id serial PRIMARY KEY, s text UNIQUE)`).join(';');
 
 describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
-  let c: ReplayCluster;
+  const c = useCluster({ postgresBin, asSuperuser: true });
   /** Connections to node 1: `other` is a client of another database, and `server` bypasses the proxy. */
   let other: pg.Client;
   let server: pg.Client;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin, asSuperuser: true, settings: PATIENT });
     await c.on(1, 'CREATE DATABASE other');
     other = new pg.Client(new URL('/other', c.cluster.node(1).uri).href);
     server = new pg.Client(c.cluster.node(1).postgresUri);
@@ -29,7 +27,6 @@ describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
   });
   afterAll(async () => {
     await Promise.all([other.end(), server.end()]);
-    await c.stop();
   });
   beforeEach(async () => {
     // The write also starts the decoder of an idle database.
@@ -98,8 +95,7 @@ describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
        FOR EACH ROW EXECUTE FUNCTION write_and_fail()`,
     );
     await c.on(1, `BEGIN; ${small(1)}; INSERT INTO deferring VALUES (1)`);
-    const holder = new pg.Client(c.cluster.node(1).postgresUri);
-    await holder.connect();
+    const holder = await c.direct(1);
     await holder.query('BEGIN; LOCK gate');
     const commit = c.on(1, 'COMMIT');
     const waiting = `SELECT FROM pg_locks WHERE relation = 'gate'::regclass AND NOT granted AND pid IN (

@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const SCHEMA = `
@@ -16,13 +16,13 @@ const PATIENCE = { timeout: 60_000 };
 describe('a cluster that subscribes to an ordinary server', () => {
   let server: TestPostgres;
   let publisher: pg.Client;
-  let c: ReplayCluster;
+  let c: Fixture;
   let conninfo: string;
 
   beforeAll(async () => {
     [server, c] = await Promise.all([
       startPostgres({ bin: installedBin, settings: { fsync: 'off', wal_level: 'logical', DateStyle: 'German' } }),
-      ReplayCluster.start({ asSuperuser: true }),
+      Fixture.start({ asSuperuser: true }),
     ]);
     publisher = await server.connect();
     conninfo = `host=127.0.0.1 port=${server.port} user=postgres`;
@@ -195,7 +195,7 @@ describe('a cluster that subscribes to an ordinary server', () => {
 
 describe("a subscription's state", () => {
   it('belongs to the local table, whose key finds the rows', async () => {
-    const [server, c] = await Promise.all([startPostgres(), ReplayCluster.start({ asSuperuser: true, nodes: 2 })]);
+    const [server, c] = await Promise.all([startPostgres(), Fixture.start({ asSuperuser: true, nodes: 2 })]);
     try {
       const table = 'CREATE TABLE t (id int PRIMARY KEY, v text)';
       const publisher = await server.connect();

@@ -1,8 +1,9 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { describe as lines, extended, RawClient, send } from './session-raw.ts';
+import { openClient } from '../support/clients.ts';
 
 const CREATE = 'CREATE TEMP TABLE x (a int)';
 const INSERT = 'INSERT INTO x VALUES (1)';
@@ -23,11 +24,10 @@ const CASES: readonly (readonly [name: string, statements: string[]])[] = [
 ];
 
 describe('the cost of temporary tables', () => {
-  let cluster: ReplayCluster;
+  const cluster = useCluster({ asSuperuser: true });
   let client: pg.Client;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ asSuperuser: true });
     await cluster.run(
       'CREATE TABLE item (id int PRIMARY KEY, n int)',
       'INSERT INTO item VALUES (1, 0), (2, 0)',
@@ -46,7 +46,6 @@ describe('the cost of temporary tables', () => {
         AS $$BEGIN UPDATE pg_class SET reloptions = '{fillfactor=50}' WHERE relname ~ 'item$'; END$$`,
     );
   });
-  afterAll(() => cluster.stop());
   beforeEach(async () => {
     client = await cluster.connect(1);
     await run(`SET track_functions = 'all'`, 'SET ROLE application');
@@ -177,8 +176,7 @@ describe('the cost of temporary tables', () => {
         AS 'BEGIN PERFORM FROM gate; ${TRIGGER}; END'`,
     );
     const raw = await RawClient.connect(Number(new URL(uri).port), { user, database });
-    const direct = new pg.Client(postgresUri);
-    await direct.connect();
+    const direct = await openClient(postgresUri);
     try {
       await waitFor('the end of earlier stand-ins', async () => !(await hasStandIn()));
       await direct.query('BEGIN; LOCK gate');
@@ -234,8 +232,7 @@ describe('the cost of temporary tables', () => {
     let direct: pg.Client;
 
     beforeAll(async () => {
-      direct = new pg.Client({ connectionString: cluster.cluster.node(1).postgresUri });
-      await direct.connect();
+      direct = await cluster.direct(1);
       await direct.query(`SET session_replication_role = replica; SET multimaster.quiet = on;
         DO $$BEGIN FOR i IN 1..${tables} LOOP EXECUTE format('CREATE TABLE t%s (a int)', i); END LOOP; END$$`);
       await direct.query('ANALYZE pg_class, pg_depend, pg_type, pg_attribute');

@@ -1,17 +1,15 @@
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { beforeAll, describe, expect, it } from 'vitest';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { describe as lines, extended, RawClient, send } from './session-raw.ts';
 
 describe('temporary tables', () => {
-  let cluster: ReplayCluster;
+  const cluster = useCluster({ asSuperuser: true });
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ asSuperuser: true });
     await cluster.run('CREATE TABLE kept (id int PRIMARY KEY, v text)');
   });
-  afterAll(() => cluster.stop());
 
   /** Opens a new session. Its `run` returns the first column of a query's result. */
   async function session(node = 1): Promise<{ run: (sql: string) => Promise<unknown[]>; client: pg.Client }> {
@@ -516,9 +514,7 @@ describe('temporary tables', () => {
 
   it('go with a session that ends before its transaction is decided', async () => {
     const connect = async (): Promise<pg.Client> => {
-      const client = new pg.Client({ connectionString: cluster.cluster.node(1).postgresUri });
-      await client.connect();
-      return client;
+      return await cluster.direct(1);
     };
     const [client, other] = [await connect(), await connect()];
     await client.query('SELECT multimaster.open_temporary_schema()');

@@ -1,8 +1,8 @@
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster } from '../support/cluster.ts';
 import { transcript, TwoPhaseCluster } from '../support/two-phase.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const PREPARE = "PREPARE TRANSACTION 'x'";
 const COMMIT = "COMMIT PREPARED 'x'";
@@ -84,8 +84,7 @@ it('lets one of several clients end it', async () => {
 });
 
 it('shows current data to a prepared statement', async () => {
-  const client = new pg.Client({ connectionString: nodes.cluster.node(3).uri });
-  await client.connect();
+  const client = await openClient(nodes.cluster.node(3).uri);
   const recover = { name: 'recover', text: 'SELECT gid FROM pg_prepared_xacts where database = current_database()' };
   expect((await client.query(recover)).rows).toEqual([]);
   await nodes.prepare(1, 'x');

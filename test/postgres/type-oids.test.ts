@@ -1,14 +1,13 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { useCluster } from '../support/fixture.ts';
+import { makeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { CHECK_CATALOGS, INSERT, OIDS, TYPES } from './type-oids-cases.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const STRIDE = 16;
@@ -38,14 +37,13 @@ const baseType = (name: string): string[] => [
 ];
 
 async function query(uri: string, sql: string): Promise<Record<string, unknown>[]> {
-  const client = new pg.Client({ connectionString: uri });
-  await client.connect();
+  const client = await openClient(uri);
   return (await client.query<Record<string, unknown>>(sql).finally(() => client.end())).rows;
 }
 
 describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }) => {
   const dir = makeTempDir('types');
-  let c: ReplayCluster;
+  const c = useCluster({ asSuperuser: true, postgresBin });
   let warnings: string[] = [];
 
   const onServer = (node: number, sql: string) => query(c.cluster.node(node).postgresUri, sql);
@@ -57,7 +55,6 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ asSuperuser: true, postgresBin, settings: PATIENT });
     for (const client of c.clients)
       client.on('notice', ({ severity, message, detail }) => {
         if (severity === 'WARNING') warnings.push(`${message}: ${detail}`);
@@ -67,10 +64,6 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
   });
   beforeEach(() => {
     warnings = [];
-  });
-  afterAll(async () => {
-    await c.stop();
-    removeTempDir(dir);
   });
 
   it("are equal for an ordinary role's types and extensions", async () => {

@@ -1,8 +1,8 @@
 import { connect } from 'node:net';
 import type pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 
@@ -27,14 +27,12 @@ END $$;
 CREATE ROLE ordinary; GRANT ALL ON t TO ordinary`;
 
 describe.each(BOTH_VERSIONS)('transactions that PostgreSQL cannot prepare, on $name', ({ postgresBin }) => {
-  let cluster: ReplayCluster;
+  const cluster = useCluster({ asSuperuser: true, postgresBin, nodes: 2 });
   let client: pg.Client;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ asSuperuser: true, postgresBin, nodes: 2 });
     await cluster.run(SCHEMA);
   });
-  afterAll(() => cluster.stop());
   beforeEach(async () => {
     await cluster.run('DELETE FROM t');
     client = await cluster.connect(1);

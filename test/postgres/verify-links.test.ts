@@ -1,16 +1,18 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfConfig, verify, type Targets } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { agree, closeSnapshots, openSnapshots } from '../../src/cli/verify/snapshot.ts';
 import { compareTables } from '../../src/cli/verify/tables.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useCluster } from '../support/fixture.ts';
 import { pacedParts } from '../../src/comparison/verify/scan-pace.ts';
+import { openClient } from '../support/clients.ts';
+import { NO_PAUSE } from '../support/writers.ts';
 
 describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with commit order %s', (order) => {
-  let c: ReplayCluster;
+  const c = useCluster({ settings: { commit: { order } } });
   let file: string;
   /** The nodes, whose servers refuse direct connections. */
   let links: Targets;
@@ -18,41 +20,28 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
   let direct: pg.Client;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: { commit: { order } } });
     file = join(c.cluster.dir, 'node1', 'pgmm.yaml');
     const all = targetsOfConfig(file);
     const connection = (): never => {
       throw new Error('refused');
     };
     links = { ...all, targets: all.targets.map((target) => ({ ...target, connection })) };
-    direct = new pg.Client({ connectionString: c.cluster.node(3).postgresUri });
-    await direct.connect();
+    direct = await c.direct(3);
     await direct.query('SET session_replication_role = replica');
     await c.run('CREATE TABLE busy (n int)');
   });
   afterAll(async () => {
     await direct.end();
-    await c.stop();
   });
 
   it('finds no difference under writes', async () => {
-    const stop = new AbortController();
-    const writers = [1, 1, 2, 2, 3, 3].map(async (node) => {
-      const client = await c.connect(node);
-      while (!stop.signal.aborted) await client.query(`INSERT INTO busy VALUES (${node})`);
-      await client.end();
-    });
-    try {
-      for (let round = 0; round < 5; round++) {
-        const snapshots = await openSnapshots(links.targets, c.cluster.database, 20_000);
-        const { differences } = await compareTables(snapshots, 1).finally(() => closeSnapshots(snapshots));
-        expect([agree(snapshots), differences]).toEqual([true, []]);
-      }
-      expect((await verify(links)).differences).toEqual([]);
-    } finally {
-      stop.abort();
-      await Promise.all(writers);
+    await c.writers([1, 1, 2, 2, 3, 3], (client, n) => client.query(`INSERT INTO busy VALUES (${n})`), NO_PAUSE);
+    for (let round = 0; round < 5; round++) {
+      const snapshots = await openSnapshots(links.targets, c.cluster.database, 20_000);
+      const { differences } = await compareTables(snapshots, 1).finally(() => closeSnapshots(snapshots));
+      expect([agree(snapshots), differences]).toEqual([true, []]);
     }
+    expect((await verify(links)).differences).toEqual([]);
   });
 
   if (order === 'relaxed') return;
@@ -84,8 +73,7 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
     await c.run('CREATE SCHEMA m');
     await direct.query(`COMMENT ON SCHEMA m IS 'only here'`);
     const { host, port, database } = direct;
-    const impostor = new pg.Client({ host, port, database, user: c.cluster.role, application_name: 'pgmm job' });
-    await impostor.connect();
+    const impostor = await openClient({ host, port, database, user: c.cluster.role, application_name: 'pgmm job' });
     await impostor.query('BEGIN');
     const { differences } = await verify(links, { waitMs: 0 }).finally(() => impostor.end());
     await c.run('DROP SCHEMA m');

@@ -1,7 +1,6 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { PATIENT } from '../support/cluster.ts';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { installedBin } from '../support/postgres.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { Fixture, useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const versions: [string, string | undefined][] = [['from npm', undefined]];
@@ -18,17 +17,16 @@ const refusalOf = (relation: string): object => ({
 });
 
 describe.each(versions)('the WAL audit on PostgreSQL %s', (_name, postgresBin) => {
-  let c: ReplayCluster;
+  const settings = { session: { wal_audit: 'all' } };
+  const c = useCluster({
+    nodes: 2,
+    asSuperuser: true,
+    postgresBin,
+    settings,
+    env: { PGMM_WAL_AUDIT: 'off' },
+  });
 
   beforeAll(async () => {
-    const settings = { ...PATIENT, session: { wal_audit: 'all' } };
-    c = await ReplayCluster.start({
-      nodes: 2,
-      asSuperuser: true,
-      postgresBin,
-      settings,
-      env: { PGMM_WAL_AUDIT: 'off' },
-    });
     await c.run(
       'CREATE TABLE t (id serial PRIMARY KEY, v text); CREATE TABLE bare (n int)',
       'CREATE TABLE p (k int) PARTITION BY LIST (k)',
@@ -39,7 +37,6 @@ describe.each(versions)('the WAL audit on PostgreSQL %s', (_name, postgresBin) =
       'CREATE ROLE one; CREATE ROLE two; CREATE SCHEMA owned AUTHORIZATION one CREATE TABLE x (n int)',
     );
   });
-  afterAll(() => c.stop());
 
   it.each([
     `INSERT INTO t VALUES (-1, ${TOASTED}); UPDATE t SET v = v || 'x'; DELETE FROM t`,
@@ -103,7 +100,7 @@ describe.each(versions)('the WAL audit on PostgreSQL %s', (_name, postgresBin) =
 });
 
 it('by default refuses the unsent change of a DO block, also on a sole member', async () => {
-  const c = await ReplayCluster.start({ nodes: 1, asSuperuser: true, env: { PGMM_WAL_AUDIT: undefined } });
+  const c = await Fixture.start({ nodes: 1, asSuperuser: true, env: { PGMM_WAL_AUDIT: undefined } });
   const refusal = await c.refusal(1, `DO $$BEGIN ${UNPUBLISHED}; END$$`).finally(() => c.stop());
   expect(refusal).toMatchObject(refusalOf('information_schema.sql_parts'));
 });

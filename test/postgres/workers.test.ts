@@ -9,6 +9,7 @@ import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { workerOf, workersOf } from '../support/workers.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
+import { CONNECTION_LOST } from '../support/clients.ts';
 
 const PATIENT = { timeoutMs: 60_000 };
 const MAX_CONNECTIONS = 8;
@@ -206,7 +207,7 @@ test('a transaction that PostgreSQL prepares after its worker was killed is roll
     CREATE CONSTRAINT TRIGGER waits AFTER INSERT ON t INITIALLY DEFERRED
       FOR EACH ROW WHEN (NEW.n = -1) EXECUTE FUNCTION waits()`);
   const [{ pid }] = (await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
-  const written = expect(client.query(`INSERT INTO t VALUES (${id}, -1)`)).rejects.toThrow();
+  const written = expect(client.query(`INSERT INTO t VALUES (${id}, -1)`)).rejects.toThrow(CONNECTION_LOST);
   await runs('PREPARE TRANSACTION');
   process.kill(workerOf(proxy(), client), 'SIGKILL');
   await written;
@@ -228,14 +229,14 @@ test.for([
   await client.query(`BEGIN; INSERT INTO t VALUES (${id})`);
   if (kind === 'held') await client.query('SELECT pg_export_snapshot()');
   writeFileSync(join(faults, '1'), `${point} ${workerOf(proxy(), client)}`);
-  await expect(client.query('COMMIT')).rejects.toThrow();
+  await expect(client.query('COMMIT')).rejects.toThrow(CONNECTION_LOST);
   expect((await settledIds()).includes(id)).toBe(isCommitted);
 });
 
 test('no worker outlives its core', async () => {
   const [client] = await twoClients();
   const workers = workersOf(proxy());
-  const ended = expect(client.query('SELECT pg_sleep(60)')).rejects.toThrow();
+  const ended = expect(client.query('SELECT pg_sleep(60)')).rejects.toThrow(CONNECTION_LOST);
   await runs('pg_sleep');
   process.kill(proxy(), 'SIGKILL');
   await ended;

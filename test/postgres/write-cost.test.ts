@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
-import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
-import { PATIENT, startCluster } from '../support/cluster.ts';
+import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const TRANSACTIONS = 20;
@@ -16,7 +16,7 @@ describe('what a write costs', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, settings: PATIENT })).ready();
+    cluster = await (await startCluster({ relays: false })).ready();
     // Like most real tables, this table has a sequence, although the measured statements do not use it.
     await on(
       1,
@@ -34,8 +34,7 @@ describe('what a write costs', () => {
   afterAll(() => cluster.stop());
 
   async function query(uri: string, statements: readonly string[]): Promise<Record<string, unknown>[]> {
-    const client = new pg.Client({ connectionString: uri, application_name: 'app' });
-    await client.connect();
+    const client = await openClient({ connectionString: uri, application_name: 'app' });
     let rows: Record<string, unknown>[] = [];
     for (const sql of statements) ({ rows } = await client.query<Record<string, unknown>>(sql));
     await client.end();
@@ -103,8 +102,7 @@ describe('what a write costs', () => {
   ])('is a query of pg_locks only if an advisory lock may outlast it, with %s', async (_what, sql, isReleased) => {
     const { postgresLog } = new PlaygroundDirectory(cluster.dir).node(1);
     const queries = (): number => readFileSync(postgresLog, 'utf8').match(/^\[app\].*pg_locks/gm)?.length ?? 0;
-    const client = new pg.Client({ connectionString: cluster.node(1).uri, application_name: 'app' });
-    await client.connect();
+    const client = await openClient({ connectionString: cluster.node(1).uri, application_name: 'app' });
     onTestFinished(() => client.end());
     const before = queries();
     for (const statement of ['BEGIN', sql, updates(1)[0], 'COMMIT']) await client.query(statement);

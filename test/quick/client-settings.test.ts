@@ -1,18 +1,15 @@
 import type pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { describe as lines, RawClient, send } from '../postgres/session-raw.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 describe('the settings and calls of an ordinary role', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase({ asSuperuser: true });
   let app: pg.Client;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.run('CREATE ROLE app', 'GRANT CREATE ON SCHEMA public TO app');
   });
-  afterAll(() => c.stop());
 
   // Each test needs a new session, because a session compiles a function only once, under its settings at that time.
   beforeEach(async () => {

@@ -9,7 +9,9 @@ import { shrink } from '../differential/shrink.ts';
 import { prepareTargets, type Target } from '../differential/target.ts';
 import { CALLERS } from '../differential/ways.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
-import { SharedCluster } from '../support/shared-cluster.ts';
+import { AUDIT_ALL, startCluster, WITH_WORKERS, type TestCluster, FEW_CLIENTS } from '../support/cluster.ts';
+import { createExtensions } from '../support/extensions.ts';
+import { queryOnce } from '../support/query-once.ts';
 
 /** Writes with an exception handler that would hide the error if the proxy wrongly ran them in read-only mode. */
 const SILENT_WRITE = `BEGIN PERFORM pg_notify('c', 'x'); PERFORM lo_from_bytea(700001, 'x');
@@ -20,12 +22,16 @@ const inSession = (requests: readonly (string | Request)[]): Program =>
 
 describe('a cluster and one server', () => {
   let plain: TestPostgres;
-  let cluster: SharedCluster;
+  let cluster: TestCluster;
   let targets: readonly Target[];
 
   beforeAll(async () => {
-    [plain, cluster] = await Promise.all([startPostgres(), SharedCluster.createDatabase({ asSuperuser: true })]);
-    targets = await prepareTargets(plain, cluster);
+    const options = { ...WITH_WORKERS, ...FEW_CLIENTS, asSuperuser: true, env: { ...WITH_WORKERS.env, ...AUDIT_ALL } };
+    [plain, cluster] = await Promise.all([startPostgres(), startCluster(options)]);
+    targets = await prepareTargets(plain, await cluster.ready());
+    // Each program drops the schema public.
+    for (const { superuser } of targets)
+      await queryOnce(superuser, `CREATE SCHEMA contrib; ${createExtensions('contrib')}`);
   });
   afterAll(() => Promise.all([plain.stop(), cluster.stop()]));
 

@@ -1,20 +1,18 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 const BY_KEY = 'UPDATE post SET n = n + 1 WHERE id = $1';
 const OTHER = 'DELETE FROM other WHERE id = $1';
 const extended = (text: string) => ({ text, queryMode: 'extended' });
-let c: ReplayCluster<SharedCluster>;
+const c = useDatabase();
 
 beforeAll(async () => {
-  c = await ReplayCluster.shared();
   await c.on(1, 'CREATE TABLE post (id int PRIMARY KEY, n int); CREATE TABLE other (id int PRIMARY KEY)');
   await c.on(1, 'INSERT INTO post VALUES (1, 0)');
 });
-afterAll(() => c.expectSame().finally(() => c.stop()));
+afterAll(() => c.expectSame());
 
 it.each<[string, (string | pg.QueryConfig)[], string | pg.QueryConfig]>([
   ['PREPARE', [`PREPARE p (bigint) AS ${BY_KEY}`], `EXECUTE p ('1')`],

@@ -1,8 +1,8 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { SharedCluster } from '../support/shared-cluster.ts';
-import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 /** Fast-path transactions skip checks before PREPARE TRANSACTION. No change may escape replication as a result. */
 describe('fast-path transactions', () => {
@@ -12,8 +12,7 @@ describe('fast-path transactions', () => {
   beforeAll(async () => {
     cluster = await SharedCluster.createDatabase({ asSuperuser: true });
     for (const node of [1, 2]) {
-      const client = new pg.Client({ connectionString: cluster.node(node).uri });
-      await client.connect();
+      const client = await openClient(cluster.node(node).uri);
       await client.query('SET synchronous_commit = remote_apply');
       nodes.push(client);
     }
@@ -71,7 +70,7 @@ describe('fast-path transactions', () => {
       await update();
       await run('COMMIT');
     };
-    expect([await fastPathCountDuring(1, update), await fastPathCountDuring(1, block)], TIMING).toEqual([1, 1]);
+    expect([await fastPathCountDuring(1, update), await fastPathCountDuring(1, block)]).toEqual([1, 1]);
   });
 
   it.each([
@@ -86,7 +85,7 @@ describe('fast-path transactions', () => {
       for (const [i, text] of block.entries()) await nodes[0].query({ text, name: `${what} ${i}` });
     };
     // The lexer cannot classify two adjacent writes of one Query.
-    expect(await fastPathCountDuring(1, work), TIMING).toBe(what === 'pg_notify()' ? 2 : 3);
+    expect(await fastPathCountDuring(1, work)).toBe(what === 'pg_notify()' ? 2 : 3);
   });
 
   it.each([
@@ -108,7 +107,7 @@ describe('fast-path transactions', () => {
     const update = (n: number): string => `UPDATE other SET n = n + ${n}`;
     const block = `BEGIN; UPDATE other SET n = 0; SAVEPOINT s; ${update(1)}; ROLLBACK TO s; ${update(2)};
       SAVEPOINT t; ${update(4)}; ROLLBACK TO t; COMMIT`;
-    expect(await fastPathCountDuring(1, () => run(block)), TIMING).toBe(1);
+    expect(await fastPathCountDuring(1, () => run(block))).toBe(1);
     expect((await nodes[1].query('SELECT n FROM other')).rows).toEqual([{ n: '2' }]);
   });
 
@@ -122,7 +121,7 @@ describe('fast-path transactions', () => {
     const remove = (id: number) =>
       nodes[0].query({ name: 'remove', text: 'DELETE FROM plain WHERE id = $1', values: [id] });
     await run('INSERT INTO plain VALUES (2, 0)', 'INSERT INTO files VALUES (2, lo_create(0))');
-    expect(await fastPathCountDuring(1, () => remove(1)), TIMING).toBe(1);
+    expect(await fastPathCountDuring(1, () => remove(1))).toBe(1);
     await nodes[1].query('CREATE TRIGGER unlink BEFORE DELETE ON files FOR EACH ROW EXECUTE FUNCTION unlink()');
     await waitForFastPath(1);
     const before = await objectsOnPeer();
@@ -137,7 +136,7 @@ describe('fast-path transactions', () => {
       for (let i = 0; i < rows; i++)
         for (const client of nodes) await client.query('INSERT INTO counted DEFAULT VALUES');
     };
-    expect(await fastPathCountDuring(1, insert), TIMING).toBeGreaterThan(rows / 2);
+    expect(await fastPathCountDuring(1, insert)).toBeGreaterThan(rows / 2);
     const unheld = `SELECT id FROM counted WHERE NOT EXISTS (
       SELECT FROM multimaster.sequence_block b WHERE b.node > 0 AND b.used AND b.held @> id::numeric)`;
     expect((await nodes[1].query(unheld)).rows).toEqual([]);

@@ -1,14 +1,8 @@
 import type pg from 'pg';
-import { afterAll, beforeAll, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { expect, it } from 'vitest';
+import { useDatabase } from '../support/fixture.ts';
 
-let c: ReplayCluster<SharedCluster>;
-
-beforeAll(async () => {
-  c = await ReplayCluster.shared();
-});
-afterAll(() => c.stop());
+const c = useDatabase();
 
 it('lets no waiter skip a moved row whose trigger writes a large object', async () => {
   await c.run(`CREATE TABLE t (id int, k int, n int, PRIMARY KEY (id, k)) PARTITION BY LIST (k);

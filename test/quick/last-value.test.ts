@@ -1,12 +1,10 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
-import { TIMING } from '../support/timing.ts';
 
-let c: ReplayCluster<SharedCluster>;
+const c = useDatabase({ asSuperuser: true });
 const on = (node: number, user = 'postgres') => sessionOn(c.cluster.node(node), user);
 const onAll = (sql: string, ...values: unknown[]) =>
   Promise.all(
@@ -14,14 +12,13 @@ const onAll = (sql: string, ...values: unknown[]) =>
   );
 
 beforeAll(async () => {
-  c = await ReplayCluster.shared({ asSuperuser: true });
   await c.on(
     1,
     `CREATE ROLE ann LOGIN; CREATE SEQUENCE s; CREATE SEQUENCE "Down" INCREMENT -5; CREATE SEQUENCE unused`,
   );
   const taken = [];
   for (const node of [1, 3, 2]) taken.push(...(await c.on(node, `SELECT nextval('s') s, nextval('"Down"') down`)).rows);
-  expect(taken.at(-1), TIMING).toEqual({ s: '3', down: '-11' });
+  expect(taken.at(-1)).toEqual({ s: '3', down: '-11' });
 });
 afterAll(() => c.cluster.stop());
 
@@ -59,12 +56,12 @@ describe('last_value on every node', () => {
     const reader = await on(1);
     await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT 1');
     for (const node of [1, 3]) await c.on(node, `SELECT nextval('s')`);
-    expect(await reader.rows('SELECT last_value::int + $1 FROM s', 10), TIMING).toEqual([[15]]);
+    expect(await reader.rows('SELECT last_value::int + $1 FROM s', 10)).toEqual([[15]]);
   });
 
   it('inside a function', async () => {
     await c.on(1, `CREATE FUNCTION seen() RETURNS bigint LANGUAGE sql AS 'SELECT last_value FROM "Down"'`);
-    expect(await (await on(3)).rows('SELECT seen()::int'), TIMING).toEqual([[-11]]);
+    expect(await (await on(3)).rows('SELECT seen()::int')).toEqual([[-11]]);
   });
 
   it.each([
@@ -84,7 +81,7 @@ describe('last_value on every node', () => {
       const rows = [];
       for (const sql of calls.replace('FUN', `${name}${round}`).split(' | '))
         rows.push(...(await reader.rows(sql, ...(sql.includes('$1') ? [0] : []))));
-      expect(rows, TIMING).toEqual([[Number(last) + step]]);
+      expect(rows).toEqual([[Number(last) + step]]);
     }
   });
 

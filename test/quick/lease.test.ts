@@ -1,15 +1,9 @@
-import { afterAll, beforeAll, describe } from 'vitest';
+import { describe } from 'vitest';
 import { leaseCases } from '../support/lease-cases.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 describe('the write lease, with workers', () => {
-  let cluster: ReplayCluster<SharedCluster>;
-
-  beforeAll(async () => {
-    cluster = await ReplayCluster.shared();
-  });
-  afterAll(() => cluster.stop());
+  const cluster = useDatabase();
 
   leaseCases(() => cluster);
 });

@@ -1,7 +1,8 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { Session } from '../differential/session.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
+import { openClient } from '../support/clients.ts';
 
 const locker = (name: string): string =>
   `CREATE FUNCTION ${name}() RETURNS void LANGUAGE sql AS 'SELECT pg_advisory_lock(1)'`;
@@ -58,8 +59,7 @@ describe('the first function of a database that takes an advisory lock', () => {
     ['in such a statement of its block', [define('f', '1'), PREPARED, 'BEGIN', define('f', BOTH), PREPARED], 'COMMIT'],
     ['directly after the commit', [], `BEGIN; ${define('f', BOTH)}; COMMIT; SELECT f()`],
   ])('is refused if it releases the lock %s', async (_name, before, last) => {
-    const client = new pg.Client(cluster.node(1).uri);
-    await client.connect();
+    const client = await openClient(cluster.node(1).uri);
     const run = async (): Promise<void> => {
       for (const query of [...before, last]) await client.query(query);
     };

@@ -1,15 +1,13 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
 import { queryOnce } from '../support/query-once.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
-let c: ReplayCluster<SharedCluster>;
+const c = useDatabase({ asSuperuser: true });
 const on = (node: number, user = 'ann') => sessionOn(c.cluster.node(node), user);
 
 beforeAll(async () => {
-  c = await ReplayCluster.shared({ asSuperuser: true });
   await c.on(
     1,
     `CREATE ROLE ann LOGIN; CREATE ROLE bob LOGIN; CREATE ROLE ops LOGIN IN ROLE pg_signal_backend, pg_read_all_stats;
@@ -18,7 +16,6 @@ beforeAll(async () => {
     ALTER FUNCTION as_ops OWNER TO ops`,
   );
 });
-afterAll(() => c.stop());
 
 describe('a cancel request', () => {
   it.each([1, 2, 3])('through node %i keeps an UPDATE on node 1 from committing', async (node) => {

@@ -1,20 +1,18 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { WITNESS } from '../postgres/witness.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
+import { openClient } from '../support/clients.ts';
 
 describe("a table with an ordinary role's functions", () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase({ asSuperuser: true });
   let first: pg.Client;
   let second: pg.Client;
 
   async function connect(node: number): Promise<pg.Client> {
     const url = new URL(c.cluster.node(node).uri);
     url.username = 'coder';
-    const client = new pg.Client({ connectionString: url.href, options: '-c synchronous_commit=remote_apply' });
-    await client.connect();
-    return client;
+    return await openClient({ connectionString: url.href, options: '-c synchronous_commit=remote_apply' });
   }
 
   async function run(...statements: readonly string[]): Promise<void> {
@@ -28,7 +26,6 @@ describe("a table with an ordinary role's functions", () => {
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.on(1, 'CREATE ROLE coder LOGIN', 'GRANT CREATE ON SCHEMA public TO coder');
     [first, second] = [await connect(1), await connect(2)];
     await run(WITNESS, 'CREATE DOMAIN checked AS int CHECK (witness(VALUE) > 0)');
@@ -36,7 +33,6 @@ describe("a table with an ordinary role's functions", () => {
   afterAll(async () => {
     await Promise.all([first.end(), second.end()]);
     await c.on(1, 'DROP OWNED BY coder CASCADE', 'DROP ROLE coder');
-    await c.stop();
   });
 
   it('gets the same stored default on every node', async () => {

@@ -1,8 +1,8 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { WITNESS } from '../postgres/witness.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
+import { openClient } from '../support/clients.ts';
 
 /** Creates a function that tries to switch back to the connection's login role before it calls witness(). */
 const RESETTING = `CREATE FUNCTION resetting(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
@@ -14,16 +14,14 @@ const RESETTING = `CREATE FUNCTION resetting(x int) RETURNS int IMMUTABLE LANGUA
   END $$`;
 
 describe("replay does not give an ordinary role's functions the proxy's rights", () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase({ asSuperuser: true });
   let owner: pg.Client;
   let writer: pg.Client;
 
   async function connect(user: string): Promise<pg.Client> {
     const url = new URL(c.cluster.node(1).uri);
     url.username = user;
-    const client = new pg.Client({ connectionString: url.href, options: '-c synchronous_commit=remote_apply' });
-    await client.connect();
-    return client;
+    return await openClient({ connectionString: url.href, options: '-c synchronous_commit=remote_apply' });
   }
 
   async function run(...statements: readonly string[]): Promise<void> {
@@ -40,7 +38,6 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.run(`CREATE ROLE owner LOGIN; CREATE ROLE writer LOGIN; CREATE SCHEMA writer AUTHORIZATION writer`);
     await c.run(`ALTER DATABASE ${c.cluster.database} OWNER TO owner`);
     [owner, writer] = [await connect('owner'), await connect('writer')];
@@ -48,7 +45,6 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
   });
   afterAll(async () => {
     await Promise.all([owner.end(), writer.end()]);
-    await c.stop();
   });
 
   it.each([
@@ -140,8 +136,7 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
   it("when a function has added them to a table without the proxy's knowledge", async () => {
     await run('CREATE TABLE changed (a int PRIMARY KEY)', ...[1, 2, 3].map((a) => `INSERT INTO changed VALUES (${a})`));
     for (const node of [1, 2, 3]) {
-      const direct = new pg.Client({ connectionString: c.cluster.node(node).postgresUri });
-      await direct.connect();
+      const direct = await c.direct(node);
       await direct.query(`SET session_replication_role = replica; SET ROLE owner;
         ALTER TABLE changed ADD CHECK (public.witness(a) > 0)`);
       await direct.end();

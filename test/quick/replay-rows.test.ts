@@ -1,7 +1,5 @@
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { beforeAll, describe, expect, it } from 'vitest';
+import { useDatabase } from '../support/fixture.ts';
 
 /** Returns an SQL expression for about `n` times 32 bytes of incompressible text. */
 const noise = (n: number, seed = '') =>
@@ -10,15 +8,13 @@ const noise = (n: number, seed = '') =>
 const one = (table: string, where: string) => `ctid = (SELECT min(ctid) FROM ${table} WHERE ${where})`;
 
 describe('replay of rows', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase({ asSuperuser: true });
   let major: number;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
     const [[version]] = (await c.rows(`SELECT current_setting('server_version_num')::int / 10000`)) as [[string]];
     major = Number(version);
   });
-  afterAll(() => c.stop());
 
   const rows = async (sql: string): Promise<string[]> => (await c.rows(sql)).map((row) => row.join('|'));
 
@@ -413,8 +409,7 @@ describe('replay of rows', () => {
       'SET LOCAL session_replication_role = replica',
       'INSERT INTO keeps VALUES (9)',
     ];
-    const direct = new pg.Client({ connectionString: c.cluster.node(2).postgresUri });
-    await direct.connect();
+    const direct = await c.direct(2);
     try {
       await direct.query('SET session_replication_role = replica');
       await direct.query('DELETE FROM kept');

@@ -1,14 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { describe, expect, it } from 'vitest';
+import { useDatabase } from '../support/fixture.ts';
 
 describe('replay of schema changes', () => {
-  let c: ReplayCluster<SharedCluster>;
-
-  beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
-  });
-  afterAll(() => c.stop());
+  const c = useDatabase({ asSuperuser: true });
 
   const rows = async (sql: string): Promise<string[]> => (await c.rows(sql)).map((row) => row.join('|'));
 
@@ -162,7 +156,7 @@ describe('replay of schema changes', () => {
     await client.query('ALTER TABLE "mine, too".by_session OWNER TO SESSION_USER');
     await client.query('RESET SESSION AUTHORIZATION');
     await client.query('SET ROLE reader');
-    await expect(client.query('CREATE TABLE nope.x (id int)')).rejects.toThrow();
+    await expect(client.query('CREATE TABLE nope.x (id int)')).rejects.toThrow('schema "nope" does not exist');
     await expect(client.query('DROP ROLE "the Owner"')).rejects.toThrow('permission denied');
     await client.query('RESET ROLE');
     await c.each(
@@ -224,6 +218,7 @@ describe('replay of schema changes', () => {
 
   it('installs extensions and uses their objects', async () => {
     await c.each(
+      'DROP EXTENSION hstore, citext',
       'CREATE EXTENSION hstore',
       'CREATE EXTENSION citext SCHEMA public',
       'CREATE TABLE ci (k citext PRIMARY KEY, h hstore)',

@@ -1,14 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { describe, expect, it } from 'vitest';
+import { useDatabase } from '../support/fixture.ts';
 
 describe('replay beside triggers', () => {
-  let c: ReplayCluster<SharedCluster>;
-
-  beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
-  });
-  afterAll(() => c.stop());
+  const c = useDatabase({ asSuperuser: true });
 
   const rows = async (sql: string): Promise<string[]> => (await c.rows(sql)).map((row) => row.join('|'));
 

@@ -1,6 +1,5 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { beforeAll, describe, expect, it } from 'vitest';
+import { useDatabase } from '../support/fixture.ts';
 
 const AWKWARD = `E'a\\\\b\\tc\\nd\\re''f"g\\b\\f\\v,{}\\\\N €𝄞 '`;
 
@@ -105,11 +104,10 @@ interface Typed {
 }
 
 describe('replay of every type', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase();
   let types: Typed[];
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
     await c.each(
       'CREATE TABLE types_key (id int PRIMARY KEY)',
       `CREATE TYPE mood AS ENUM ('sad', 'it''s "ok", really', 'é')`,
@@ -127,7 +125,6 @@ describe('replay of every type', () => {
       await c.run(`ALTER TABLE ${table} ${columns.join(', ')}`);
     }
   });
-  afterAll(() => c.stop());
 
   /** Every type that a column can have, and an array of it. */
   async function listTypes(): Promise<Typed[]> {

@@ -1,18 +1,15 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { beforeAll, describe, expect, it } from 'vitest';
+import { useDatabase } from '../support/fixture.ts';
 
 describe('tables whose schema is renamed', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase();
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
     await c.run(
       'CREATE SCHEMA a CREATE TABLE t (id int PRIMARY KEY, v text)',
       'CREATE SCHEMA b CREATE TABLE t (id int PRIMARY KEY, v text)',
     );
   });
-  afterAll(() => c.stop());
 
   /**
    * Inserts a row marked with the table's name on every node, so that each decoder has the table's description cached.

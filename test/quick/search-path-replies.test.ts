@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { describe as lines, RawClient, send } from '../postgres/session-raw.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 const { bind, execute, flush, parse, query, run, sync } = send;
 const FAILS = run('SELECT 1 / 0');
@@ -43,17 +42,16 @@ const SCRIPTS: Readonly<Record<string, (write: string) => Buffer[]>> = {
 };
 
 describe('reading the search path', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase();
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
     await c.on(
       1,
       'CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0)',
       'CREATE SCHEMA tenant CREATE TABLE t (id int PRIMARY KEY, n int)',
     );
   });
-  afterAll(() => c.expectSame().finally(() => c.stop()));
+  afterAll(() => c.expectSame());
 
   async function repliesTo(messages: readonly Buffer[]): Promise<string[]> {
     const raw = await RawClient.connect(Number(new URL(c.cluster.node(1).uri).port), { database: c.cluster.database });

@@ -1,9 +1,9 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { SharedCluster } from '../support/shared-cluster.ts';
-import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { queryOnce } from '../support/query-once.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const INSERT = 'INSERT INTO t (v) VALUES (0) RETURNING id';
@@ -15,8 +15,7 @@ describe('the order of sequence values', () => {
   let nodes: pg.Client[];
 
   async function connect(node: number): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
-    await client.connect();
+    const client = await openClient(cluster.node(node).uri);
     opened.push(client);
     return client;
   }
@@ -79,26 +78,24 @@ describe('the order of sequence values', () => {
     ['dynamic SQL', (client) => take(client, `DO $$BEGIN EXECUTE '${INSERT}'; END$$; SELECT lastval()`)],
     ['nextval()', (client) => take(client, `SELECT nextval('public."t_id_seq"')`)],
   ])('counts without a gap on all nodes, with %s', async (_way, one) => {
-    expect(await inTurn(one), TIMING).toEqual([1, 2, 3, 4]);
+    expect(await inTurn(one)).toEqual([1, 2, 3, 4]);
   });
 
   it('holds for the identity of a partitioned table, and for a sequence that counts down in steps', async () => {
     await nodes[1].query(`CREATE TABLE "P" (id int GENERATED ALWAYS AS IDENTITY) PARTITION BY RANGE (id);
       CREATE TABLE first PARTITION OF "P" FOR VALUES FROM (1) TO (1000); CREATE SEQUENCE s INCREMENT -5`);
-    expect(await inTurn((client) => take(client, 'INSERT INTO "P" DEFAULT VALUES RETURNING id')), TIMING).toEqual([
-      1, 2, 3, 4,
-    ]);
-    expect(await inTurn((client) => take(client, `SELECT nextval('s')`)), TIMING).toEqual([-1, -6, -11, -16]);
+    expect(await inTurn((client) => take(client, 'INSERT INTO "P" DEFAULT VALUES RETURNING id'))).toEqual([1, 2, 3, 4]);
+    expect(await inTurn((client) => take(client, `SELECT nextval('s')`))).toEqual([-1, -6, -11, -16]);
   });
 
   it('continues after setval(), a restart, a new type and a rollback', async () => {
     await take(nodes[1]);
     await nodes[2].query(`SELECT setval('t_id_seq', 100)`);
-    expect(await inTurn(), TIMING).toEqual([101, 102, 103, 104]);
+    expect(await inTurn()).toEqual([101, 102, 103, 104]);
     await nodes[1].query('TRUNCATE t RESTART IDENTITY');
     await nodes[2].query(`BEGIN; ${INSERT}; ROLLBACK`);
     await nodes[1].query('ALTER SEQUENCE t_id_seq AS integer');
-    expect(await inTurn(), TIMING).toEqual([2, 3, 4, 5]);
+    expect(await inTurn()).toEqual([2, 3, 4, 5]);
   });
 
   it.each([
@@ -108,9 +105,9 @@ describe('the order of sequence values', () => {
   ])('continues after a setval() whose %s snapshot is older than the block: %i', async (level, value) => {
     await nodes[0].query(`SELECT setval('t_id_seq', 500)`);
     await nodes[1].query(`BEGIN ISOLATION LEVEL ${level}; TABLE t`);
-    expect(await take(nodes[1]), TIMING).toBe(501);
+    expect(await take(nodes[1])).toBe(501);
     await nodes[1].query(`SELECT setval('t_id_seq', ${value}); COMMIT`);
-    expect(await inTurn(), TIMING).toEqual([1, 2, 3, 4].map((step) => value + step));
+    expect(await inTurn()).toEqual([1, 2, 3, 4].map((step) => value + step));
   });
 
   it('leaves a sequence with a cache in its blocks, like a session without the lease', async () => {
@@ -129,16 +126,16 @@ describe('the order of sequence values', () => {
     const metrics = await (await fetch(cluster.node(3).metrics)).text();
     expect(metrics).toMatch(/sequence_unordered_total\{reason="unforeseen"\} [1-9]/);
     const highest = await take(nodes[0], 'SELECT max(id) FROM t');
-    expect(await inTurn(), TIMING).toEqual([1, 2, 3, 4].map((step) => highest + step));
+    expect(await inTurn()).toEqual([1, 2, 3, 4].map((step) => highest + step));
   });
 
   it.each(['READ COMMITTED', 'REPEATABLE READ'])(
     'keeps counting while %s transactions stay open everywhere',
     async (level) => {
       for (const client of nodes) await client.query(`BEGIN ISOLATION LEVEL ${level}`);
-      expect([...(await inTurn()), ...(await inTurn())], TIMING).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
+      expect([...(await inTurn()), ...(await inTurn())]).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
       for (const client of nodes) await client.query('COMMIT');
-      expect(await inTurn(), TIMING).toEqual([9, 10, 11, 12]);
+      expect(await inTurn()).toEqual([9, 10, 11, 12]);
     },
   );
 
@@ -148,9 +145,9 @@ describe('the order of sequence values', () => {
         AS $$BEGIN INSERT INTO t (v) VALUES (1); RETURN NULL; END$$;
       CREATE CONSTRAINT TRIGGER log AFTER INSERT ON u INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION log()`);
     await nodes[1].query('BEGIN; INSERT INTO u VALUES (0)');
-    expect(await take(nodes[2]), TIMING).toBe(1);
+    expect(await take(nodes[2])).toBe(1);
     await nodes[1].query('COMMIT');
-    expect(await take(nodes[0], 'SELECT id FROM t WHERE v = 1'), TIMING).toBe(2);
+    expect(await take(nodes[0], 'SELECT id FROM t WHERE v = 1')).toBe(2);
   });
 
   it('follows the search path among many schemas', async () => {
@@ -159,9 +156,9 @@ describe('the order of sequence values', () => {
     );
     for (const client of nodes) await client.query('SET search_path = tenant3');
     const sql = 'INSERT INTO own (v) VALUES (0) RETURNING id';
-    expect(await inTurn((client) => take(client, sql)), TIMING).toEqual([1, 2, 3, 4]);
-    expect(await inTurn((client) => take(client, sql.replace('0', '$1'), [0])), TIMING).toEqual([5, 6, 7, 8]);
-    expect(await inTurn((client) => inBlock(client, 'BEGIN', sql)), TIMING).toEqual([9, 10, 11, 12]);
+    expect(await inTurn((client) => take(client, sql))).toEqual([1, 2, 3, 4]);
+    expect(await inTurn((client) => take(client, sql.replace('0', '$1'), [0]))).toEqual([5, 6, 7, 8]);
+    expect(await inTurn((client) => inBlock(client, 'BEGIN', sql))).toEqual([9, 10, 11, 12]);
   });
 
   it('neither waits for an open transaction that has taken values, nor fails it', async () => {
@@ -175,7 +172,7 @@ describe('the order of sequence values', () => {
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
     const second = await take(open);
     await open.query('COMMIT');
-    expect([first, other, second > other], TIMING).toEqual([1, 32_769, true]);
+    expect([first, other, second > other]).toEqual([1, 32_769, true]);
     expect(await take(nodes[2], 'SELECT count(*) FROM t')).toBe(3);
   });
 

@@ -1,9 +1,9 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
 import { extended } from '../postgres/session-raw.ts';
-import { TIMING } from '../support/timing.ts';
+import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const CLIENTS_A_NODE = 4;
@@ -25,8 +25,7 @@ describe('twelve clients of three nodes on one row', () => {
     cluster = await SharedCluster.createDatabase();
     for (const node of NODES) {
       for (let n = 0; n < CLIENTS_A_NODE; n++) {
-        const client = new pg.Client({ connectionString: cluster.node(node).uri });
-        await client.connect();
+        const client = await openClient(cluster.node(node).uri);
         clients.push(client);
       }
     }
@@ -64,7 +63,7 @@ describe('twelve clients of three nodes on one row', () => {
     expect((await clients[0].query('SELECT n FROM hot')).rows).toEqual([{ n: count }]);
     expect(await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 })).toMatchObject({ same: true });
     // Poll, because workers report their counters only periodically.
-    await expect.poll(repeated, { message: TIMING }).toBeGreaterThan(before);
+    await expect.poll(repeated).toBeGreaterThan(before);
   });
 
   it('answers as one server would when applications create their tables on all nodes at once', async () => {

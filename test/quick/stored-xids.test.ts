@@ -3,16 +3,14 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { checkStoredXids } from '../../src/cli/check/stored-xids.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { sessionOn } from '../support/other-sessions.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 const XMIN = 'pg_snapshot_xmin(pg_current_snapshot())';
 const OLD_XMIN = 'txid_snapshot_xmin(txid_current_snapshot())';
-let c: ReplayCluster<SharedCluster>;
+const c = useDatabase({ asSuperuser: true });
 const on = (node: number) => sessionOn(c.cluster.node(node));
 
 beforeAll(async () => {
-  c = await ReplayCluster.shared({ asSuperuser: true });
   await c.on(
     1,
     `CREATE TABLE audit (tx xid8 DEFAULT pg_current_xact_id(), poll int); CREATE TABLE plain (n bigint);

@@ -1,15 +1,13 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 describe('work that locks no rows', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase();
   let holder: pg.Client;
   let other: pg.Client;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
     await c.on(
       1,
       `CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0);
@@ -21,7 +19,7 @@ describe('work that locks no rows', () => {
   afterEach(() => Promise.all([holder, other].map((client) => client.query('ROLLBACK; RESET ALL'))));
   afterAll(async () => {
     await Promise.all([holder.end(), other.end()]);
-    await c.expectSame().finally(() => c.stop());
+    await c.expectSame();
   });
 
   /** Whether the holder has stand-ins, which it gets once another node has waited for it. */

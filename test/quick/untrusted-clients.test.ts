@@ -1,23 +1,21 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { PROXY_MARK } from '../../src/catalog/sql/constants.ts';
-import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
+import { useDatabase } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { openClient } from '../support/clients.ts';
 
 const DENIED = { code: '42501' };
 
 describe('an ordinary role that owns its database', () => {
-  let c: ReplayCluster<SharedCluster>;
+  const c = useDatabase({ asSuperuser: true });
   let app: pg.Client;
 
   async function connect(uri: string, user: string): Promise<pg.Client> {
     const url = new URL(uri);
     url.username = user;
-    const client = new pg.Client({ connectionString: url.href, options: '-c synchronous_commit=remote_apply' });
-    await client.connect();
-    return client;
+    return await openClient({ connectionString: url.href, options: '-c synchronous_commit=remote_apply' });
   }
 
   /** Runs the statements as one transaction, and returns its error. */
@@ -41,7 +39,6 @@ describe('an ordinary role that owns its database', () => {
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.on(1, 'CREATE ROLE app LOGIN', 'CREATE ROLE other');
     await c.on(1, `ALTER DATABASE ${c.cluster.database} OWNER TO app`);
     app = await connect(c.cluster.node(1).uri, 'app');
@@ -49,7 +46,6 @@ describe('an ordinary role that owns its database', () => {
   });
   afterAll(async () => {
     await app.end();
-    await c.stop();
   });
 
   it("emits its own logical messages, and none of the proxy's", async () => {

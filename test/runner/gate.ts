@@ -18,6 +18,8 @@ const IN_IDLE_TIME = '[ ! -w /proc/self/autogroup ] || echo 19 >/proc/self/autog
 const CHECK: Step = {
   name: 'npm run check',
   command: ['setsid', '--wait', 'bash', '-c', `${IN_IDLE_TIME} npm run check`],
+  // A larger young generation saves the compiler and ESLint much of their garbage collection.
+  env: { NODE_OPTIONS: '--max-semi-space-size=128' },
 };
 const TESTS: readonly Step[] = [
   { name: 'npm test', command: ['npm', 'test'], files: ALL_FILES.filter(isInNpmTest) },

@@ -1,11 +1,11 @@
-import { writeFileSync } from 'node:fs';
 import { relative } from 'node:path';
 import { stripVTControlCharacters } from 'node:util';
-import type { Reporter, SerializedError, TestCase, TestModule } from 'vitest/node';
+import type { Reporter, SerializedError, TestCase, TestModule, Vitest } from 'vitest/node';
 import { missing } from '../support/programs.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import type { Failure, FileResult } from './results.ts';
 import { explain } from './summary.ts';
+import { replaceFile } from '../../src/cli/dev/directory.ts';
 
 function failureOf(error: SerializedError, test?: string): Failure {
   const frame = error.stacks?.find(({ file }) => !file.includes('node_modules'));
@@ -13,16 +13,16 @@ function failureOf(error: SerializedError, test?: string): Failure {
   return {
     test,
     message: stripVTControlCharacters(lines.filter((line) => typeof line === 'string').join('\n')),
-    isAssertion: error.name === 'AssertionError' || error['showDiff'] === true || error['diff'] !== undefined,
+    isSetup: false,
   };
 }
 
+/** Converts the errors of one test, or of one suite's hooks. After a failed setup, the teardown usually fails too. */
+const failuresOf = (errors: readonly SerializedError[], test?: string): Failure[] =>
+  errors.map((error) => ({ ...failureOf(error, test), isSetup: errors[0].name === 'SetupError' }));
+
 function resultOf(module: TestModule, unhandled: readonly SerializedError[]): FileResult {
   const inState = (state: 'passed' | 'failed' | 'skipped') => [...module.children.allTests(state)];
-  const outsideTests = [
-    ...[module, ...module.children.allSuites()].flatMap((suite) => suite.errors()),
-    ...unhandled.filter((error) => error['VITEST_TEST_PATH'] === module.moduleId),
-  ];
   const { duration, collectDuration } = module.diagnostic();
   return {
     file: relative('.', module.moduleId),
@@ -31,8 +31,9 @@ function resultOf(module: TestModule, unhandled: readonly SerializedError[]): Fi
     passed: inState('passed').length,
     skipped: inState('skipped').length,
     failures: [
-      ...inState('failed').flatMap((test) => (test.result().errors ?? []).map((one) => failureOf(one, test.fullName))),
-      ...outsideTests.map((error) => failureOf(error)),
+      ...inState('failed').flatMap((test) => failuresOf(test.result().errors ?? [], test.fullName)),
+      ...[module, ...module.children.allSuites()].flatMap((suite) => failuresOf(suite.errors())),
+      ...unhandled.filter((error) => error['VITEST_TEST_PATH'] === module.moduleId).map((error) => failureOf(error)),
     ],
     logs: module.meta().logs,
   };
@@ -42,6 +43,11 @@ function resultOf(module: TestModule, unhandled: readonly SerializedError[]): Fi
 export class RunReporter implements Reporter {
   readonly #ended: TestModule[] = [];
   readonly #report = process.env['PGMM_TEST_REPORT'];
+  #vitest: Vitest | undefined;
+
+  onInit(vitest: Vitest): void {
+    this.#vitest = vitest;
+  }
 
   /** Records a failure at once, so that the report has it even if the run is killed before the file ends. */
   onTestCaseResult(test: TestCase): void {
@@ -50,7 +56,7 @@ export class RunReporter implements Reporter {
 
   onTestModuleEnd(module: TestModule): void {
     if (!this.#ended.includes(module)) this.#ended.push(module);
-    this.#record([]);
+    this.#record((this.#vitest?.state.getUnhandledErrors() ?? []) as SerializedError[]);
   }
 
   onTestRunEnd(_modules: readonly TestModule[], unhandled: readonly SerializedError[]): void {
@@ -72,6 +78,6 @@ export class RunReporter implements Reporter {
     const problems = unhandled
       .filter((error) => !this.#ended.some(({ moduleId }) => moduleId === error['VITEST_TEST_PATH']))
       .map((error) => failureOf(error).message);
-    writeFileSync(this.#report, JSON.stringify({ files, problems }));
+    replaceFile(this.#report, JSON.stringify({ files, problems }));
   }
 }

@@ -1,20 +1,9 @@
-import { TIMING } from '../support/timing.ts';
-import { RIGHTS_FILES, usesServers } from './files.ts';
-import { failedFiles, hasPassed, type Failure, type FileResult, type StepResult } from './results.ts';
+import { failedFiles, hasPassed, type FileResult, type StepResult } from './results.ts';
 
-/**
- * Whether a failure allows a rerun. A failed assertion does not, unless it is marked with TIMING, because it may
- * indicate diverged nodes, a lost commit or an anomaly.
- */
-function isForgivable(file: string, { test, message, isAssertion }: Failure): boolean {
-  // A function that runs with too many rights may show that by raising an error.
-  if (RIGHTS_FILES.includes(file) && test !== undefined) return false;
-  return usesServers(file) && (!isAssertion || message.startsWith(TIMING));
-}
+/** Any other failure may be the product's, even a timeout: a node that never rejoins shows no wrong result. */
+const mayRunAgain = ({ failures }: FileResult): boolean => failures.every(({ isSetup }) => isSetup);
 
-const mayRunAgain = ({ file, failures }: FileResult): boolean => failures.every((one) => isForgivable(file, one));
-
-/** Reruns each failed file of a step alone, if at most `most` files failed and all their failures allow a rerun. */
+/** Reruns each failed file of a step alone, if at most `most` files failed and only in their setup. */
 export async function withReruns(
   step: StepResult,
   most: number,

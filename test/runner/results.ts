@@ -2,8 +2,8 @@ export interface Failure {
   /** The name of the test. Undefined for an error in a suite's hook, and for an unhandled error. */
   readonly test?: string | undefined;
   readonly message: string;
-  /** True if the test has seen a wrong result, false for an error such as a timeout or a lost connection. */
-  readonly isAssertion: boolean;
+  /** True if new servers did not start (SetupError), or if this error follows from that. */
+  readonly isSetup: boolean;
 }
 
 export interface FileResult {

@@ -12,6 +12,8 @@ export interface Step {
   /** The test files that the command must run. */
   readonly files?: readonly string[];
   readonly env?: NodeJS.ProcessEnv;
+  /** The file in which the results are kept as they arrive. By default, it is temporary. */
+  readonly report?: string;
 }
 
 export const vitestStep = (name: string, files: readonly string[], env: NodeJS.ProcessEnv = {}): Step => ({
@@ -25,16 +27,22 @@ export const vitestStep = (name: string, files: readonly string[], env: NodeJS.P
 export const STOPPED = 'was stopped before its end';
 const MOST_NAMED = 10;
 
+type Report = Pick<StepResult, 'files' | 'problems'>;
+
+export const readReport = (file: string): Report =>
+  existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as Report) : { files: [], problems: [] };
+
 /**
  * Runs a command, and returns the results that reporter.ts has recorded. `signal` kills the command and its servers.
  */
-export async function runStep({ name, command, files = [], env }: Step, signal?: AbortSignal): Promise<StepResult> {
+export async function runStep(step: Step, signal?: AbortSignal): Promise<StepResult> {
+  const { name, command, files = [], env } = step;
   const isStopped = (): boolean => signal?.aborted === true;
   if (isStopped()) return { name, seconds: 0, files: [], problems: [STOPPED] };
   const began = performance.now();
   // The step gets its own TMPDIR, because a killed step cannot remove the data of its servers.
   const dir = makeTempDir('step');
-  const report = join(dir, 'report.json');
+  const report = step.report ?? join(dir, 'report.json');
   const child = spawn(command[0], command.slice(1), {
     env: { ...process.env, ...env, TMPDIR: dir, PGMM_TEST_REPORT: report },
     stdio: ['ignore', 'inherit', 'inherit'],
@@ -46,11 +54,11 @@ export async function runStep({ name, command, files = [], env }: Step, signal?:
   signal?.addEventListener('abort', kill);
   await once(child, 'exit');
   signal?.removeEventListener('abort', kill);
-  const recorded = existsSync(report) ? (JSON.parse(readFileSync(report, 'utf8')) as Partial<StepResult>) : {};
+  const recorded = readReport(report);
   removeTempDir(dir);
 
-  const problems = [...(recorded.problems ?? [])];
-  const result = { name, seconds: (performance.now() - began) / 1000, files: recorded.files ?? [], problems };
+  const problems = [...recorded.problems];
+  const result = { name, seconds: (performance.now() - began) / 1000, files: recorded.files, problems };
   const absent = files.filter((file) => !result.files.some((one) => one.file === file));
   if (isStopped()) problems.push(STOPPED);
   else if (absent.length > 0)

@@ -55,6 +55,7 @@ async function unlessStuck<Result>(step: Promise<Result>): Promise<Result> {
 const servers = await LivedInCluster.start({
   postgresBin,
   main,
+  defaultTimers: true,
   settings: { raft: SMALL_LOG, session: { workers }, lease: { enabled: stage !== 'conflicts' } },
   env: { PGMM_TEST_PRELOAD: new URL('report-heap.mjs', import.meta.url).href, PGMM_SOAK_STAGE: stage },
 });

@@ -13,6 +13,7 @@ import { testedBin } from './postgres.ts';
 import { ORDINARY_ROLE, RunningCluster } from './running-cluster.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
+import { asSetup } from './setup-error.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 const TSX = ['--import', pathToFileURL(createRequire(import.meta.url).resolve('tsx')).href];
@@ -37,9 +38,13 @@ export interface ClusterOptions {
   /** An existing directory to reuse. The default is a new directory, which `stop` removes. */
   readonly dir?: string;
   readonly firstPort?: number;
-  /** Every commit is audited, unless PGMM_WAL_AUDIT is set here or in the environment. */
+  /** Keeps the product's timers, for a test of how failures are detected. By default, the timers are PATIENT. */
+  readonly defaultTimers?: boolean;
+  /** Whether template1 belongs to the cluster. By default it does not, so that a test has the slots of one database. */
+  readonly withTemplate?: boolean;
+  /** The last of several nodes audits every commit, unless PGMM_WAL_AUDIT is set here or in the environment. */
   readonly env?: NodeJS.ProcessEnv | undefined;
-  /** Settings of the proxies that differ from the playground's. */
+  /** Settings of the proxies that differ from the playground's. Null removes a setting. */
   readonly settings?: Readonly<Record<string, unknown>> | undefined;
   /** Lines for the postgresql.conf of each server. */
   readonly serverSettings?: readonly string[];
@@ -51,15 +56,33 @@ export interface ClusterOptions {
   readonly within?: readonly string[];
 }
 
-/** Timers for a cluster in which no node fails, so that a slow machine causes no election and no exclusion. */
-export const PATIENT = { heartbeat: { timeout: '10s' }, election: { timeout: '5s' }, member: { vote_timeout: '60s' } };
-
-/** A cluster with the PATIENT timers whose sessions run in workers, as they do on four or more cores. */
-export const PATIENT_WITH_WORKERS: ClusterOptions = {
-  relays: false,
-  settings: PATIENT,
-  env: { PGMM_AUTO_WORKERS: '2' },
+/** Timers with which a slow machine causes no election and no exclusion. A cluster's start waits for one election. */
+export const PATIENT = {
+  heartbeat: { timeout: '10s' },
+  election: { timeout: '2s' },
+  member: { vote_timeout: '60s', exclude_impaired: false },
 };
+
+/** Returns PATIENT for a build. Releases before 0.9.0 refuse `member.exclude_impaired`, and have no JSON Schema. */
+export function patientFor(main: string | undefined): object {
+  const isOld = main !== undefined && !existsSync(join(main, '../../config.schema.json'));
+  return isOld ? { ...PATIENT, member: { vote_timeout: PATIENT.member.vote_timeout } } : PATIENT;
+}
+
+/** A cluster whose sessions run in workers, as they do on four or more cores. */
+export const WITH_WORKERS: ClusterOptions = { relays: false, env: { PGMM_AUTO_WORKERS: '2' } };
+
+/**
+ * Limits for a cluster with few clients. A schema statement reads pg_locks many times, and each read scans a table whose
+ * size follows from these limits.
+ */
+export const FEW_CLIENTS = {
+  settings: { session: { max_connections: 40 } },
+  serverSettings: ['max_connections = 120', 'max_prepared_transactions = 120'],
+};
+
+/** The environment of a cluster in which every node audits every commit. */
+export const AUDIT_ALL = { PGMM_WAL_AUDIT: process.env['PGMM_WAL_AUDIT'] ?? 'all' };
 
 /** A `pgmm dev up` that runs as a process of its own. */
 export class TestCluster extends RunningCluster {
@@ -115,26 +138,13 @@ export class TestCluster extends RunningCluster {
     if (options.router === true) args.push('--router');
     if (options.referee !== undefined) args.push('--referee', options.referee);
     if (options.relays === false) args.push('--no-relays');
-    // Tests count the slots of one database, and create databases directly. Other builds may lack the option.
-    if (options.main === undefined) args.push('--local-template');
+    // Other builds may lack the option.
+    if (options.main === undefined && options.withTemplate !== true) args.push('--local-template');
     const pgmm = options.main === undefined ? program(options.stub === true) : [options.main];
-    const stub = {
-      PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...TSX, inRoot('test/support/stub-proxy.ts')]),
-    };
-    const other = options.settings !== undefined && {
-      PGMM_DEV_PROXY_COMMAND: JSON.stringify([
-        process.execPath,
-        ...pgmm.slice(0, -1),
-        inRoot('test/support/proxy-with.mjs'),
-        'run',
-      ]),
-      PGMM_TEST_CONFIG: JSON.stringify(options.settings),
-      PGMM_TEST_MAIN: pgmm.at(-1),
-    };
     const [command, ...words] = [...(options.within ?? []), process.execPath, ...pgmm, ...args];
     const child = spawn(command, words, {
       cwd: ROOT,
-      env: { PGMM_WAL_AUDIT: 'all', ...process.env, ...(options.stub === true ? stub : {}), ...other, ...options.env },
+      env: { ...process.env, ...proxyEnvironment(options, pgmm, nodes), ...options.env },
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     return new TestCluster(child, dir, firstPort, nodes, options.dir === undefined, role);
@@ -155,10 +165,14 @@ export class TestCluster extends RunningCluster {
 
   /** Waits until the playground reports that all nodes are up. */
   async ready(): Promise<this> {
+    await (this.#ownsDir ? asSetup(this.#up()) : this.#up());
+    return this;
+  }
+
+  async #up(): Promise<void> {
     const probe = async (): Promise<boolean> => this.hasEnded || (await this.#phase()) === 'up';
     await waitFor('the playground comes up', probe, { timeoutMs: READY_TIMEOUT_MS, describe: () => this.#output });
     if (this.hasEnded) throw new Error(`the playground ended before it was up:\n${this.#output}`);
-    return this;
   }
 
   /** Sends the foreground process a signal and waits for its end; returns its exit code. */
@@ -185,17 +199,38 @@ export class TestCluster extends RunningCluster {
   }
 }
 
+/** Returns the variables that make the playground start its proxies through proxy-with.mjs, or start stubs. */
+function proxyEnvironment(options: ClusterOptions, pgmm: readonly string[], nodes: number): NodeJS.ProcessEnv {
+  const words =
+    options.stub === true
+      ? [...TSX, inRoot('test/support/stub-proxy.ts')]
+      : [...pgmm.slice(0, -1), inRoot('test/support/proxy-with.mjs'), 'run'];
+  return {
+    PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...words]),
+    PGMM_TEST_CONFIG: JSON.stringify([
+      options.defaultTimers === true ? {} : patientFor(options.main),
+      options.settings ?? {},
+    ]),
+    PGMM_TEST_MAIN: pgmm.at(-1),
+    PGMM_TEST_AUDITED: nodes > 1 ? String(nodes) : 'none',
+  };
+}
+
 /** Starts a playground; `await (await startCluster()).ready()` to use it. */
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
   return await TestCluster.start(options);
 }
 
+let sourceChangedAt: number | undefined;
+
 /** Returns the Node.js arguments that run pgmm. An up-to-date build is preferred to tsx, because it starts faster. */
 export function program(stub: boolean): string[] {
   if (stub) return [...TSX, inRoot('test/support/pgmm-dev.ts')];
   const built = inRoot('dist/main.js');
-  if (existsSync(built) && statSync(built).mtimeMs >= newest(inRoot('src'))) return [built];
-  return [...TSX, inRoot('src/main.ts')];
+  // Each build writes this file.
+  const builtAt = statSync(inRoot('dist/commit.txt'), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  sourceChangedAt ??= newest(inRoot('src'));
+  return builtAt >= sourceChangedAt ? [built] : [...TSX, inRoot('src/main.ts')];
 }
 
 function newest(dir: string): number {

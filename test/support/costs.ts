@@ -1,8 +1,9 @@
 // What ordinary transactions cost, in units that do not depend on the machine's speed.
-import pg from 'pg';
+import type pg from 'pg';
 import { queryOnce } from './query-once.ts';
 import type { RunningCluster } from './running-cluster.ts';
 import { waitFor } from './wait-for.ts';
+import { openClient } from './clients.ts';
 
 export const NODES = [1, 2, 3];
 
@@ -31,9 +32,7 @@ export type TransactionName = keyof typeof TRANSACTIONS;
 export const TRANSACTION_NAMES = Object.keys(TRANSACTIONS) as TransactionName[];
 
 export async function connect(uri: string): Promise<pg.Client> {
-  const client = new pg.Client({ connectionString: uri, application_name: 'app' });
-  await client.connect();
-  return client;
+  return await openClient({ connectionString: uri, application_name: 'app' });
 }
 
 export async function run(client: pg.Client, name: TransactionName, id = 0): Promise<void> {

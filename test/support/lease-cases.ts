@@ -1,9 +1,9 @@
 import pg from 'pg';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import type { ReplayCluster } from './replay-cluster.ts';
+import type { Fixture } from './fixture.ts';
 import type { RunningCluster } from './running-cluster.ts';
-import { TIMING } from './timing.ts';
 import { waitFor } from './wait-for.ts';
+import { openClient } from './clients.ts';
 
 const ROWS = 2000;
 
@@ -18,16 +18,15 @@ export const endOf = (query: Promise<unknown>): Promise<string> =>
 async function expectOneVictim(ends: readonly Promise<string>[]): Promise<void> {
   const sorted = (await Promise.all(ends)).sort();
   expect(sorted).not.toEqual(['ok', 'ok']);
-  expect(sorted, TIMING).toEqual(['40P01', 'ok']);
+  expect(sorted).toEqual(['40P01', 'ok']);
 }
 
 /** Declares the tests of the write lease with default settings. Test files run them with and without workers. */
-export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
+export function leaseCases(cluster: () => Fixture<RunningCluster>): void {
   const opened: pg.Client[] = [];
 
   async function connect(node: number, uri = cluster().cluster.node(node).uri): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: uri });
-    await client.connect();
+    const client = await openClient(uri);
     opened.push(client);
     return client;
   }
@@ -160,7 +159,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     const first = await begun(1, increment(1));
     await begun(2, 'UPDATE t SET n = 1 WHERE id + 0 = 2', 'COMMIT');
     const { rows } = await first.query('SELECT holder, state, pid = pg_backend_pid() AS is_own FROM multimaster.lease');
-    expect(rows, TIMING).toEqual([{ holder: expect.any(Number) as number, state: 'revoked', is_own: true }]);
+    expect(rows).toEqual([{ holder: expect.any(Number) as number, state: 'revoked', is_own: true }]);
   });
 
   it('lets a session choose to fail instead of waiting', async () => {
@@ -181,7 +180,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     await begun(3, 'CREATE TABLE other AS SELECT 1', 'DROP TABLE other', 'COMMIT');
     expect((await reader.query('SELECT * FROM t LIMIT 1')).fields).toHaveLength(2);
     await reader.query('COMMIT');
-    expect(await migration, TIMING).toBe('ok');
+    expect(await migration).toBe('ok');
   });
 
   it("ends a migration's wait by lock_timeout, or when the client cancels", async () => {

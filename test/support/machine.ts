@@ -18,11 +18,14 @@ import { reloadCommand } from '../../src/cli/reload.ts';
 import { restoreCommand } from '../../src/cli/restore.ts';
 import { secretCommand } from '../../src/cli/secret.ts';
 import { DataDirectory } from '../../src/reclone/data-directory.ts';
-import { program } from './cluster.ts';
+import { program, patientFor } from './cluster.ts';
 import { freePort } from './free-ports.ts';
 import { testedBin } from './postgres.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
+import { asSetup } from './setup-error.ts';
+import { sessionSettings } from '../../src/cli/init/config-text.ts';
+import { NEW_CLUSTER } from '../../src/cli/init/new-cluster.ts';
 
 const run = promisify(execFile);
 const HOST = '127.0.0.1';
@@ -54,6 +57,7 @@ export class Machine {
   main: string | undefined;
   #bin = '';
   #installations = 0;
+  #walAudit = 'auto';
   #proxy: ChildProcess | undefined;
 
   private constructor(port: number) {
@@ -103,7 +107,7 @@ export class Machine {
     const own = { port: this.port + 3, listen_addresses: HOST, unix_socket_directories: '', fsync: 'off' };
     for (const [name, value] of Object.entries({ ...nodeSettings(major), ...own, ...settings }))
       appendFileSync(join(this.postgresData, 'postgresql.conf'), `${name} = '${value}'\n`);
-    await this.startPostgres();
+    await asSetup(this.startPostgres());
   }
 
   /** Starts a streaming standby of `primary`, with a slot. */
@@ -140,10 +144,17 @@ export class Machine {
     return `cd / && ${as}'${this.#bin}/${name}' -D ${this.postgresData} ${words}`;
   }
 
-  /** Writes this machine's configuration. The machines in `all` become nodes 1, 2 and so on. */
+  /**
+   * Writes this machine's configuration. The machines in `all` become nodes 1, 2 and so on, and node 2 audits every
+   * commit. The timers are PATIENT, and the current program also gets the guard and the session settings of
+   * `pgmm init`.
+   */
   configure(all: readonly Machine[], settings: object = {}, witness?: Machine): void {
     const at = ({ port }: Machine, offset: number): object => ({ host: HOST, port: port + offset });
+    this.#walAudit = this === all[1] ? 'all' : 'auto';
     const config = {
+      ...patientFor(this.main),
+      ...(this.main === undefined && { session: sessionSettings(NEW_CLUSTER), guard: NEW_CLUSTER.guard }),
       node: all.indexOf(this) + 1,
       cluster: { name: 'test', secret: SECRET },
       data_dir: this.dataDir,
@@ -193,7 +204,10 @@ export class Machine {
   spawnProxy(...options: string[]): void {
     const words = [...options, ...this.#program, 'run', '--config', this.config];
     // Linux divides processor time among sessions, so each proxy gets its own, as it does in a playground.
-    this.#proxy = spawn(process.execPath, words, { detached: true });
+    this.#proxy = spawn(process.execPath, words, {
+      detached: true,
+      env: { PGMM_WAL_AUDIT: this.#walAudit, ...process.env },
+    });
     for (const stream of [this.#proxy.stdout, this.#proxy.stderr])
       stream?.on('data', (bytes: Buffer) => (this.log += bytes.toString()));
   }
@@ -208,10 +222,12 @@ export class Machine {
     await waitFor(`${this.admin}${path} says yes`, async () => (await fetch(this.admin + path)).ok, { describe });
   }
 
-  /** By default, stops the proxy cleanly, without the drain that `pgmm init` configures for SIGTERM. */
-  async stopProxy(signal: NodeJS.Signals = 'SIGINT'): Promise<void> {
-    if (this.#proxy?.kill(signal) === true) await once(this.#proxy, 'exit');
+  /** Returns the exit code. By default, the proxy stops cleanly, without the drain that SIGTERM begins. */
+  async stopProxy(signal: NodeJS.Signals = 'SIGINT'): Promise<number | null> {
+    const proxy = this.#proxy;
+    if (proxy?.kill(signal) === true) await once(proxy, 'exit');
     this.#proxy = undefined;
+    return proxy?.exitCode ?? null;
   }
 
   /** Connects through the proxy, or with `direct` to PostgreSQL itself. */

@@ -11,6 +11,7 @@ import { copyDataDirectory } from './initdb.ts';
 import { DEBIAN_BIN, has } from './programs.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
+import { asSetup } from './setup-error.ts';
 
 /**
  * The programs of the PostgreSQL 15 that Debian installs, the oldest that is supported; undefined where it is missing.
@@ -125,6 +126,6 @@ export async function startPostgres(options: TestPostgresOptions = {}): Promise<
   });
   await copyDataDirectory(options.bin ?? testedBin, join(dir, 'data'));
   await server.init();
-  await server.start(60_000);
+  await asSetup(server.start(60_000));
   return new TestPostgres(server, binaries, dir, socketDir);
 }

@@ -32,6 +32,7 @@ const NEEDS = {
   pg_dump: onPath('pg_dump'),
   'redis-server': onPath('redis-server'),
   chromium: onPath('chromium'),
+  git: onPath('git'),
   gcc: onPath('gcc'),
   curl: onPath('curl'),
   haproxy: () => existsSync('/usr/sbin/haproxy'),

@@ -11,4 +11,5 @@ export const RELEASES: readonly Release[] = [
   { commit: '8d1cd89129ee807276ae5f84a8d706ddbf6676f0' },
   { commit: 'd7579123a444a6e50b487fee9b52c95d95f3115f' },
   { commit: 'd29089550c7aa25da89f5b3a5c93c3eaa8b39394' },
+  { commit: '8d372db293815a1c1955b6b76cb76876c3772a18' },
 ];

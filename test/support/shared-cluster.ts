@@ -1,9 +1,10 @@
 import { readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { processInfo } from '../../src/cli/dev/processes.ts';
 import { ORDINARY_ROLE, RunningCluster } from './running-cluster.ts';
 import { waitFor } from './wait-for.ts';
+import { openClient } from './clients.ts';
 
 /** The number of shared clusters, and of the files of test/quick that run at a time. */
 export const SHARED_CLUSTERS = 2;
@@ -78,8 +79,7 @@ export class SharedCluster extends RunningCluster {
 
   async #administer(work: (client: pg.Client) => Promise<unknown>): Promise<void> {
     const connectionString = `postgresql://postgres@${new URL(this.node(1).uri).host}/postgres`;
-    const client = new pg.Client({ connectionString, options: '-c synchronous_commit=remote_apply' });
-    await client.connect();
+    const client = await openClient({ connectionString, options: '-c synchronous_commit=remote_apply' });
     try {
       await work(client);
     } finally {

@@ -1,5 +1,5 @@
-import pg from 'pg';
 import type { TestCluster } from './cluster.ts';
+import { openClient } from './clients.ts';
 
 /**
  * Pauses the backends whose `pid` the query returns, runs `work`, and resumes them. The server's other backends keep
@@ -11,8 +11,7 @@ async function withStopped(
   query: string,
   work: () => Promise<unknown>,
 ): Promise<void> {
-  const direct = new pg.Client({ connectionString: cluster.node(node).postgresUri });
-  await direct.connect();
+  const direct = await openClient(cluster.node(node).postgresUri);
   const { rows } = await direct.query<{ pid: number }>(query);
   await direct.end();
   if (rows.length === 0) throw new Error(`no backend is to be stopped by ${query}`);

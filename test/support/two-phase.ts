@@ -5,15 +5,17 @@ import { formatReport } from '../../src/cli/verify/report.ts';
 import type { TestCluster } from './cluster.ts';
 import { isReady } from './ready.ts';
 import { waitFor } from './wait-for.ts';
+import { openClient } from './clients.ts';
 
 export const PATIENCE = { timeoutMs: 60_000 };
 
 /** Runs statements in one new session. Returns the rows, the command tag or the SQLSTATE of each. */
 export async function transcript(uri: string, statements: readonly string[], isExtended = false): Promise<string[]> {
-  const client = new pg.Client({ connectionString: uri, options: '-c multimaster.read_level=strict' });
   // A connection error also rejects the query, and is recorded there.
-  client.on('error', () => undefined);
-  await client.connect();
+  const client = await openClient(
+    { connectionString: uri, options: '-c multimaster.read_level=strict' },
+    { mayBeLost: true },
+  );
   const answers: string[] = [];
   for (const text of statements) {
     const query = { text, rowMode: 'array' as const, ...(isExtended && { queryMode: 'extended' }) };

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
 import { poll } from '../../src/cli/dev/poll.ts';
+import { timedOut } from './cleanup.ts';
 
 /**
  * Milliseconds after which a test considers a server hung. On a loaded machine, a healthy node can need more than a
@@ -46,8 +47,9 @@ export async function waitFor<T>(
       }
       return Boolean(last) && { value: last as Truthy<T> };
     },
-    { timeoutMs, everyMs },
+    { timeoutMs, everyMs, signal: timedOut.signal },
   ).catch(async (error: unknown) => {
+    timedOut.signal.throwIfAborted();
     const state = inspect(describe === undefined ? last : await describe(), { depth: 4 });
     throw new Error(`${(error as Error).message} (${state})`);
   });

@@ -21,7 +21,10 @@ const CASES = SECTIONS.flatMap(({ title, scenarios }) =>
   scenarios.flatMap((scenario) => LEVELS.map((level) => ({ title, scenario, level, name: scenario.conflict }))),
 );
 
-/** Runs every scenario on a cluster and on one server, and compares the outcomes. */
+/**
+ * Runs every scenario on a cluster and on one server, and compares the outcomes. The run with the lease also checks what
+ * the manual says of one server, and the run without it what the manual says of the cluster.
+ */
 export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: boolean): void {
   let cluster: RunningCluster;
   let server: TestPostgres;
@@ -31,7 +34,7 @@ export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: b
 
   beforeAll(async () => {
     cluster = await start();
-    server = await startPostgres({ settings: { deadlock_timeout: '50ms' } });
+    server = await startPostgres({ settings: { deadlock_timeout: '50ms', fsync: 'off' } });
     one = await Target.connect([{ uri: server.uri(), postgresUri: server.uri() }]);
     const nodes = [1, 2, 3].map((node) => cluster.node(node));
     three = await Target.connect(usesLease ? nodes : nodes.map((node) => ({ ...node, uri: withoutLease(node.uri) })));
@@ -45,18 +48,21 @@ export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: b
   });
 
   /**
-   * Collects the outcomes of all interleavings on one server. Subsets of the sessions run too, because a transaction
-   * that loses a conflict on the cluster has no effect.
+   * Collects the outcomes of the interleavings on one server, until they suffice. Subsets of the sessions run too,
+   * because a transaction that loses a conflict on the cluster has no effect.
    */
-  async function possible(scenario: Scenario, level: Level): Promise<Possible> {
+  async function possible(scenario: Scenario, level: Level, suffices: (found: Possible) => boolean): Promise<Possible> {
     const result = new Possible();
     const counts = stepCounts(scenario);
-    for (const order of allOrders(counts)) result.add(await one.run(scenario, level, order));
     for (const who of subsets(counts.length)) {
       const some = { ...scenario, sessions: who.map((i) => scenario.sessions[i]) };
       for (const order of allOrders(stepCounts(some)))
         result.addWithout(await one.run(some, level, order), who, counts.length);
     }
+    const all = allOrders(counts);
+    // The cluster's orders come first, as they most likely give its outcomes.
+    for (const order of new Set([...someOf(all, COUNT, SEED), ...all]))
+      if (!suffices(result)) result.add(await one.run(scenario, level, order));
     return result;
   }
 
@@ -70,19 +76,23 @@ export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: b
     if (prepared !== scenario) await Promise.all([one.prepare(scenario), three.prepare(scenario)]);
     prepared = scenario;
     const orders = someOf(allOrders(stepCounts(scenario)), COUNT, SEED);
-    const [could, outcomes] = await Promise.all([possible(scenario, level), onCluster(scenario, level, orders)]);
+    const outcomes = await onCluster(scenario, level, orders);
+    const explainsAll = (found: Possible): boolean => outcomes.every((outcome) => found.verdict(outcome) === undefined);
+    const could = await possible(scenario, level, (found) => !usesLease && explainsAll(found));
     const wrong = outcomes.flatMap((outcome, i) => {
       const verdict = could.verdict(outcome);
       return verdict === undefined ? [] : [`${orders[i].join('')}: ${verdict}`];
     });
     expect(wrong).toEqual([]);
-    if (usesLease) return;
 
     const { server: stated, cluster: statedOfCluster } = scenario;
-    expect(could.waited).toBe(/waits|deadlock/.test(stated.text));
-    expect(stated.errors[level]).toEqual(expect.arrayContaining([...could.codes]));
-    // Some listed SQLSTATEs may not occur, because RESTRICT has its own only from PostgreSQL 18 on.
-    expect(could.codes.size > 0).toBe(stated.errors[level].length > 0);
+    if (usesLease) {
+      expect(could.waited).toBe(/waits|deadlock/.test(stated.text));
+      expect(stated.errors[level]).toEqual(expect.arrayContaining([...could.codes]));
+      // Some listed SQLSTATEs may not occur, because RESTRICT has its own only from PostgreSQL 18 on.
+      expect(could.codes.size > 0).toBe(stated.errors[level].length > 0);
+      return;
+    }
     const codes = outcomes.flatMap(({ ends }) => ends.map(({ end }) => end)).filter((end) => end !== COMMITTED);
     expect(statedOfCluster.errors[level]).toEqual(expect.arrayContaining(codes));
   });

@@ -1,6 +1,7 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { runOrder, stepsOf, type Seat, type SessionEnd } from './run-order.ts';
 import type { Level, Scenario } from './scenario.ts';
+import { openClient } from '../../support/clients.ts';
 
 /** The result of one run of a scenario. */
 export interface Outcome {
@@ -69,8 +70,7 @@ export class Target {
 }
 
 async function open(connectionString: string): Promise<pg.Client> {
-  const client = new pg.Client({ connectionString });
-  await client.connect();
+  const client = await openClient(connectionString);
   await client.query(`SET search_path = ${SCHEMA}`);
   return client;
 }

@@ -1,4 +1,4 @@
-import { PATIENT, startCluster, type ClusterOptions, type TestCluster } from '../../support/cluster.ts';
+import { startCluster, type ClusterOptions, type TestCluster, AUDIT_ALL } from '../../support/cluster.ts';
 import { startPostgres, testedBin, type TestPostgres } from '../../support/postgres.ts';
 import { queryOnce } from '../../support/query-once.ts';
 import { waitFor } from '../../support/wait-for.ts';
@@ -51,12 +51,19 @@ export class Testbed {
   }
 
   static async start({ databases, workers = 0, ...options }: TestbedOptions): Promise<Testbed> {
-    const settings = { ...PATIENT, lease: { patience: `${PATIENCE_MS}ms` }, session: { workers } };
+    const settings = { lease: { patience: `${PATIENCE_MS}ms` }, session: { workers } };
     // A lock of autovacuum would look like a wait for the other transaction.
     const plainSettings = { fsync: 'off', autovacuum: 'off', deadlock_timeout: '50ms' };
     const [plain, cluster] = await Promise.all([
       startPostgres({ bin: options.postgresBin ?? testedBin, settings: plainSettings }),
-      startCluster({ ...options, nodes: options.witness === true ? 2 : 3, asSuperuser: true, relays: false, settings }),
+      startCluster({
+        ...options,
+        nodes: options.witness === true ? 2 : 3,
+        asSuperuser: true,
+        relays: false,
+        env: AUDIT_ALL,
+        settings,
+      }),
     ]);
     const testbed = new Testbed(plain, cluster);
     try {

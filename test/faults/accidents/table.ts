@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import pg from 'pg';
+import type pg from 'pg';
 import { expect } from 'vitest';
 import { askStatus } from '../../../src/cli/status/ask.ts';
 import { IdentityFile } from '../../../src/cluster/identity/identity.ts';
@@ -8,6 +8,7 @@ import { copyDirectory } from '../../support/data-copy.ts';
 import { fill } from '../../support/fill.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import type { OperatedNode } from './node.ts';
+import { openClient } from '../../support/clients.ts';
 
 export interface Scene {
   readonly one: OperatedNode;
@@ -120,8 +121,7 @@ export const ACCIDENTS: Readonly<Record<string, (scene: Scene) => Promise<void>>
     const clients: pg.Client[] = [];
     const connectAll = async (): Promise<void> => {
       for (;;) {
-        const client = new pg.Client(server);
-        await client.connect();
+        const client = await openClient(server);
         clients.push(client);
       }
     };

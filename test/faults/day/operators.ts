@@ -159,7 +159,7 @@ export function settings(cluster: TestCluster): Duty {
       await client.query(`ALTER SYSTEM SET default_statistics_target = ${100 + rng.below(8)}`);
       await client.query('SELECT pg_reload_conf()');
       // test/support/proxy-with.mjs starts the proxy with this configuration file.
-      const file = `${new PlaygroundDirectory(cluster.dir).node(node).config}.changed.yaml`;
+      const file = new PlaygroundDirectory(cluster.dir).node(node).config;
       const config = parse(readFileSync(file, 'utf8')) as { session?: object };
       const session = { ...config.session, max_connections: 500 + rng.below(100) };
       writeFileSync(file, stringify({ ...config, session }));

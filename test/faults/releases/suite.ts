@@ -3,14 +3,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import type { StatusAnswer } from '../../../src/admin/status.ts';
 import { errorCode } from '../../../src/postgres/errors.ts';
-import { PATIENT } from '../../support/cluster.ts';
 import { Inserters } from '../../support/inserters.ts';
 import { Machine, startAll } from '../../support/machine.ts';
 import { queryOnce } from '../../support/query-once.ts';
 import type { Release } from '../../support/releases.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
-import { buildCommit } from './build.ts';
+import { buildCommit } from '../../support/builds.ts';
 
 const DIRECT = { direct: true };
 const TEMPLATE = { database: 'template1' };
@@ -74,8 +73,7 @@ class Installation {
   }
 
   configure(databases: readonly string[]): void {
-    for (const machine of this.all)
-      machine.configure(this.all, { ...PATIENT, election: { timeout: '2s' }, databases, reclone: machine.control });
+    for (const machine of this.all) machine.configure(this.all, { databases, reclone: machine.control });
   }
 
   /** Inserts on the machines before, during and after `work`. */

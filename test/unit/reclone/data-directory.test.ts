@@ -76,7 +76,7 @@ describe('replacing the data directory with a copy', () => {
     await data.beginCopy();
     const files = Object.entries({ ...SENT, ...change }).filter(([, content]) => content !== undefined);
     fill(data.copy, Object.fromEntries(files) as Record<string, string>);
-    await expect(data.completeCopy(manifestOf(SENT))).rejects.toThrow();
+    await expect(data.completeCopy(manifestOf(SENT))).rejects.toThrow(Object.keys(change)[0]);
     expect(await data.isInstallPending()).toBe(false);
     await data.discardCopy();
     expect(readdirSync(root)).toEqual(['pg']);

@@ -3,8 +3,6 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { checkFreeSpace } from '../../../src/reclone/free-space.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
-const MIB = 1024 * 1024;
-
 describe('free space for a copy', () => {
   let directory: string;
 
@@ -15,7 +13,11 @@ describe('free space for a copy', () => {
     removeTempDir(directory);
   });
 
-  it('suffices for a small copy', () => expect(checkFreeSpace(MIB, [directory])).resolves.toBeUndefined());
+  it('suffices for a copy of half its size, but not for one of twice its size', async () => {
+    const { bavail, bsize } = await statfs(directory);
+    await expect(checkFreeSpace((bavail * bsize) / 2, [directory])).resolves.toBeUndefined();
+    await expect(checkFreeSpace(bavail * bsize * 2, [directory])).rejects.toThrow('not enough disk space');
+  });
 
   it('is counted once for two directories of one file system', async () => {
     const { bavail, bsize } = await statfs(directory);

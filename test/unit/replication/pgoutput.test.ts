@@ -95,7 +95,7 @@ describe('records', () => {
   it('must not be truncated', () => {
     const reader = new RecordReader();
     expect([...reader.push(m.record(Buffer.from('abc')).subarray(0, 6))]).toEqual([]);
-    expect(() => reader.finish()).toThrow();
+    expect(() => reader.finish()).toThrow('in the middle of a record');
   });
 
   it('describe each relation once in every transaction that uses it, as it was last described', () => {
@@ -119,6 +119,6 @@ describe('records', () => {
     expect(transaction(true, row, row)).toEqual({ messages: [first, row, row], changed: ['public.t'] });
     expect(transaction(true, row, later, row).messages).toEqual([first, row, later, row]);
     expect(transaction(true, own, m.insert(2, ['1']), row)).toEqual({ messages: [later, row], changed: ['public.t'] });
-    expect(() => transaction(true, m.insert(3, ['1']))).toThrow();
+    expect(() => transaction(true, m.insert(3, ['1']))).toThrow(/relation/i);
   });
 });

@@ -1,13 +1,12 @@
 import { describe, expect, it, vi } from 'vitest';
-import { ALL_FILES, RIGHTS_FILES, SAFETY_FILES } from '../../runner/files.ts';
+import { ALL_FILES, SAFETY_FILES } from '../../runner/files.ts';
 import { withReruns } from '../../runner/rerun.ts';
 import { hasPassed, type Failure, type StepResult } from '../../runner/results.ts';
 import { summary } from '../../runner/summary.ts';
-import { TIMING } from '../../support/timing.ts';
 
 const FILE = 'test/quick/a.test.ts';
-const TIMEOUT = { test: 't', message: 'timed out', isAssertion: false };
-const WRONG = { test: 't', message: 'expected 1 to be 2', isAssertion: true };
+const SETUP = { test: 't', message: 'the port is in use', isSetup: true };
+const TIMEOUT = { test: 't', message: 'timed out', isSetup: false };
 
 const stepOf = (files: readonly string[], ...failures: Failure[]): StepResult => ({
   name: 'step',
@@ -19,22 +18,19 @@ const passing = async (file: string) => stepOf([file]);
 
 describe('the gate', () => {
   it('names files that exist', () => {
-    expect(ALL_FILES).toEqual(expect.arrayContaining([...RIGHTS_FILES, ...SAFETY_FILES]));
+    expect(ALL_FILES).toEqual(expect.arrayContaining([...SAFETY_FILES]));
   });
 
-  it.each([TIMEOUT, { ...WRONG, message: `${TIMING}: a gap` }])(
-    'prints a pass after $message as FLAKY',
-    async (one) => {
-      const result = await withReruns(stepOf([FILE], one), 1, passing);
-      expect(hasPassed(result)).toBe(true);
-      expect(summary([result], 'run').slice(-4)).toEqual([
-        `FLAKY ${FILE} > t`,
-        `    ${one.message}`,
-        `  to repeat it: PGMM_TEST_SEED=1 run ${FILE}`,
-        '2 passed, 0 failed, 0 skipped',
-      ]);
-    },
-  );
+  it('prints a pass after a failed setup as FLAKY', async () => {
+    const result = await withReruns(stepOf([FILE], SETUP), 1, passing);
+    expect(hasPassed(result)).toBe(true);
+    expect(summary([result], 'run').slice(-4)).toEqual([
+      `FLAKY ${FILE} > t`,
+      `    ${SETUP.message}`,
+      `  to repeat it: PGMM_TEST_SEED=1 run ${FILE}`,
+      '2 passed, 0 failed, 0 skipped',
+    ]);
+  });
 
   it('names every failed file in its last lines', () => {
     const step = stepOf([FILE, 'test/quick/b.test.ts'], { ...TIMEOUT, message: 'timed out\nat line 1' });
@@ -46,12 +42,10 @@ describe('the gate', () => {
   });
 
   it.each([
-    ['a wrong result', stepOf([FILE], WRONG)],
-    ['a wrong result beside a timeout', stepOf([FILE], TIMEOUT, WRONG)],
-    ['an error in a test of rights', stepOf([RIGHTS_FILES[0]], TIMEOUT)],
-    ['a file without servers', stepOf(['test/sim/sim.test.ts'], TIMEOUT)],
-    ['too many files', stepOf([FILE, 'test/quick/b.test.ts'], TIMEOUT)],
-    ['a file that did not run', { ...stepOf([FILE], TIMEOUT), problems: ['did not run'] }],
+    ['a failed test', stepOf([FILE], TIMEOUT)],
+    ['a failed test beside a failed setup', stepOf([FILE], SETUP, TIMEOUT)],
+    ['too many files', stepOf([FILE, 'test/quick/b.test.ts'], SETUP)],
+    ['a file that did not run', { ...stepOf([FILE], SETUP), problems: ['did not run'] }],
   ])('runs nothing again after %s', async (_name, step) => {
     const runAlone = vi.fn(passing);
     expect(hasPassed(await withReruns(step, 1, runAlone))).toBe(false);
@@ -59,10 +53,10 @@ describe('the gate', () => {
   });
 
   it.each([
-    ['fails', stepOf([FILE], TIMEOUT)],
+    ['fails', stepOf([FILE], SETUP)],
     ['does not run', { ...stepOf([]), problems: ['did not run'] }],
   ])('fails if the file %s the second time', async (_name, again) => {
-    const result = await withReruns(stepOf([FILE], TIMEOUT), 1, async () => again);
+    const result = await withReruns(stepOf([FILE], SETUP), 1, async () => again);
     expect([hasPassed(result), result.flaky]).toEqual([false, undefined]);
   });
 });

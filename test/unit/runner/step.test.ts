@@ -16,7 +16,10 @@ export default { test: { reporters: [new RunReporter()], setupFiles: [${path('te
 const WITH_SERVER = `import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
-import { expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { asSetup } from ${path('test/support/setup-error.ts')};
+import { waitFor } from ${path('test/support/wait-for.ts')};
+import { startWriters } from ${path('test/support/writers.ts')};
 import { makeTempDir } from ${path('test/support/temp-dir.ts')};
 const server = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
 const ended = once(server, 'exit');
@@ -40,23 +43,44 @@ describe('a step', () => {
   const serverPid = () => Number(readFileSync(join(dir, 'pid'), 'utf8'));
   const expectNoServer = () => expect.poll(() => processInfo(serverPid())).toBeUndefined();
 
-  it('distinguishes wrong results from other errors, keeps the logs and leaves no server', async () => {
+  it('distinguishes a failed setup from other failures, keeps the logs and leaves no server', async () => {
     const { files, problems } = await run(`
       it('passes', () => void Promise.reject(new Error('unhandled')));
       it('toBe', () => expect(1).toBe(2));
-      it('toMatchObject', () => expect({ a: 1 }).toMatchObject({ a: 2 }));
-      it('rejects', () => expect(Promise.resolve(1)).rejects.toThrow());
-      it('poll', () => expect.poll(() => 1, { timeout: 1 }).toBeGreaterThan(2));
+      it('waits', () => waitFor('a node rejoins', () => false, { timeoutMs: 1 }));
+      it('starts', () => asSetup(Promise.reject(new Error('the port is in use'))));
       it('throws', () => Promise.reject(new Error('connection lost')));
-      it('hangs', () => ended, 1);`);
+      describe('suite', () => {
+        beforeAll(() => asSetup(Promise.reject(new Error('the port is in use'))));
+        afterAll(() => undefined.stop());
+        it('is skipped', () => {});
+      });`);
     const [{ failures, passed, logs = '' }] = files;
-    const named = (isAssertion: boolean) =>
-      failures.filter((one) => one.isAssertion === isAssertion).map(({ test }) => test);
-    expect(named(true)).toEqual(['toBe', 'toMatchObject', 'rejects', 'poll']);
-    expect(named(false)).toEqual(['throws', 'hangs', undefined]);
+    const named = (isSetup: boolean) => failures.filter((one) => one.isSetup === isSetup).map(({ test }) => test);
+    expect(named(true)).toEqual(['starts', undefined, undefined]);
+    expect(named(false)).toEqual(['toBe', 'waits', 'throws', undefined]);
     expect([passed, problems]).toEqual([1, []]);
     expect(explain('FAILED', { ...files[0], logs: join(dir, logs) }, 'run')).toContain('    last words');
     await expectNoServer();
+  });
+
+  it('stops a test that has timed out, and begins no other beside it', async () => {
+    const { files } = await run(`
+      let waiting;
+      it('hangs', () => (waiting = waitFor('never', () => false)), 1);
+      it('follows', () => {});
+      afterAll(() => Promise.allSettled([waiting, ended]).then(() => writeFileSync('stopped', 'yes')));`);
+    expect(files[0].failures[1]).toMatchObject({ test: 'follows' });
+    expect(files[0].failures[1].message).toContain('test "hangs" timed out');
+    expect(readFileSync(join(dir, 'stopped'), 'utf8')).toBe('yes');
+  });
+
+  it('fails a test that ignores the error of its background writer', async () => {
+    const { files } = await run(`it('forgets', () => new Promise((end) => {
+      startWriters([{ on() { return this; }, end }], () => Promise.reject(new Error('a refused write')));
+    }))`);
+    expect(files[0].failures).toMatchObject([{ test: 'forgets' }]);
+    expect(files[0].failures[0].message).toContain('a refused write');
   });
 
   it('fails a file at its deadline', async () => {

@@ -136,7 +136,7 @@ describe('TransactionSpool', () => {
     expect(spool.usage.memory).toBe(0);
     spool.release(GID);
     await expect.poll(files).toEqual([]);
-    await expect(spool.read(GID, 0, 1)).rejects.toThrow();
+    await expect(spool.read(GID, 0, 1)).rejects.toThrow('no longer stored');
   });
 
   it('stays within its memory limit', async () => {
@@ -197,6 +197,6 @@ describe('TransactionSpool', () => {
     writeFileSync(`${directory}/spool/left`, '');
     const second = await open();
     expect(files()).toEqual([]);
-    await expect(second.read(GID, 0, 1)).rejects.toThrow();
+    await expect(second.read(GID, 0, 1)).rejects.toThrow('no longer stored');
   });
 });

@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { expect } from 'vitest';
+import { expect, afterAll, beforeAll } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { Backend } from '../../src/wire/codes.ts';
@@ -11,6 +11,9 @@ import type { ClusterOptions, TestCluster } from './cluster.ts';
 import type { RunningCluster } from './running-cluster.ts';
 import { SharedCluster, type SharedOptions } from './shared-cluster.ts';
 import { waitFor } from './wait-for.ts';
+import { cleanUpLater } from './cleanup.ts';
+import { startWriters, type Write, type WriterOptions, type Writers } from './writers.ts';
+import { openClient } from './clients.ts';
 
 type Row = Record<string, unknown>;
 
@@ -24,26 +27,30 @@ const UNPINNED = Object.fromEntries(Object.keys(PINNED_SETTINGS).map((name) => [
  * A cluster with a client on each node. The clients use `remote_apply`, so each statement sees the commits of all
  * earlier statements, whichever nodes they ran on.
  */
-export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
-  readonly cluster: Cluster;
-  readonly clients: readonly pg.Client[];
+export class Fixture<Cluster extends RunningCluster = TestCluster> {
+  #cluster: Cluster | undefined;
+  #clients: readonly pg.Client[] = [];
   #turn = 0;
 
-  private constructor(cluster: Cluster, clients: readonly pg.Client[]) {
-    this.cluster = cluster;
-    this.clients = clients;
+  /** Starts a cluster that is stopped after the current test or, if no test is running, after the file. */
+  static async start(options: ClusterOptions = {}): Promise<Fixture> {
+    const fixture = new Fixture();
+    cleanUpLater(() => fixture.stop());
+    await fixture.open(await startOwn(options));
+    return fixture;
   }
 
-  static async start(options: ClusterOptions = {}): Promise<ReplayCluster> {
-    return await ReplayCluster.#open(await (await startCluster({ relays: false, ...options })).ready());
+  get cluster(): Cluster {
+    if (this.#cluster === undefined) throw new Error('the cluster of this fixture is not running');
+    return this.#cluster;
   }
 
-  /** Uses a new database in a cluster that the files of test/quick share. */
-  static async shared(options?: SharedOptions): Promise<ReplayCluster<SharedCluster>> {
-    return await ReplayCluster.#open(await SharedCluster.createDatabase(options));
+  get clients(): readonly pg.Client[] {
+    return this.#clients;
   }
 
-  static async #open<Cluster extends RunningCluster>(cluster: Cluster): Promise<ReplayCluster<Cluster>> {
+  async open(cluster: Cluster): Promise<void> {
+    this.#cluster = cluster;
     const nodes = Array.from({ length: cluster.nodes }, (_, i) => cluster.node(i + 1));
     // A proxy that accepts connections may not be a member yet.
     await waitFor('every node takes writes', async () => {
@@ -52,7 +59,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     });
     // Turn fsync off for speed: every commit flushes three times on each node, and no test here simulates a power loss.
     await Promise.all(nodes.map(({ postgresUri }) => turnFsyncOff(postgresUri)));
-    return new ReplayCluster(cluster, await Promise.all(nodes.map(({ uri }) => connect(uri))));
+    this.#clients = await Promise.all(nodes.map(({ uri }) => connect(uri)));
   }
 
   /** Returns the client of a node. Nodes are numbered from 1. */
@@ -60,9 +67,19 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return this.clients[node - 1];
   }
 
-  /** Opens another connection to a node's proxy. The caller must close it. */
+  /** Opens another connection to a node's proxy. It is closed after the current test. */
   async connect(node: number): Promise<pg.Client> {
     return await connect(this.cluster.node(node).uri);
+  }
+
+  /** Opens a superuser's connection that bypasses a node's proxy. It is closed after the current test. */
+  async direct(node: number): Promise<pg.Client> {
+    return await openClient(this.cluster.node(node).postgresUri);
+  }
+
+  /** Starts a background writer for each of `nodes`. The writers stop with the current test, which their errors fail. */
+  async writers(nodes: readonly number[], write: Write, options?: WriterOptions): Promise<Writers> {
+    return startWriters(await Promise.all(nodes.map((node) => this.connect(node))), write, options);
   }
 
   /** Runs the statements as one transaction on the next node, round-robin. */
@@ -186,31 +203,52 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return all[0];
   }
 
-  /** Asserts that all nodes have the same data and schema, and no leftovers. */
-  async expectSame(waitMs = 20_000): Promise<void> {
+  /** Returns the report of `pgmm verify`, or no lines if the nodes are equal. */
+  async differences(waitMs = 20_000): Promise<readonly string[]> {
     const report = await verify(targetsOfPlayground(this.cluster.dir), { waitMs });
-    expect(report.same ? [] : formatReport(report)).toEqual([]);
+    return report.same ? [] : formatReport(report);
+  }
+
+  /** Asserts that all nodes have the same data and schema, and no leftovers. */
+  async expectSame(waitMs?: number): Promise<void> {
+    expect(await this.differences(waitMs)).toEqual([]);
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.clients.map((client) => client.end().catch(() => undefined)));
-    await this.cluster.stop();
+    const cluster = this.#cluster;
+    this.#cluster = undefined;
+    await Promise.all(this.clients.map((client) => client.end()));
+    await cluster?.stop();
   }
 }
 
+const startOwn = async (options: ClusterOptions): Promise<TestCluster> =>
+  (await startCluster({ relays: false, ...options })).ready();
+
+function forSuite<Cluster extends RunningCluster>(start: () => Promise<Cluster>): Fixture<Cluster> {
+  const fixture = new Fixture<Cluster>();
+  beforeAll(async () => fixture.open(await start()));
+  afterAll(() => fixture.stop());
+  return fixture;
+}
+
+/** Gives the tests of the enclosing suite a cluster of their own. */
+export const useCluster = (options: ClusterOptions = {}): Fixture => forSuite(() => startOwn(options));
+
+/** Gives the tests of the enclosing suite a new database in a cluster that the files of test/quick share. */
+export const useDatabase = (options?: SharedOptions): Fixture<SharedCluster> =>
+  forSuite(() => SharedCluster.createDatabase(options));
+
 async function turnFsyncOff(uri: string): Promise<void> {
-  const client = new pg.Client({ connectionString: uri });
-  await client.connect();
+  const client = await openClient(uri);
   await client.query('ALTER SYSTEM SET fsync = off');
   await client.query('SELECT pg_reload_conf()');
   await client.end();
 }
 
 async function connect(uri: string): Promise<pg.Client> {
-  const client = new pg.Client({ connectionString: uri });
   // Some tests stop the server or the proxy while a client is connected.
-  client.on('error', () => undefined);
-  await client.connect();
+  const client = await openClient(uri, { mayBeLost: true });
   await client.query('SET synchronous_commit = remote_apply');
   return client;
 }

@@ -1,6 +1,5 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import pg from 'pg';
 import { expect } from 'vitest';
 import type { StatusAnswer } from '../../../src/admin/status.ts';
 import { askStatus } from '../../../src/cli/status/ask.ts';
@@ -8,12 +7,14 @@ import { startCluster, type ClusterOptions, type TestCluster } from '../../suppo
 import { queryOnce } from '../../support/query-once.ts';
 import { slowDisk, type SlowDisk } from '../../support/slow-disk.ts';
 import { waitFor } from '../../support/wait-for.ts';
+import { openClient } from '../../support/clients.ts';
+import { startWriters } from '../../support/writers.ts';
 
 export const PATIENCE = { timeoutMs: 120_000, everyMs: 200 };
 const WRITE_PAUSE = 100;
 
 /** A cluster whose disks can be made slow, with a table `t` for writes. */
-export class Fixture {
+export class ImpairedCluster {
   readonly cluster: TestCluster;
   readonly disk: SlowDisk;
   readonly ids: readonly number[];
@@ -25,12 +26,14 @@ export class Fixture {
     this.ids = Array.from({ length: cluster.nodes }, (_, index) => index + 1);
   }
 
-  static async start(options: ClusterOptions = {}): Promise<Fixture> {
+  static async start(options: ClusterOptions = {}): Promise<ImpairedCluster> {
     const disk = await slowDisk(0, undefined);
     const env = { ...disk.env, ...options.env };
-    const cluster = await (await startCluster({ ...options, postgresBin: disk.postgresBin, env })).ready();
+    const cluster = await (
+      await startCluster({ defaultTimers: true, ...options, postgresBin: disk.postgresBin, env })
+    ).ready();
     await queryOnce(cluster.node(1).uri, 'CREATE TABLE t (id serial PRIMARY KEY)');
-    return new Fixture(cluster, disk);
+    return new ImpairedCluster(cluster, disk);
   }
 
   async stop(): Promise<void> {
@@ -54,21 +57,10 @@ export class Fixture {
 
   /** Inserts on the node until `work` has ended. Rejects if an insert fails. */
   async underWrites<T>(node: number, work: () => Promise<T>): Promise<T> {
-    const client = new pg.Client(this.cluster.node(node).uri);
-    await client.connect();
-    const state = { isOver: false };
-    const write = async (): Promise<void> => {
-      while (!state.isOver) {
-        await client.query('INSERT INTO t DEFAULT VALUES');
-        this.#acknowledged++;
-        await sleep(WRITE_PAUSE);
-      }
-    };
-    const [result] = await Promise.all([
-      work().finally(() => (state.isOver = true)),
-      write().finally(() => client.end()),
-    ]);
-    return result;
+    const client = await openClient(this.cluster.node(node).uri);
+    const insert = () => client.query('INSERT INTO t DEFAULT VALUES').then(() => this.#acknowledged++);
+    const writers = startWriters([client], insert, { pause: () => sleep(WRITE_PAUSE) });
+    return await work().finally(() => writers.stop());
   }
 
   /** Waits for further inserts of `underWrites`. Each takes at least WRITE_PAUSE. */
