@@ -2,7 +2,7 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { StatusAnswer } from '../../src/admin/status.ts';
 import { FrontendWriter } from '../../src/wire/frontend.ts';
-import { RawClient } from '../postgres/session-raw.ts';
+import { RawClient } from '../postgres/session/session-raw.ts';
 import { useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 

@@ -6,7 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { maintenanceCommand } from '../../src/cli/maintenance.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
-import { RawClient, describe as transcript, send } from '../postgres/session-raw.ts';
+import { RawClient, describe as transcript, send } from '../postgres/session/session-raw.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { freePort } from '../support/free-ports.ts';
 import { blocksOf } from '../unit/docs/pages.ts';

@@ -1,7 +1,7 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
-import { extended } from '../postgres/session-raw.ts';
+import { extended } from '../postgres/session/session-raw.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';

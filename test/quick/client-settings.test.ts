@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { describe as lines, RawClient, send } from '../postgres/session-raw.ts';
+import { describe as lines, RawClient, send } from '../postgres/session/session-raw.ts';
 import { useDatabase } from '../support/fixture.ts';
 
 describe('the settings and calls of an ordinary role', () => {

@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { WITNESS } from '../postgres/witness.ts';
+import { WITNESS } from '../postgres/security/witness.ts';
 import { useDatabase } from '../support/fixture.ts';
 import { openClient } from '../support/clients.ts';
 

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { describe as lines, RawClient, send } from '../postgres/session-raw.ts';
+import { describe as lines, RawClient, send } from '../postgres/session/session-raw.ts';
 import { useDatabase } from '../support/fixture.ts';
 
 const { bind, execute, flush, parse, query, run, sync } = send;

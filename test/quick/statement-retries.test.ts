@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
-import { extended } from '../postgres/session-raw.ts';
+import { extended } from '../postgres/session/session-raw.ts';
 import { openClient } from '../support/clients.ts';
 
 const NODES = [1, 2, 3];

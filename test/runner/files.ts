@@ -14,15 +14,15 @@ export const SAFETY_FILES: readonly string[] = [
   'test/faults/failover.test.ts',
   'test/faults/checksums.test.ts',
   'test/faults/last-release.test.ts',
-  'test/postgres/costs.test.ts',
-  'test/postgres/streamed-transactions.test.ts',
+  'test/postgres/costs/costs.test.ts',
+  'test/postgres/replication/streamed-transactions.test.ts',
   'test/consistency/faults.test.ts',
   'test/consistency/lived-in-oldest.test.ts',
-  'test/postgres/job-rights.test.ts',
-  'test/postgres/own-objects.test.ts',
-  'test/postgres/owners-code.test.ts',
-  'test/postgres/rights.test.ts',
-  'test/postgres/run-as.test.ts',
+  'test/postgres/security/job-rights.test.ts',
+  'test/postgres/security/own-objects.test.ts',
+  'test/postgres/security/owners-code.test.ts',
+  'test/postgres/security/rights.test.ts',
+  'test/postgres/security/run-as.test.ts',
 ];
 
 export const isInGate = (file: string): boolean => isInNpmTest(file) || SAFETY_FILES.includes(file);

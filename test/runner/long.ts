@@ -13,9 +13,9 @@ const matching = (pattern: RegExp): string[] => ALL_FILES.filter((file) => patte
 const SEARCHES: readonly Step[] = [
   vitestStep('simulator', matching(/^test\/sim\/sim/), { SEEDS: '1000' }),
   vitestStep('properties', matching(/^test\/unit\//), { PGMM_FUZZ_RUNS: '5000', SEEDS: '5000' }),
-  vitestStep('differential', ['test/postgres/differential.test.ts']),
-  vitestStep('schedules', ['test/postgres/schedules.test.ts'], { PGMM_SCHEDULES: '200' }),
-  vitestStep('pairs', ['test/postgres/pairs.test.ts'], { PGMM_PAIRS: '400' }),
+  vitestStep('differential', ['test/postgres/differential/differential.test.ts']),
+  vitestStep('schedules', ['test/postgres/differential/schedules.test.ts'], { PGMM_SCHEDULES: '200' }),
+  vitestStep('pairs', ['test/postgres/differential/pairs.test.ts'], { PGMM_PAIRS: '400' }),
   vitestStep('consistency', matching(/^test\/consistency\//), {
     PGMM_CONSISTENCY_SECONDS: '8',
     PGMM_CONSISTENCY_ROUNDS: '8',
@@ -24,7 +24,7 @@ const SEARCHES: readonly Step[] = [
     PGMM_FAULT_ALL: '1',
     PGMM_FAULT_ROUNDS: '25',
   }),
-  vitestStep('isolation', matching(/^test\/(quick|postgres)\/isolation/), { PGMM_SCENARIO_ORDERS: 'all' }),
+  vitestStep('isolation', matching(/^test\/(quick|postgres\/lease)\/isolation/), { PGMM_SCENARIO_ORDERS: 'all' }),
   { name: 'mutations', command: ['npx', 'tsx', 'test/sim/mutations-main.ts'] },
 ];
 /** Tests count up from the seed of their round. The distance is odd, so that the versions of PostgreSQL alternate. */

@@ -5,7 +5,7 @@ import { Conversation } from '../../src/router/core/conversation.ts';
 import { commandComplete, errorResponse, readyForQuery, textRow } from '../../src/wire/backend-messages.ts';
 import { asPiece } from '../../src/wire/message-splitter.ts';
 import { ACKNOWLEDGMENT, NODE_LOST, routerMessage } from '../../src/wire/router-messages.ts';
-import { send } from '../postgres/session-raw.ts';
+import { send } from '../postgres/session/session-raw.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import { Rng } from './rng.ts';
 

@@ -13,8 +13,8 @@ import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { Backend } from '../../../src/session/backend/backend.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
-import { describe as lines } from '../../postgres/session-raw.ts';
-import type { Received } from '../../postgres/session-raw.ts';
+import { describe as lines } from '../../postgres/session/session-raw.ts';
+import type { Received } from '../../postgres/session/session-raw.ts';
 import { FakeServer } from './fake-server.ts';
 
 const NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set() };

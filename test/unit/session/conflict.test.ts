@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
 beforeAll(loadParser);

@@ -5,7 +5,7 @@ import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { errorResponse } from '../../../src/wire/backend-messages.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench, shorten } from './bench.ts';
 
 beforeAll(loadParser);

@@ -2,7 +2,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { lsn } from '../../../src/runtime/ids.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
 beforeAll(loadParser);

@@ -3,7 +3,7 @@ import { PgError } from '../../../src/runtime/errors.ts';
 import { Context } from '../../../src/session/context.ts';
 import { LOCKS_LOST, SessionLocks } from '../../../src/session/features/advisory-locks/session-locks.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
 const INSERT = 'INSERT INTO t DEFAULT VALUES';

@@ -4,7 +4,7 @@ import { logIndex } from '../../../src/runtime/ids.ts';
 import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 import { errorResponse } from '../../../src/wire/backend-messages.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench, shorten } from './bench.ts';
 
 beforeAll(loadParser);

@@ -1,7 +1,7 @@
 import { afterEach, beforeAll, expect, it, vi } from 'vitest';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 import { ACKNOWLEDGMENT } from '../../../src/wire/router-messages.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
 beforeAll(loadParser);

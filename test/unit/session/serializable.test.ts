@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
 beforeAll(loadParser);

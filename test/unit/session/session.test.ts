@@ -8,7 +8,7 @@ import { createListener, type Listener } from '../../../src/session/frontend/lis
 import { NOTHING_KNOWN, type SafetyNames } from '../../../src/sql/names.ts';
 import { readyForQuery } from '../../../src/wire/backend-messages.ts';
 import { startupMessage } from '../../../src/wire/startup-packet.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 import { FakeServer } from './fake-server.ts';
 

@@ -11,7 +11,7 @@ import { RetryState } from '../../../src/session/query/retry-state.ts';
 import { Transaction } from '../../../src/session/transaction.ts';
 import type { WaitReason } from '../../../src/session/wait-reasons.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
 beforeAll(loadParser);

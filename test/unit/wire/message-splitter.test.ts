@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { MessageSplitter } from '../../../src/wire/message-splitter.ts';
-import { send } from '../../postgres/session-raw.ts';
+import { send } from '../../postgres/session/session-raw.ts';
 
 const MESSAGES = [send.sync(), send.query('x'.repeat(40)), send.query('short'), send.flush()];
 const BYTES = Buffer.concat(MESSAGES);

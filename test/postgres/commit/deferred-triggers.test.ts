@@ -1,0 +1,127 @@
+import { beforeAll, describe, expect, it } from 'vitest';
+import { BOTH_VERSIONS } from '../../support/postgres.ts';
+import { useCluster } from '../../support/fixture.ts';
+
+/** Creates table `later`, whose deferred trigger executes the SQL of each inserted row at COMMIT. */
+const LATER = `CREATE TABLE later (sql text);
+  CREATE FUNCTION run_later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE new.sql; RETURN NULL; END';
+  CREATE CONSTRAINT TRIGGER later AFTER INSERT ON later INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_later()`;
+
+const later = (sql: string): string => `INSERT INTO later VALUES ('${sql.replaceAll("'", "''")}')`;
+const UNPREPARED = `DO $$ BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE own () ON COMMIT DROP'; END $$`;
+const RELABEL = 'SELECT relabel()';
+
+describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgresBin }) => {
+  const c = useCluster({ asSuperuser: true, postgresBin, nodes: 2 });
+
+  beforeAll(async () => {
+    await c.run(`CREATE TYPE state AS ENUM ('a');
+      CREATE FUNCTION relabel() RETURNS void LANGUAGE sql AS $$ UPDATE pg_enum SET enumlabel = 'z' $$;
+      CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * random(); END';
+      CREATE FUNCTION as_text(timestamptz) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1::text'`);
+  });
+
+  it('is refused where it writes to a catalog', async () => {
+    const refusal = async (...sql: string[]): Promise<unknown> => (await c.refusal(c.next(), ...sql))?.message;
+    const refused = /of system catalog "pg_enum"/;
+    expect(await refusal(`DO $$ BEGIN ${LATER}; ${later(RELABEL)}; END $$`)).toMatch(refused);
+    await c.run(LATER);
+    expect(await refusal(later(RELABEL))).toMatch(refused);
+    expect(await refusal(later(later(later(RELABEL))))).toMatch(refused);
+    expect(await refusal('SET CONSTRAINTS ALL IMMEDIATE', 'SET CONSTRAINTS later DEFERRED', later(RELABEL))).toMatch(
+      refused,
+    );
+    expect(await refusal(later(RELABEL), 'SET LOCAL session_replication_role = replica')).toMatch(refused);
+    expect(await refusal(UNPREPARED, later(RELABEL))).toMatch(refused);
+    expect(await refusal(later('CREATE ROLE unseen'))).toMatch(/by a deferred trigger/);
+    await c.run(UNPREPARED, later(later('SELECT 1')));
+    expect(await c.rows('SELECT enum_range(NULL::state)')).toEqual([['{a}']]);
+  });
+
+  it('can rely on constraints staying deferred, for any role', async () => {
+    await c.run(`CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int REFERENCES parent INITIALLY DEFERRED);
+      CREATE ROLE app; GRANT ALL ON later, parent, child TO app`);
+    await c.run('SET LOCAL ROLE app', later('INSERT INTO child VALUES (1); INSERT INTO parent VALUES (1)'));
+    expect(await c.rows('TABLE child')).toEqual([['1']]);
+  });
+
+  it.each(['xact_lock(7)', 'lock(-7)', 'lock_shared(-7, 7)'])('is refused if it hides the call %s', async (call) => {
+    const hidden = later(`SELECT pg_advisory_${call} FROM generate_series(1, 2)`);
+    for (const statements of [[hidden], [later(hidden)], [UNPREPARED, hidden]]) {
+      const error = await c.refusal(1, ...statements);
+      expect(error?.code).toBe('0A000');
+      expect(error?.hint).toMatch(/before COMMIT/);
+    }
+    await c.on(1, `SELECT pg_advisory_${call}`, hidden);
+    await c.on(1, 'SELECT pg_advisory_unlock_all()');
+  });
+
+  it('is refused if it hides an advisory lock at the COMMIT of a procedure', async () => {
+    await c.run(`CREATE TABLE calls AS SELECT 'SELECT pg_advisory_xact_lock(8)' AS sql`);
+    const call = 'DO $$BEGIN INSERT INTO later TABLE calls; COMMIT; END$$';
+    // Until the proxy has analyzed the new table, it follows the call and claims the lock.
+    await expect.poll(async () => (await c.refusal(1, call))?.code, { timeout: 10_000 }).toBe('0A000');
+  });
+
+  it('is refused if a trigger that it causes would miss its later writes', async () => {
+    await c.run('CREATE TABLE steps (n bigint)');
+    const causing = later(`${later('INSERT INTO steps SELECT count(*) FROM steps')}; INSERT INTO steps VALUES (-1)`);
+    expect(await c.refusal(1, UNPREPARED, causing)).toMatchObject({ code: '0A000', constraint: 'later' });
+    await c.on(1, UNPREPARED, causing, 'SET CONSTRAINTS ALL IMMEDIATE');
+    expect(await c.rows('TABLE steps ORDER BY 1')).toEqual([['-1'], ['0']]);
+  });
+
+  it.each(['INSERT', 'INSERT OR UPDATE OF id', 'INSERT OR UPDATE'])('may number its rows after %s', async (events) => {
+    await c.run(`CREATE TABLE outbox (id int PRIMARY KEY, n int);
+      CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
+        'BEGIN UPDATE outbox SET n = (SELECT count(n) FROM outbox) WHERE id = new.id AND n IS NULL; RETURN NULL; END';
+      CREATE CONSTRAINT TRIGGER number AFTER ${events} ON outbox INITIALLY DEFERRED
+      FOR EACH ROW EXECUTE FUNCTION number()`);
+    await c.run(UNPREPARED, 'INSERT INTO outbox VALUES (1), (2)');
+    expect(await c.rows('SELECT n FROM outbox ORDER BY id')).toEqual([['0'], ['1']]);
+    await c.run('DROP TABLE outbox; DROP FUNCTION number');
+  });
+
+  it("fails a batch at its Sync, after its statement's CommandComplete", async () => {
+    const client = await c.connect(1);
+    const received: string[] = [];
+    for (const name of ['commandComplete', 'errorMessage']) client.connection.on(name, () => received.push(name));
+    await expect(client.query('INSERT INTO child VALUES ($1)', [404])).rejects.toMatchObject({ code: '23503' });
+    await client.end();
+    expect(received).toEqual(['commandComplete', 'errorMessage']);
+  });
+
+  it('causes no conflict between unrelated SERIALIZABLE transactions', async () => {
+    const clients = [c.client(1), await c.connect(1)];
+    for (const [i, client] of clients.entries())
+      await client.query(`BEGIN ISOLATION LEVEL SERIALIZABLE; ${later(`INSERT INTO parent VALUES (${10 + i})`)}`);
+    await Promise.all(clients.map((client) => client.query('COMMIT')));
+    await clients[1].end();
+  });
+
+  it('reaches all nodes where it changes large objects or the schema', async () => {
+    await c.run(`SELECT lo_from_bytea(7001, 'first')`, later(`SELECT lo_put(7001, 5, '!'), lo_from_bytea(7002, 'x')`));
+    await c.run(later('CREATE TABLE made AS SELECT 1 AS n'));
+    expect(await c.rows(`SELECT encode(lo_get(7001) || lo_get(7002), 'escape'), n FROM made`)).toEqual([
+      ['first!x', '1'],
+    ]);
+  });
+
+  it('takes values of a sequence that no other node hands out', async () => {
+    await c.on(1, 'CREATE TABLE audit (id serial)');
+    const client = await c.connect(2);
+    await client.query(later('INSERT INTO audit DEFAULT VALUES'));
+    await client.end();
+    const used = 'SELECT used FROM multimaster.sequence_block WHERE node = 2';
+    await expect.poll(async () => (await c.on(1, used)).rows).toEqual([{ used: true }]);
+  });
+
+  it('has its generated columns computed alike, or is refused', async () => {
+    await c.run(`CREATE TABLE drawn (n int, g float GENERATED ALWAYS AS (chance(n)) STORED);
+      CREATE TABLE stamped (at timestamptz, written text GENERATED ALWAYS AS (as_text(at)) STORED)`);
+    expect((await c.refusal(1, later('INSERT INTO drawn VALUES (1)')))?.code).toBe('42P17');
+    await c.run(`SET LOCAL timezone = 'Asia/Tokyo'`, later(`INSERT INTO stamped VALUES ('2024-07-01 12:00+00')`));
+    expect(await c.rows('SELECT written FROM stamped')).toEqual([['2024-07-01 21:00:00+09']]);
+    await c.expectSame();
+  });
+});

@@ -1,0 +1,628 @@
+// A relay in front of each node loses the router's connections. test/faults/router.test.ts stops real nodes.
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import type { RouterOptions } from '../../../src/router/router.ts';
+import { cancelOnServer } from '../../../src/session/backend/cancel.ts';
+import { startCluster, type TestCluster } from '../../support/cluster.ts';
+import { queryOnce } from '../../support/query-once.ts';
+import { addressOf, startRouter, type TestRouter } from '../../support/router/router.ts';
+import { Tap, type Cut } from '../../support/router/tap.ts';
+import { waitFor } from '../../support/wait-for.ts';
+import { describe as transcript, RawClient, send } from '../session/session-raw.ts';
+
+let cluster: TestCluster;
+let taps: Tap[];
+let seeds: RouterOptions['seeds'];
+let router: TestRouter;
+let serial = 0;
+
+const SCHEMA = `
+CREATE TABLE t (id serial, n int); CREATE TABLE one (n int); INSERT INTO one VALUES (1);
+CREATE ROLE tenant; CREATE ROLE scram LOGIN PASSWORD 'pässword'; CREATE ROLE changing LOGIN PASSWORD 'old';
+CREATE TABLE secrets (tenant text); INSERT INTO secrets VALUES ('a'), ('b'); GRANT SELECT ON secrets TO tenant;
+ALTER TABLE secrets ENABLE ROW LEVEL SECURITY;
+CREATE POLICY own ON secrets USING (tenant = coalesce(current_setting('app.tenant', true), tenant));
+CREATE FUNCTION enter(x text) RETURNS text LANGUAGE sql AS $$ SELECT set_config('in.function', x, false) $$;
+CREATE FUNCTION nested(x text) RETURNS text STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN enter(x); END $$;
+CREATE FUNCTION standard(x text) RETURNS text RETURN set_config('in.standard', x, false);
+CREATE FUNCTION dynamic(x text) RETURNS void LANGUAGE plpgsql AS
+  $$ BEGIN EXECUTE format('SET in_dynamic.x = %L', x); END $$;
+CREATE FUNCTION computed(x text) RETURNS text LANGUAGE sql AS $$ SELECT set_config('in.' || x, x, false) $$;
+CREATE FUNCTION locks() RETURNS void LANGUAGE sql AS $$ SELECT pg_advisory_lock(77) $$;
+CREATE VIEW entering AS SELECT set_config('in.view', 'x', false);
+CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN SET in_trigger.x = 'x'; RETURN NULL; END $$;
+CREATE TABLE parent (n int) PARTITION BY LIST (n); CREATE TABLE child PARTITION OF parent DEFAULT;
+CREATE TRIGGER fires AFTER INSERT ON child FOR EACH ROW EXECUTE FUNCTION fires();
+CREATE EXTENSION dblink; SET password_encryption = md5; CREATE ROLE md5 LOGIN PASSWORD 'weak';
+CREATE TYPE mood AS ENUM ('good')`;
+
+const direct = (sql: string) => queryOnce(cluster.node(1).uri, sql);
+const idsOf = async (n: number) => (await direct(`SELECT id FROM t WHERE n = ${n}`)).map(({ id }) => String(id));
+
+beforeAll(async () => {
+  const prepare = (dataDir: string) => {
+    const file = join(dataDir, 'pg_hba.conf');
+    // For a role with a SCRAM secret, the method md5 uses SCRAM.
+    const lines = 'local all scram,changing,md5 md5\nhost all scram,changing,md5 all md5\n';
+    writeFileSync(file, lines + readFileSync(file, 'utf8'));
+    return Promise.resolve();
+  };
+  cluster = await (await startCluster({ asSuperuser: true, relays: false, prepare })).ready();
+  await direct(SCHEMA);
+  taps = [1, 2, 3].map((node) => new Tap(addressOf(cluster, node).port));
+  seeds = await Promise.all(taps.map((tap) => tap.listen()));
+  router = await startRouter(cluster, { seeds });
+});
+
+const restore = () => Promise.all(taps.map((tap) => tap.restore()));
+
+afterEach(async () => {
+  await restore();
+  await router.closeClients();
+});
+
+afterAll(async () => {
+  await router.stop();
+  for (const tap of taps) tap.close();
+  await cluster.stop();
+});
+
+async function loseNode(): Promise<void> {
+  await restore();
+  const used = () => taps.filter(({ sessions }) => sessions > 0);
+  await waitFor('one node has the sessions', () => used().length === 1);
+  used()[0].lose();
+}
+
+async function move(): Promise<void> {
+  await router.allCanMove();
+  await loseNode();
+}
+
+/** Loses a node at the first message that `cut` selects. */
+function cutAt(cut: Cut): { isDone: boolean } {
+  const state = { isDone: false };
+  for (const tap of taps)
+    tap.cut = (message, to) => {
+      const verdict = !state.isDone && cut(message, to);
+      state.isDone ||= verdict !== false;
+      return verdict;
+    };
+  return state;
+}
+
+const cutReply = (text: string) => cutAt((message, to) => to === 'router' && message.includes(text));
+
+async function raw(port = router.port) {
+  const client = await RawClient.connect(port);
+  onTestFinished(() => client.destroy());
+  const replies = async (count = 1) => {
+    await waitFor(
+      'the reply',
+      () => client.closed || client.received.filter(({ type }) => type === 'Z').length >= count,
+    );
+    return transcript(client.take()).map((line) => line.replace(/^(T|G|E \w+ \w+) .*/, '$1'));
+  };
+  const ask = (...messages: Buffer[]) => (client.send(...messages), replies());
+  return Object.assign(client, { replies, ask, query: (sql: string) => ask(send.query(sql)) });
+}
+
+/** Runs a long statement, and cancels it. */
+async function cancel(client: Awaited<ReturnType<typeof raw>>) {
+  client.send(send.query(`DO $$ BEGIN RAISE NOTICE 'begun'; PERFORM pg_sleep(1000); END $$`));
+  await waitFor('the statement runs', () => client.received.length > 0);
+  await cancelOnServer({ host: '127.0.0.1', port: router.port }, client.backendPid, client.backendKey);
+  return await client.replies();
+}
+
+describe('a session between transactions', () => {
+  it('keeps its role, its settings and its prepared statements, also over two moves', async () => {
+    const client = await router.connect();
+    const n = ++serial;
+    await client.query(`INSERT INTO t (n) VALUES (${n}); PREPARE p (int) AS SELECT $1 + 1; PREPARE gone AS SELECT`);
+    const named = { name: 'named', text: 'SELECT tenant, $1::mood FROM secrets', values: ['good'] };
+    await client.query(named);
+    await client.query(`DEALLOCATE gone; SET search_path = "a'ö", public; SET TIME ZONE -3; SET log_statement = ddl;
+      SET default_transaction_isolation = 'repeatable read'; SET default_transaction_read_only = on;
+      SET app.tenant = a; SET ROLE tenant`);
+    const state = `SELECT concat_ws('|', current_user, session_user, current_setting('default_transaction_read_only'),
+      (SELECT array_agg(name || setting ORDER BY name) FROM pg_settings WHERE source = 'session'),
+      (SELECT array_agg(name ORDER BY name) FROM pg_prepared_statements))`;
+    const before = await client.value(state);
+    for (let moves = 0; moves < 2; moves++) {
+      const port = await client.value('SHOW port');
+      await move();
+      expect(await client.value('SHOW port')).not.toBe(port);
+      expect(await client.value(state)).toBe(before);
+      expect((await client.query(named)).rows).toEqual([{ tenant: 'a', mood: 'good' }]);
+      expect(await client.value('EXECUTE p (1)')).toBe(2);
+    }
+    expect(await idsOf(n)).toHaveLength(1);
+  });
+
+  it.each([
+    [`SELECT enter('x')`, 'in.function'],
+    [`SELECT nested('x')`, 'in.function'],
+    [`SELECT standard('x')`, 'in.standard'],
+    [`SELECT dynamic('x')`, 'in_dynamic.x'],
+    [`TABLE entering`, 'in.view'],
+    [`INSERT INTO parent VALUES (1)`, 'in_trigger.x'],
+    [`DO $$ BEGIN PERFORM set_config('in.do', 'x', false); END $$`, 'in.do'],
+    [`SELECT set_config($1, 'x', false)`, 'in.parameter'],
+    [`PREPARE p AS SELECT enter('x') | EXECUTE p`, 'in.function'],
+    [`SET a.b = x | BEGIN | SET a.b = y | ROLLBACK`, 'a.b'],
+    [`BEGIN | SELECT enter('x') | SAVEPOINT s | SELECT enter('y') | ROLLBACK TO s | COMMIT`, 'in.function'],
+    [`SET a.b = x | BEGIN | SET LOCAL a.b = y | INSERT INTO t DEFAULT VALUES | COMMIT`, 'a.b'],
+    [`SET SESSION AUTHORIZATION tenant | SET /* */ "A" . b TO x`, 'a.b'],
+    [`CREATE TEMP TABLE x () | LISTEN x | SELECT pg_advisory_lock(5) | DISCARD ALL | SET a.b = x`, 'a.b'],
+  ])('keeps the setting of: %s', async (statements, name) => {
+    const client = await router.connect();
+    for (const sql of statements.split(' | ')) await client.query(sql, sql.includes('$1') ? [name] : []);
+    const user = await client.value('SELECT session_user');
+    await move();
+    expect(await client.value(`SHOW "${name}"`)).toBe('x');
+    expect(await client.value('SELECT session_user')).toBe(user);
+  });
+
+  it.each([
+    ['CREATE TEMP TABLE x ()', 'temporary objects'],
+    ['CREATE FUNCTION pg_temp.f() RETURNS int RETURN 1', 'temporary objects'],
+    ['LISTEN x', 'listens'],
+    ['DECLARE c CURSOR WITH HOLD FOR SELECT 1', 'WITH HOLD'],
+    ['SELECT pg_advisory_lock(1)', 'advisory locks'],
+    ['SELECT locks()', 'advisory locks'],
+    ['BEGIN; SELECT pg_advisory_lock(2); ROLLBACK', 'advisory locks'],
+    ['BEGIN; SELECT pg_advisory_lock(3)', 'session-level lock'],
+    [`SELECT computed('x')`, 'not known'],
+    ['SELECT setseed(0.5)', 'not known'],
+    ['SELECT dblink_get_connections()', 'not known'],
+  ])('ends with the reason after: %s', async (sql, reason) => {
+    const client = await router.connect();
+    await client.query(sql);
+    await loseNode();
+    expect(await client.ended).toMatchObject({ code: '57P01', detail: expect.stringContaining(reason) as string });
+  });
+
+  it('ends if a prepared statement is too large to keep', async () => {
+    const client = await router.connect();
+    await client.query({ name: 'large', text: `SELECT length('${'x'.repeat(1_100_000)}')` });
+    await loseNode();
+    expect(await client.ended).toMatchObject({ code: '57P01', detail: expect.stringContaining('prepared') as string });
+  });
+
+  it('gets an error from currval(), and no value of another session', async () => {
+    const client = await router.connect();
+    await client.query(`SELECT nextval('t_id_seq')`);
+    await move();
+    for (const call of [`currval('t_id_seq')`, 'lastval()'])
+      await expect(client.query(`SELECT ${call}`)).rejects.toMatchObject({ code: '55000' });
+  });
+
+  it('waits until the new node has committed its own writes', async () => {
+    const [client, n] = [await router.connect({ application_name: 'moved' }), ++serial];
+    await client.query(`SET synchronous_commit = local; INSERT INTO t VALUES (0, 0)`);
+    const port = Number(await client.value('SHOW port'));
+    const others = [1, 2, 3].map((id) => cluster.node(id)).filter(({ postgresPort }) => postgresPort !== port);
+    const committers = `SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'pgmm committer%'`;
+    const found = (await Promise.all(others.map(({ postgresUri }) => queryOnce(postgresUri, committers)))).flat();
+    const signal = (name: string) => found.forEach(({ pid }) => process.kill(Number(pid), name));
+    signal('SIGSTOP');
+    onTestFinished(() => signal('SIGCONT'));
+    await client.query(`INSERT INTO t VALUES (0, ${n})`);
+    await move();
+    const count = client.value(`SELECT count(*) FROM t WHERE n = ${n}`);
+    const waits = `SELECT FROM multimaster.activity
+      WHERE application_name = 'moved' AND state = 'idle in transaction'
+        AND state_change < now() - '0.5s'::interval`;
+    await Promise.race([count, waitFor('the session waits', async () => (await direct(waits)).length > 0)]);
+    signal('SIGCONT');
+    expect(await count).toBe('1');
+  });
+
+  it('keeps a setting of a function that another session has just created', async () => {
+    const client = await router.connect();
+    await direct(`CREATE FUNCTION fresh() RETURNS text RETURN set_config('in.fresh', 'x', false)`);
+    await client.query('SELECT fresh()');
+    await move();
+    expect(await client.value('SHOW "in.fresh"')).toBe('x');
+  });
+
+  it('keeps the unnamed statement, and drops one whose result type has changed', async () => {
+    await direct('CREATE TABLE altered (n int)');
+    const client = await raw();
+    await client.ask(send.parse('TABLE altered', 's'), send.describe('s', 'S'), send.parse('SELECT 7'), send.sync());
+    await direct('ALTER TABLE altered ALTER n TYPE bigint');
+    await move();
+    expect(await client.ask(send.bind(), send.execute(), send.sync())).toContain('D |7');
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toEqual(['E ERROR 26000', 'Z I']);
+  });
+
+  it('moves after a failed Query that followed a Parse without Sync', async () => {
+    const client = await raw();
+    await client.ask(send.parse('SELECT 7', 's'), send.describe('s', 'S'), send.flush(), send.query('SELECT 1/0'));
+    await move();
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toContain('D |7');
+  });
+
+  it('ends if a type has another OID on the other nodes', async () => {
+    const everywhere = (sql: (node: number) => string) =>
+      Promise.all(
+        [1, 2, 3].map((node) =>
+          queryOnce(
+            cluster.node(node).postgresUri,
+            `SET session_replication_role = replica; SET multimaster.quiet = on; ${sql(node)}`,
+          ),
+        ),
+      );
+    await everywhere((node) => `${'CREATE DOMAIN d int; DROP DOMAIN d;'.repeat(50 * node)} CREATE DOMAIN d int`);
+    onTestFinished(async () => {
+      await everywhere(() => 'DROP DOMAIN d');
+    });
+    const client = await router.connect();
+    await move();
+    expect(await client.ended).toMatchObject({ detail: expect.stringContaining('other OIDs') as string });
+  });
+
+  it('does not survive pg_terminate_backend() or idle_session_timeout', async () => {
+    const [terminated, idle] = [await router.connect(), await router.connect()];
+    await idle.query('SELECT pg_terminate_backend($1)', [await terminated.value('SELECT pg_backend_pid()')]);
+    expect(await terminated.ended).toMatchObject({ message: 'terminating connection due to administrator command' });
+    await idle.query(`SET idle_session_timeout = '2s'`);
+    expect(await idle.ended).toMatchObject({ code: '57P05' });
+  });
+});
+
+describe('logins', () => {
+  it('use SCRAM with the password of the client, on each node', async () => {
+    await expect(router.connect({ user: 'scram', password: 'wrong' })).rejects.toMatchObject({ code: '28P01' });
+    const client = await router.connect({ user: 'scram', password: 'pässword' });
+    await move();
+    expect(await client.value('SELECT current_user')).toBe('scram');
+  });
+
+  it('use MD5 where the node asks for it', async () => {
+    const client = await router.connect({ user: 'md5', password: 'weak' });
+    await move();
+    expect(await client.value('SELECT current_user')).toBe('md5');
+  });
+
+  it('are refused for replication', async () => {
+    await expect(queryOnce(`${router.uri}?replication=database`, 'IDENTIFY_SYSTEM')).rejects.toThrow('replication');
+  });
+
+  it("do not run a role's code to read or restore its state, and give it no other role", async () => {
+    await direct('CREATE SCHEMA trap AUTHORIZATION scram');
+    const client = await router.connect({ user: 'scram', password: 'pässword' });
+    const raises = `LANGUAGE plpgsql AS 'BEGIN RAISE EXCEPTION ''run as %'', current_user; END'`;
+    for (const head of ['current_setting(text, bool)', 'set_config(text, text, bool)', 'encode(bytea, text)'])
+      await direct(`SET ROLE scram; CREATE FUNCTION trap.${head} RETURNS text ${raises}`);
+    await client.query(`CREATE FUNCTION trap.equal(text, text) RETURNS bool ${raises};
+      CREATE OPERATOR trap.= (FUNCTION = trap.equal, LEFTARG = text, RIGHTARG = text)`);
+    await client.query(`SET search_path = trap, pg_catalog; SET a.b = $$'; SET ROLE postgres; --$$`);
+    await move();
+    expect(await client.value('SHOW a.b')).toBe(`'; SET ROLE postgres; --`);
+    await expect(client.query('SET SESSION AUTHORIZATION postgres')).rejects.toMatchObject({ code: '42501' });
+    await direct('DROP SCHEMA trap CASCADE');
+  });
+
+  it("keep the role's former defaults, but not a role that was revoked", async () => {
+    await direct(`ALTER ROLE scram SET app.tenant = a; GRANT tenant TO scram`);
+    const client = await router.connect({ user: 'scram', password: 'pässword' });
+    await client.query('SET ROLE tenant');
+    await direct('ALTER ROLE scram RESET app.tenant');
+    await move();
+    expect((await client.query('TABLE secrets')).rows).toEqual([{ tenant: 'a' }]);
+    await direct('REVOKE tenant FROM scram');
+    await move();
+    expect(await client.ended).toMatchObject({ detail: expect.stringContaining('denied to set role') as string });
+  });
+
+  it('fail after a change of the password', async () => {
+    const client = await router.connect({ user: 'changing', password: 'old' });
+    await direct(`ALTER ROLE changing PASSWORD 'new'`);
+    await move();
+    expect(await client.ended).toMatchObject({ detail: expect.stringContaining('authentication failed') as string });
+  });
+});
+
+describe('a commit in flight', { timeout: 300_000 }, () => {
+  const insert = (n: number) => `INSERT INTO t (n) VALUES (${n})`;
+  const cases: [string, (n: number) => { before?: string; messages: Buffer[] }, string][] = [
+    ['a Query', (n) => ({ messages: [send.query(`${insert(n)} RETURNING id`)] }), 'T,D |ID,C INSERT 0 1,Z I'],
+    [
+      'a batch',
+      (n) => ({ messages: [send.run(`${insert(n)} RETURNING id`), send.sync()] }),
+      '1,2,D |ID,C INSERT 0 1,Z I',
+    ],
+    ['COMMIT', (n) => ({ before: `BEGIN; ${insert(n)}`, messages: [send.query('COMMIT')] }), 'C COMMIT,Z I'],
+    [
+      'a bound COMMIT',
+      (n) => ({
+        before: `BEGIN; SET a.b = ${n}; SET LOCAL a.b = 0; ${insert(n)}`,
+        messages: [send.run('COMMIT'), send.sync()],
+      }),
+      '1,2,C COMMIT,Z I',
+    ],
+    [
+      'a script',
+      (n) => ({ messages: [send.query(`BEGIN; ${insert(n)}; COMMIT`)] }),
+      'C BEGIN,C INSERT 0 1,C COMMIT,Z I',
+    ],
+    [
+      'COPY',
+      (n) => ({
+        messages: [
+          send.run('COPY t (n) FROM STDIN'),
+          send.sync(),
+          send.copyData(`${n}\n`),
+          send.copyDone(),
+          send.sync(),
+        ],
+      }),
+      '1,2,G,C COPY 1,Z I',
+    ],
+  ];
+
+  it.each(cases)('happens once with its true reply, whichever message of %s is lost', async (_, build, expected) => {
+    const client = await raw();
+    let position = 0;
+    for (let wasCut = true; wasCut; position++) {
+      const n = ++serial;
+      const { before, messages } = build(n);
+      await client.query('SELECT');
+      await router.allCanMove();
+      if (before !== undefined) await client.query(before);
+      let left = position;
+      const cut = cutAt(() => left-- === 0);
+      const reply = await client.ask(...messages);
+      wasCut = cut.isDone;
+      await restore();
+      const ids = await idsOf(n);
+      expect({ position, reply: reply.join(), rows: ids.length }).toEqual({
+        position,
+        reply: expected.replace('ID', ids[0]),
+        rows: 1,
+      });
+      if (before?.includes('SET') === true) expect(await client.query('SHOW a.b')).toContain(`D |${n}`);
+    }
+    expect(position).toBeGreaterThan(5);
+  });
+
+  it.each(['INSERT', 'acknowledge'])('happens once if the old node gets the %s after the repetition', async (text) => {
+    const [client, n] = [await router.connect(), ++serial];
+    const cut = cutAt((message, to) => to === 'node' && message.includes(text) && 'late');
+    await client.query(insert(n));
+    await restore();
+    await waitFor(
+      'no transaction is in doubt',
+      async () => (await direct('SELECT multimaster.in_doubt()')).length === 0,
+    );
+    expect([cut.isDone, (await idsOf(n)).length]).toEqual([true, 1]);
+  });
+
+  it('happens once if the old node gets the acknowledgment while the router asks for the outcome', async () => {
+    const [client, n] = [await router.connect(), ++serial];
+    let restored: Promise<unknown> | undefined;
+    for (const tap of taps)
+      tap.cut = (message) => {
+        if (message.includes('in progress')) restored ??= restore();
+        return message.includes('acknowledge') && 'late';
+      };
+    await client.query(insert(n));
+    expect([await restored, await idsOf(n)].map((list) => (list as unknown[]).length)).toEqual([3, 1]);
+  });
+
+  it('gets the end of a long reply', async () => {
+    const [client, n] = [await router.connect(), ++serial];
+    const cut = cutReply('INSERT 0 300');
+    const { rows } = await client.query(
+      `INSERT INTO t (n) SELECT ${n} FROM generate_series(1, 300) RETURNING repeat('x', 9000)`,
+    );
+    expect([cut.isDone, rows.length, (await idsOf(n)).length]).toEqual([true, 300, 300]);
+  });
+
+  it('is answered even if the session then ends', async () => {
+    const client = await raw();
+    await client.query('LISTEN x');
+    cutReply('INSERT 0 1');
+    client.send(send.query(insert(++serial)));
+    expect(await client.replies(2)).toEqual(['C INSERT 0 1', 'Z I', 'E FATAL 57P01']);
+  });
+
+  it.each([`BEGIN; $; COMMIT; SELECT 'final'`, `DO 'BEGIN $; COMMIT; RAISE NOTICE ''final''; END'`])(
+    'gives 08007 and does not run again in the middle of: %s',
+    async (sql) => {
+      const [client, n] = [await router.connect(), ++serial];
+      cutReply('final');
+      await expect(client.query(sql.replace('$', insert(n)))).rejects.toMatchObject({ code: '08007' });
+      expect(await idsOf(n)).toHaveLength(1);
+    },
+  );
+
+  it('gives 08007 with the gid if no node answers', async () => {
+    const lonely = await startRouter(cluster, { seeds: [seeds[0]], timeout: 5000 });
+    onTestFinished(() => lonely.stop());
+    const client = await lonely.connect();
+    cutReply('INSERT 0 1');
+    await expect(client.query(insert(++serial))).rejects.toMatchObject({
+      code: '08007',
+      detail: expect.stringContaining(`outcome('pgmm:`) as string,
+    });
+  });
+
+  it('completes a long pipeline', async () => {
+    const [client, n] = [await raw(), ++serial];
+    let left = 20;
+    const cut = cutAt((message, to) => to === 'router' && message.includes('INSERT') && --left === 0);
+    client.send(...Array.from({ length: 50 }, () => [send.run(insert(n).padEnd(9000)), send.sync()]).flat());
+    expect((await client.replies(50)).join()).toBe(Array(50).fill('1,2,C INSERT 0 1,Z I').join());
+    expect([cut.isDone, (await idsOf(n)).length]).toEqual([true, 50]);
+  });
+});
+
+describe('an open transaction', () => {
+  it('runs again with its savepoints, errors and portals', async () => {
+    const [client, n] = [await raw(), ++serial];
+    for (const sql of [
+      'BEGIN',
+      `INSERT INTO t (n) VALUES (${n})`,
+      'TABLE one',
+      'SAVEPOINT s',
+      'SELECT 1/0',
+      'ROLLBACK TO s',
+    ])
+      await client.query(sql);
+    await client.ask(send.parse('VALUES (1), (2)', 's'), send.bind([], 's', 'p'), send.execute('p', 1), send.sync());
+    await move();
+    expect(await client.ask(send.execute('p', 1), send.sync())).toEqual(['D |2', 's', 'Z T']);
+    expect(await client.query('COMMIT')).toEqual(['C COMMIT', 'Z I']);
+    expect(await idsOf(n)).toHaveLength(1);
+  });
+
+  it.each([
+    ['INSERT INTO t DEFAULT VALUES RETURNING id', 'COMMIT', 'Z I'],
+    ['SELECT random()', 'SELECT', 'Z E'],
+    ['SELECT pg_advisory_xact_lock(9)', 'SELECT', 'Z E'],
+    [`SELECT repeat('x', 3000000)`, 'COMMIT', 'Z I'],
+    ['SAVEPOINT s; SELECT random(); SELECT 1/0', 'ROLLBACK TO s', 'Z E'],
+  ])('gets 40001 and keeps its session after: %s', async (sql, next, status) => {
+    const [client, n] = [await raw(), ++serial];
+    await client.query('SET a.b = before');
+    await client.query(`BEGIN; SET a.b = during; INSERT INTO t (n) VALUES (${n})`);
+    await client.ask(send.parse('SHOW a.b', 's'), send.sync());
+    await client.query(sql);
+    await move();
+    expect(await client.query(next)).toEqual(['E ERROR 40001', status]);
+    await client.query('COMMIT');
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toContain('D |before');
+    expect(await idsOf(n)).toEqual([]);
+  });
+
+  it('continues a result in the middle, unless its first rows have changed', async () => {
+    const client = await router.connect();
+    const cut = cutReply('row 2000');
+    const { rows } = await client.query<{ v: string }>(`SELECT 'row ' || i AS v FROM generate_series(0, 2999) i`);
+    expect([cut.isDone, rows.length, rows.every(({ v }, i) => v === `row ${i}`)]).toEqual([true, 3000, true]);
+    await restore();
+    cutReply('row 2000');
+    await expect(client.query(`SELECT 'row ' || i, random() FROM generate_series(0, 2999) i`)).rejects.toMatchObject({
+      code: '40001',
+    });
+    expect(await client.value('SELECT 1')).toBe(1);
+  });
+
+  it('gets 40001 if the same request loses two nodes', async () => {
+    const client = await router.connect();
+    for (const tap of taps) tap.cut = (message, to) => to === 'node' && message.includes('poison');
+    await expect(client.query(`SELECT 'poison'`)).rejects.toMatchObject({ code: '40001' });
+    expect(await client.value('SELECT 1')).toBe(1);
+  });
+
+  it('fails a COPY that is too large to keep, and ignores the rest of its data', async () => {
+    const [client, n] = [await raw(), ++serial];
+    const data = Array.from({ length: 40 }, () => send.copyData(`${String(n).padEnd(50_000)}\n`));
+    cutAt((message) => message.includes('-7'));
+    const copy = [send.query('COPY t (n) FROM STDIN'), ...data, send.copyData('-7\n'), ...data, send.copyDone()];
+    expect((await client.ask(...copy)).slice(-2)).toEqual(['E ERROR 40001', 'Z I']);
+    expect(await client.query(`SELECT count(*) FROM t WHERE n = ${n}`)).toContain('D |0');
+  });
+
+  it.each([
+    ['SELECT pg_reload_conf()', 'SELECT 1'],
+    ['CREATE INDEX CONCURRENTLY ON one (n)', 'CREATE INDEX'],
+  ])('does not run twice: %s', async (sql, tag) => {
+    const client = await router.connect();
+    cutReply(tag);
+    await expect(client.query(sql)).rejects.toMatchObject({ code: '08007' });
+    expect(await client.value('SELECT 1')).toBe(1);
+  });
+
+  it.each<[string, (client: Awaited<ReturnType<typeof raw>>) => Promise<unknown>]>([
+    ['a cancelled statement', (client) => cancel(client)],
+    ['a failed COPY', (client) => client.ask(send.query('COPY t (n) FROM STDIN'), send.copyData('x\n'))],
+    ['an external effect of a statement with a quoted name', (client) => client.query('EXECUTE "Reload"')],
+  ])('does not run again after %s', async (_, act) => {
+    const client = await raw();
+    await client.query('PREPARE "Reload" AS SELECT pg_reload_conf()');
+    await client.query('BEGIN; SAVEPOINT s');
+    await act(client);
+    const failed = async () => (await router.metrics('moves_total{result="failed"}'))[0];
+    const before = await failed();
+    await move();
+    await waitFor('the session has moved', async () => (await failed()) > before);
+    expect(await client.query('ROLLBACK TO s')).toEqual(['E ERROR 40001', 'Z E']);
+  });
+
+  it('does not report a rollback of a write to a foreign table', async () => {
+    await direct(`CREATE EXTENSION postgres_fdw; CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw
+      OPTIONS (host '127.0.0.1', port '${cluster.node(1).postgresPort}', dbname 'template1');
+      CREATE USER MAPPING FOR postgres SERVER other; CREATE FOREIGN TABLE remote (n int) SERVER other`);
+    await queryOnce(cluster.node(1).postgresUri.replace(/postgres$/, 'template1'), 'CREATE TABLE remote (n int)');
+    const client = await router.connect();
+    for (const [before, sql, tag] of [
+      ['SELECT', 'INSERT INTO remote VALUES (1)', 'INSERT 0'],
+      ['BEGIN; INSERT INTO remote VALUES (2)', 'COMMIT', 'COMMIT'],
+    ]) {
+      await client.query(before);
+      await router.allCanMove();
+      await restore();
+      cutReply(tag);
+      await expect(client.query(sql)).rejects.toMatchObject({ code: '08007' });
+    }
+    expect(await direct('TABLE remote')).toEqual([{ n: 1 }, { n: 2 }]);
+  });
+
+  it('is rolled back if its client leaves during COPY', async () => {
+    const client = await raw();
+    client.send(send.query('COPY t (n) FROM STDIN'), send.copyData('1\n'), send.terminate());
+    expect(await waitFor('the session ends', () => client.closed && taps.every((tap) => tap.sessions === 0))).toBe(
+      true,
+    );
+  });
+
+  it('gets 40001 with --no-repeat', async () => {
+    const strict = await startRouter(cluster, { seeds, repeats: false });
+    onTestFinished(() => strict.stop());
+    const client = await raw(strict.port);
+    await client.query('BEGIN');
+    await loseNode();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+    await strict.allCanMove();
+    cutReply('SELECT 1');
+    expect(await client.query('TABLE one')).toEqual(['E ERROR 40001', 'Z I']);
+  });
+});
+
+it('forwards a cancel request to the current node', async () => {
+  const client = await raw();
+  await move();
+  await client.query('SELECT');
+  expect(await cancel(client)).toContain('E ERROR 57014');
+});
+
+it('leaves a large result on the server while the client does not read', async () => {
+  const client = await raw();
+  let received = 0;
+  cutAt((message) => (received += message.length) < 0);
+  client.pause();
+  client.send(send.query(`SELECT repeat('x', 100000) FROM generate_series(1, 2000)`));
+  const observer = await router.connect();
+  const blocked = `SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'ClientWrite'
+    AND query_start < now() - '3s'::interval`;
+  await waitFor('the server waits', () => observer.value(blocked));
+  expect(received, 'the bytes in the router and in the buffers of its sockets').toBeLessThan(1e8);
+  let bytes = 0;
+  client.consume((count) => (bytes += count));
+  client.resume();
+  expect(await waitFor('all rows arrive', () => bytes > 2e8)).toBe(true);
+});
+
+it.each(['Q\0\0\0\x01', 'Q\x7f\x7f\x7f\x7f', '!\0\0\0\x04', 'm\0\0\0\x17{"t":"acknowledge"}'])(
+  'ends only the connection that sends %j',
+  async (bytes) => {
+    const [bad, good] = [await raw(), await router.connect()];
+    expect(await bad.ask(Buffer.from(bytes))).toEqual(['E FATAL 08P01']);
+    expect(await good.value('SELECT 1')).toBe(1);
+  },
+);

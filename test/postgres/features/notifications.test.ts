@@ -1,0 +1,276 @@
+import pg from 'pg';
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { RULE_COLUMN } from '../../../src/sql/notifications/notify.ts';
+import { TestCluster } from '../../support/cluster.ts';
+import { waitFor } from '../../support/wait-for.ts';
+import { openClient } from '../../support/clients.ts';
+
+describe('notifications', () => {
+  let cluster: TestCluster;
+  let nodes: pg.Client[];
+  /** The notifications that each node's listener has received. */
+  const received: string[][] = [[], [], []];
+
+  beforeAll(async () => {
+    cluster = await TestCluster.start();
+    await cluster.ready();
+    nodes = [];
+    for (const [i, log] of received.entries()) nodes.push(await listener(cluster.node(i + 1).uri, log));
+    await nodes[0].query(`
+      CREATE TABLE jobs (id int PRIMARY KEY);
+      CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_notify('jobs', new.id::text); RETURN NULL; END $$;
+      CREATE TRIGGER tell AFTER INSERT ON jobs FOR EACH ROW EXECUTE FUNCTION tell()`);
+  });
+  afterAll(async () => {
+    for (const node of nodes) await node.end();
+    await cluster.stop();
+  });
+  beforeEach(() => {
+    for (const log of received) log.length = 0;
+  });
+
+  async function listener(uri: string, log: string[]): Promise<pg.Client> {
+    const client = new pg.Client({ connectionString: uri });
+    client.on('error', () => undefined);
+    client.on('notification', ({ channel, payload }) => log.push(`${channel} ${payload ?? ''}`));
+    await client.connect();
+    await client.query('LISTEN jobs; LISTEN "Grüße"');
+    return client;
+  }
+
+  /** Expects exactly these notifications on every node. They arrive in order, so waiting for the last one is enough. */
+  const all = (expected: readonly string[]) =>
+    waitFor(`all listeners to hear ${expected.at(-1)}`, () =>
+      received.every((log) => log.includes(expected.at(-1)!)),
+    ).then(() => expect(received).toEqual([expected, expected, expected]));
+
+  it('of every kind reach the listeners of all nodes, in the order of the commits', async () => {
+    await nodes[0].query(`NOTIFY jobs, 'it''s \\ one'`);
+    await nodes[1].query('NOTIFY "Grüße"');
+    await nodes[2].query(`SELECT pg_notify('Grüße', $1)`, ['ä\\']);
+    await nodes[0].query({ text: `NOTIFY jobs, 'two'`, name: 'prepared' });
+    expect((await nodes[1].query('INSERT INTO jobs SELECT generate_series(1, 3)')).rowCount).toBe(3);
+    await all([`jobs it's \\ one`, 'Grüße ', 'Grüße ä\\', 'jobs two', 'jobs 1', 'jobs 2', 'jobs 3']);
+  });
+
+  it('are delivered only after a commit, and once for each transaction', async () => {
+    await nodes[0].query('BEGIN; INSERT INTO jobs VALUES (10); ROLLBACK');
+    await nodes[0].query(
+      'BEGIN; SAVEPOINT s; INSERT INTO jobs VALUES (11); ROLLBACK TO s; INSERT INTO jobs VALUES (12)',
+    );
+    await nodes[0].query(`NOTIFY jobs, '12'; NOTIFY jobs, 'same'`);
+    expect(received).toEqual([[], [], []]);
+    await nodes[0].query('COMMIT');
+    await nodes[0].query(`NOTIFY jobs, 'same'`);
+    await nodes[1].query(`NOTIFY jobs, 'end'`);
+    await all(['jobs 12', 'jobs same', 'jobs same', 'jobs end']);
+  });
+
+  it('reach a session that ran LISTEN in a write transaction, from its commit on', async () => {
+    const log: string[] = [];
+    const client = await listener(cluster.node(1).uri, log);
+    const channels = async () =>
+      (await client.query<{ c: string }>('SELECT c FROM pg_listening_channels() c')).rows.map(({ c }) => c).sort();
+    await client.query('UNLISTEN *');
+    expect(await channels()).toEqual([]);
+
+    await client.query('BEGIN; CREATE TABLE listened (a int)');
+    expect((await client.query('LISTEN "Später"')).command).toBe('LISTEN');
+    await client.query({ text: 'LISTEN extended', name: 'prepared' });
+    await client.query('SAVEPOINT s; LISTEN undone; ROLLBACK TO s');
+    expect(await channels()).toEqual([]);
+    await client.query('COMMIT');
+    expect(await channels()).toEqual(['Später', 'extended']);
+    await client.query('BEGIN; INSERT INTO listened VALUES (1); UNLISTEN extended; ROLLBACK');
+    await client.query('LISTEN alone; INSERT INTO listened VALUES (2); UNLISTEN extended');
+    expect(await channels()).toEqual(['Später', 'alone']);
+
+    await nodes[1].query(`NOTIFY "Später", 'x'`);
+    await waitFor('it to hear', () => log.includes('Später x'));
+    await client.end();
+  });
+
+  it('reach the sender when COMMIT returns, and another local session by its next statement', async () => {
+    const log: string[] = [];
+    const client = await listener(cluster.node(1).uri, log);
+    const sent = Array.from({ length: 10 }, (_, i) => `jobs ${i}`);
+    for (const [i, said] of sent.entries()) {
+      await (i % 2 === 0 ? client.query(`NOTIFY jobs, '${i}'`) : client.query(`SELECT pg_notify('jobs', $1)`, [i]));
+      expect(log.at(-1)).toBe(said);
+      await nodes[0].query('SELECT');
+      expect(received[0].at(-1)).toBe(said);
+    }
+    await client.query(`LISTEN mine; UNLISTEN jobs; NOTIFY mine, 'at once'; NOTIFY jobs, 'no more'`);
+    expect(log).toEqual([...sent, 'mine at once']);
+    await client.end();
+    await all([...sent, 'jobs no more']);
+  });
+
+  it('come with the process ID of their sender on its node, and with that of no client on the others', async () => {
+    const clients = [nodes[0], await listener(cluster.node(1).uri, []), nodes[1]];
+    const pids: number[] = [];
+    for (const client of clients)
+      pids.push((await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows[0].pid);
+    const senders = clients.map((client) => {
+      const log: (number | 'none')[] = [];
+      client.on('notification', ({ processId }) =>
+        log.push(pids.includes(processId) ? pids.indexOf(processId) : 'none'),
+      );
+      return log;
+    });
+    await clients[0].query(
+      `BEGIN; SAVEPOINT s; NOTIFY jobs; ROLLBACK TO s; NOTIFY jobs, 'a'; NOTIFY jobs, 'b'; COMMIT`,
+    );
+    await clients[2].query(`NOTIFY jobs, 'a'`);
+    await clients[1].query(`SELECT pg_notify('pgmm:sender', '${pids[0]}'), pg_notify('jobs', 'a')`);
+    await clients[0].query('INSERT INTO jobs VALUES (15)');
+    await all(['jobs a', 'jobs b', 'jobs a', 'jobs a', 'jobs 15']);
+    await waitFor('the second listener of node 1 to hear all', () => senders[1].length === 5);
+    await clients[1].end();
+    const first = [0, 0, 'none', 1, 0];
+    expect(senders).toEqual([first, first, ['none', 'none', 2, 'none', 'none']]);
+  });
+
+  it('of a large transaction omit those that were rolled back to a savepoint', async () => {
+    await nodes[0].query(
+      `BEGIN; SAVEPOINT s; INSERT INTO jobs VALUES (20); ROLLBACK TO s; INSERT INTO jobs VALUES (21)`,
+    );
+    await nodes[0].query('CREATE TABLE large (t text)');
+    await nodes[0].query(`INSERT INTO large SELECT repeat(md5(i::text), 30) FROM generate_series(1, 30000) i`);
+    await nodes[0].query(
+      'SAVEPOINT t; INSERT INTO jobs VALUES (22); ROLLBACK TO t; INSERT INTO jobs VALUES (23); COMMIT',
+    );
+    await all(['jobs 21', 'jobs 23']);
+  });
+
+  it('come from NOTIFY in functions and DO blocks as well, static or dynamic', async () => {
+    await nodes[0].query(String.raw`CREATE TABLE told (v text);
+      CREATE FUNCTION in_sql() RETURNS void AS 'NOTIFY "Grüße"' LANGUAGE sql;
+      CREATE FUNCTION told() RETURNS trigger LANGUAGE plpgsql AS $$
+      DECLARE n int; notify boolean;
+      BEGIN
+        notify := new.v <> 'NOTIFY jobs;'; -- NOTIFY jobs;
+        IF (CASE WHEN true THEN notify END) THEN NOTIFY Jobs, 'it''s \'; END IF;
+        EXECUTE format('NOTIFY %I, %L;', 'Grüße', new.v);
+        EXECUTE 'notify ' || 'JOBS';
+        ASSERT NOT FOUND;
+        PERFORM in_sql();
+        RETURN NULL;
+      END $$;
+      CREATE TRIGGER told AFTER INSERT ON told FOR EACH ROW EXECUTE FUNCTION told();
+      SET LOCAL synchronous_commit = remote_apply`);
+    await nodes[1].query('INSERT INTO told VALUES ($1)', [`');\n\\1`]);
+    await nodes[1].query({ name: 'do', text: `DO $$ BEGIN DELETE FROM told; NOTIFY jobs, 'do'; END $$` });
+    await nodes[1].query(`DO $$ BEGIN NOTIFY jobs, 'undone'; ROLLBACK; NOTIFY jobs, 'inner'; COMMIT; END $$`);
+    await all([`jobs it's \\`, `Grüße ');\n\\1`, 'jobs ', 'Grüße ', 'jobs do', 'jobs inner']);
+  });
+
+  it('come from rules, with no result of their own, and also where no row is changed', async () => {
+    await nodes[0].query('CREATE TABLE ruled (a int); CREATE TABLE copied (a int)');
+    await nodes[0].query(
+      `CREATE RULE i AS ON INSERT TO ruled DO (NOTIFY jobs, 'insert'; INSERT INTO copied VALUES (new.a))`,
+    );
+    await nodes[0].query({ name: 'rule', text: `CREATE RULE u AS ON UPDATE TO ruled DO ALSO NOTIFY jobs, 'update'` });
+    await nodes[0].query(`DO $$ BEGIN CREATE RULE d AS ON DELETE TO ruled DO NOTIFY "Grüße"; END $$;
+      SET LOCAL synchronous_commit = remote_apply`);
+    expect(await nodes[1].query('INSERT INTO ruled VALUES (1), (2)')).toMatchObject({ rowCount: 2, fields: [] });
+    expect(await nodes[1].query('UPDATE ruled SET a = 0 WHERE a = $1', [3])).toMatchObject({ rowCount: 0, fields: [] });
+    expect((await nodes[1].query('DELETE FROM ruled RETURNING a')).rows).toEqual([{ a: 1 }, { a: 2 }]);
+    const asLong = 'x'.repeat(RULE_COLUMN.length);
+    expect((await nodes[1].query(`SELECT count(*)::int AS ${asLong} FROM copied`)).rows).toEqual([{ [asLong]: 2 }]);
+    await all(['jobs insert', 'jobs update', 'Grüße ']);
+  });
+
+  it.each([
+    ['speaks of a commit', `NOTIFY jobs, '%'; /* commit */`],
+    ['takes an advisory lock', `PERFORM pg_advisory_xact_lock(1); NOTIFY jobs, '%';`],
+    ['holds another one', `DO $i$ BEGIN NOTIFY jobs, '%'; END $i$;`],
+    [
+      'makes and calls a procedure',
+      `CREATE OR REPLACE PROCEDURE p() LANGUAGE sql AS $i$ NOTIFY jobs, '%' $i$; CALL p();`,
+    ],
+  ])('come from a DO block that %s', async (name, body) => {
+    const block = (payload: string): string => `DO $$ BEGIN ${body.replace('%', payload)} END $$`;
+    await nodes[0].query(block('simple'));
+    await nodes[0].query({ name, text: block('extended') });
+    await nodes[0].query(`BEGIN; ${block('in a block')}; COMMIT`);
+    await all(['jobs simple', 'jobs extended', 'jobs in a block']);
+  });
+
+  it('are refused rather than garbled where a backslash escapes in ordinary strings', async () => {
+    await nodes[0].query('SET standard_conforming_strings = off');
+    await expect(nodes[0].query(String.raw`NOTIFY jobs, 'a\tb'`)).rejects.toMatchObject({ code: '0A000' });
+    await nodes[0].query(String.raw`NOTIFY jobs, E'a\tb'`);
+    await nodes[0].query('RESET standard_conforming_strings');
+    await all(['jobs a\tb']);
+  });
+
+  it('fail as on one server', async () => {
+    const refusal = (sql: string) => nodes[0].query(sql).then(() => 'nothing', String);
+    expect(await refusal(`SELECT pg_notify('', 'x')`)).toContain('channel name cannot be empty');
+    expect(await refusal(`SELECT pg_notify(NULL, 'x')`)).toContain('channel name cannot be empty');
+    expect(await refusal(`SELECT pg_notify(repeat('x', 64), 'x')`)).toContain('channel name too long');
+    expect(await refusal(`SELECT pg_notify('x', repeat('x', 8000))`)).toContain('payload string too long');
+    expect(await refusal(`SELECT pg_notify(repeat('x', 63), repeat('x', 7999))`)).toBe('nothing');
+  });
+
+  it('of writes that bypass the proxy are PostgreSQL’s own', async () => {
+    const direct = await openClient(cluster.node(1).postgresUri);
+    await direct.query(`SELECT pg_notify('jobs', 'here')`);
+    await direct.end();
+    await waitFor('the listener of node 1 to hear it', () => received[0].length > 0);
+    expect(received).toEqual([['jobs here'], [], []]);
+  });
+
+  it('of a group keep their transactions, senders and order, also on a node that catches up', async () => {
+    const log: string[] = [];
+    const behind = await listener(cluster.node(3).postgresUri, log);
+    const senders = new Map<string | undefined, number>();
+    nodes[0].on('notification', ({ payload, processId }) => senders.set(payload, processId));
+    const entries = async (node: number): Promise<number> => {
+      const page = await (await fetch(cluster.node(node).metrics)).text();
+      return Number(/^pgmm_group_transactions_count (.*)$/m.exec(page)?.[1]);
+    };
+    const [clients, rounds] = [16, 6];
+    const write = async (node: number): Promise<void> => {
+      const own: string[] = [];
+      const client = await listener(cluster.node(node).uri, own);
+      const [{ pid }] = (await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
+      await client.query('SET synchronous_commit = local');
+      for (let round = 0; round < rounds; round++) {
+        const payload = `${node} ${pid} ${round}`;
+        const same = round % 2 === 0 ? `NOTIFY jobs, 'same';` : '';
+        await client.query(`${same} NOTIFY jobs, '${payload}'; ${same}`);
+        expect(own).toContain(`jobs ${payload}`);
+      }
+      await client.end();
+    };
+    await cluster.dev('kill', '3', 'proxy');
+    const before = (await entries(1)) + (await entries(2));
+    // Either donor then has groups of its own, and groups that it has replayed.
+    await Promise.all(Array.from({ length: clients }, (_, i) => write(1 + (i % 2))));
+    expect((await entries(1)) + (await entries(2)) - before).toBeLessThan(clients * rounds);
+    await cluster.dev('start', '3');
+    await cluster.ready();
+    await nodes[0].query(`NOTIFY jobs, 'end'`);
+    await waitFor('the last notification', () => [log, received[1]].every((one) => one.includes('jobs end')));
+    await behind.end();
+    expect(log).toHaveLength(1.5 * clients * rounds + 1);
+    expect(received.slice(0, 2)).toEqual([log, log]);
+    for (const [payload = '', sender] of senders)
+      if (/^\d/.test(payload)) expect(payload.includes(` ${sender} `)).toBe(payload.startsWith('1'));
+  });
+
+  it('reach listeners on a node that rejoins', async () => {
+    const log: string[] = [];
+    const behind = await listener(cluster.node(3).postgresUri, log);
+    await cluster.dev('kill', '3', 'proxy');
+    await nodes[0].query('INSERT INTO jobs VALUES (30)');
+    await cluster.dev('start', '3');
+    await cluster.ready();
+    await nodes[0].query('INSERT INTO jobs VALUES (31)');
+    await waitFor('the listener behind node 3 to hear of both', () => log.includes('jobs 31'));
+    await behind.end();
+    expect(log).toEqual(['jobs 30', 'jobs 31']);
+  });
+});
