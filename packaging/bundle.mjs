@@ -13,13 +13,19 @@ const BROWSER_SCRIPTS = 'admin/page/browser';
 /** Reserves the line for `prologue`, so that the source maps stay valid. */
 const PROLOGUE = '// prologue';
 
-/** Gives each module the URL that it would have as a file of its own, from which it finds the files that it reads. */
-const moduleUrls = (source) => ({
-  name: 'module-urls',
+/**
+ * Keeps two things as Node.js has them. A module gets the URL that it would have as a file of its own, from which it
+ * finds the files that it reads. A CommonJS package that is imported at run time keeps its named exports.
+ */
+const asSeparateModules = (source) => ({
+  name: 'separate-modules',
   setup({ onLoad }) {
     onLoad({ filter: /\.ts$/ }, ({ path }) => {
       const url = `new URL(${JSON.stringify(relative(source, path).replace(/\.ts$/, '.js'))}, __dist).href`;
-      return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', () => url), loader: 'ts' };
+      const contents = readFileSync(path, 'utf8')
+        .replaceAll('import.meta.url', () => url)
+        .replaceAll(/await import\('[^.'][^']*'\)/g, '$&.then((module) => ({ ...module.default, ...module }))');
+      return { contents, loader: 'ts' };
     });
   },
 });
@@ -68,7 +74,7 @@ export async function bundle(root, exposed = []) {
     banner: { js: PROLOGUE },
     sourcemap: true,
     sourcesContent: false,
-    plugins: [moduleUrls(source)],
+    plugins: [asSeparateModules(source)],
     logLevel: 'error',
     write: false,
   });
