@@ -9,7 +9,7 @@ const WITH_SERVERS = { setupFiles: [PROPERTIES, 'test/support/setup/server-file.
 // See src/runtime/v8-flags.ts.
 process.env['PGMM_SHORT_LIVED'] ??= '1';
 
-/** The folder of a test file decides its project. Projects run one after the other. */
+/** The folder of a test file decides its project. The projects of one group share a queue; groups run in turn. */
 const project = (groupOrder: number, name: string, folders: string[], maxWorkers: number, more = {}) => ({
   test: {
     name,
@@ -31,17 +31,22 @@ export default defineConfig({
     teardownTimeout: 60_000,
     reporters: ['default', new RunReporter()],
     projects: [
-      project(0, 'unit', ['unit', 'transcripts', 'sim'], 2, { isolate: false, restoreMocks: true, unstubEnvs: true }),
+      project(0, 'unit', ['unit', 'transcripts', 'sim'], SHARED_CLUSTERS, {
+        isolate: false,
+        restoreMocks: true,
+        unstubEnvs: true,
+      }),
       // These files replace modules, so each needs a process of its own.
-      project(1, 'mocked', ['mocked'], 2),
-      project(2, 'quick', ['quick'], SHARED_CLUSTERS, {
+      project(0, 'mocked', ['mocked'], SHARED_CLUSTERS),
+      project(0, 'quick', ['quick'], SHARED_CLUSTERS, {
         ...WITH_SERVERS,
         globalSetup: 'test/support/setup/shared-clusters.ts',
       }),
-      project(3, 'postgres', ['postgres'], 2, WITH_SERVERS),
-      project(3, 'faults', ['faults', 'consistency'], 2, WITH_SERVERS),
+      // A third file uses the time in which the others wait for a timer.
+      project(1, 'postgres', ['postgres'], 3, WITH_SERVERS),
+      project(1, 'faults', ['faults', 'consistency'], 3, WITH_SERVERS),
       // These files load the machine as much as they can, or depend on how long something takes.
-      project(4, 'load', ['load'], 1, WITH_SERVERS),
+      project(2, 'load', ['load'], 1, WITH_SERVERS),
     ],
   },
 });

@@ -6,6 +6,15 @@ permissions: { contents: read }
 defaults: { run: { shell: bash } }
 
 jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    container: { image: 'node:24-bookworm', options: --init --shm-size 1g }
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with: { fetch-depth: 0 }
+      - run: git config --global --add safe.directory "$PWD" && .ci/run
+
   matrix:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

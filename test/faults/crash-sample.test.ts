@@ -1,8 +1,8 @@
 import { describe } from 'vitest';
-import { CASES, testCrashes } from '../faults/crashes.ts';
+import { CASES, testCrashes } from './crashes.ts';
 import { RUN_SEED } from '../support/seed.ts';
 
-/** One case of test/faults/crash-matrix.test.ts for each role, chosen by the seed. */
+/** One case of crash-matrix.test.ts for each role, chosen by the seed. The matrix of versions runs these. */
 const SAMPLE = ['coordinator', 'participant', 'leader'].map((role) => {
   const cases = CASES.filter(({ point }) => point.startsWith(role));
   return cases[RUN_SEED % cases.length];

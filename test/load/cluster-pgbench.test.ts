@@ -59,13 +59,23 @@ describe.runIf(has('psql', 'pgbench'))('pgbench against every node at once', () 
 
   it('commits in the same order on every node', async () => {
     const inServers = (sql: string) =>
-      Promise.all(NODES.map((node) => queryOnce<{ row: string }>(cluster.node(node).postgresUri, sql)));
+      Promise.all(NODES.map((node) => queryOnce<{ row: string; xid: string }>(cluster.node(node).postgresUri, sql)));
     await inServers(`SELECT FROM pg_create_logical_replication_slot('commit_order', 'test_decoding')`);
     const runs = await Promise.all(NODES.map((node) => pgbench(cluster.node(node).uri, 'simple', '-N')));
-    const orders = await inServers(`SELECT data AS row FROM pg_logical_slot_get_changes('commit_order', NULL, NULL)
+    const orders = await inServers(`SELECT data AS row, xid FROM pg_logical_slot_get_changes('commit_order', NULL, NULL)
       WHERE data LIKE 'table public.pgbench_history: INSERT%'`);
-    expect(orders[0]).toHaveLength(runs.reduce((sum, { processed }) => sum + processed, 0));
-    for (const order of orders) expect(order).toEqual(orders[0]);
+    // A peer commits a group as one transaction, whose rows therefore share a rank.
+    const ranks = orders.map((rows) => {
+      const ends = new Map(rows.map(({ xid }, at) => [xid, at]));
+      return new Map(rows.map(({ row, xid }) => [row, ends.get(xid)!]));
+    });
+    for (const one of ranks) {
+      expect(one.size).toBe(runs.reduce((sum, { processed }) => sum + processed, 0));
+      for (const other of ranks) {
+        const rows = [...one.keys()].sort((a, b) => one.get(a)! - one.get(b)! || other.get(a)! - other.get(b)!);
+        expect(rows.map((row) => other.get(row))).toEqual([...other.values()]);
+      }
+    }
   });
 
   it('has its commit order compared by verify', async () => {

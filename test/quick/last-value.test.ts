@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
 import { useDatabase } from '../support/fixture.ts';
@@ -20,7 +20,6 @@ beforeAll(async () => {
   for (const node of [1, 3, 2]) taken.push(...(await c.on(node, `SELECT nextval('s') s, nextval('"Down"') down`)).rows);
   expect(taken.at(-1)).toEqual({ s: '3', down: '-11' });
 });
-afterAll(() => c.cluster.stop());
 
 describe('last_value on every node', () => {
   it.each([

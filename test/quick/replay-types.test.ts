@@ -85,6 +85,8 @@ const VALUES: Readonly<Record<string, readonly string[]>> = {
   xid: [`'7'`],
   xid8: [`'18446744073709551615'`],
   xml: [`'<a b="c">&amp; é<![CDATA[x]]></a>'`, `'text'`],
+  citext: [`'MiXed'`, AWKWARD],
+  hstore: [`'a=>1, b=>NULL'`, `''`, 'hstore(AWKWARD, NULL)'],
   // The remaining types are created by this test.
   mood: [`'sad'`, `'it''s "ok", really'`, `'é'`],
   posint: ['1'],
@@ -95,7 +97,8 @@ const VALUES: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Matches the types for which no column value can be entered as text. */
-const WITHOUT_INPUT = /^(pg_node_tree|pg_ndistinct|pg_dependencies|pg_mcv_list|pg_brin_.*|gtsvector|cstring|unknown)$/;
+const WITHOUT_INPUT =
+  /^(pg_node_tree|pg_ndistinct|pg_dependencies|pg_mcv_list|pg_brin_.*|gtsvector|gtrgm|ghstore|cstring|unknown)$/;
 
 interface Typed {
   /** The type's name as written in a column definition. */

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { checkStoredXids } from '../../src/cli/check/stored-xids.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { sessionOn } from '../support/other-sessions.ts';
@@ -21,7 +21,6 @@ beforeAll(async () => {
     CREATE FUNCTION horizon() RETURNS xid8 RETURN ${XMIN}`,
   );
 });
-afterAll(() => c.cluster.stop());
 
 describe('stored transaction IDs', () => {
   it.each([

@@ -16,6 +16,7 @@ export const SAFETY_FILES: readonly string[] = [
   'test/faults/last-release.test.ts',
   'test/postgres/costs/costs.test.ts',
   'test/postgres/replication/streamed-transactions.test.ts',
+  'test/postgres/differential/cases.test.ts',
   'test/consistency/faults.test.ts',
   'test/consistency/lived-in-oldest.test.ts',
   'test/postgres/security/job-rights.test.ts',
@@ -23,6 +24,14 @@ export const SAFETY_FILES: readonly string[] = [
   'test/postgres/security/owners-code.test.ts',
   'test/postgres/security/rights.test.ts',
   'test/postgres/security/run-as.test.ts',
+];
+
+/** The test files that `npm run test:matrix` runs on each version. */
+export const MATRIX_FILES: readonly string[] = [
+  ...ALL_FILES.filter(isInNpmTest),
+  'test/faults/crash-sample.test.ts',
+  'test/postgres/differential/cases.test.ts',
+  'test/postgres/sequences/sequence-order.test.ts',
 ];
 
 export const isInGate = (file: string): boolean => isInNpmTest(file) || SAFETY_FILES.includes(file);

@@ -1,10 +1,10 @@
-/** `npm run test:matrix [-- 16/22 …]`: runs the files of `npm test` on pairs of versions of PostgreSQL and Node.js. */
+/** `npm run test:matrix [-- 16/22 …]`: runs MATRIX_FILES on pairs of versions of PostgreSQL and Node.js. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { TESTED_MAJORS } from '../../src/runtime/postgres-versions.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
-import { ALL_FILES, isInNpmTest, usesServers } from './files.ts';
+import { usesServers, MATRIX_FILES } from './files.ts';
 import { hasPassed, type StepResult } from './results.ts';
 import { runStep, vitestStep } from './step.ts';
 import { finish } from './summary.ts';
@@ -41,7 +41,7 @@ try {
   for (const [postgres, node] of pairs.map((pair) => pair.split('/'))) {
     const [postgresBin, nodeBin] = [install('postgresql', postgres), install('nodejs', node)];
     const name = `PostgreSQL ${versionOf(join(postgresBin, 'postgres'))}, Node.js ${versionOf(join(nodeBin, 'node'))}`;
-    const files = ALL_FILES.filter((file) => isInNpmTest(file) && (usesServers(file) || !testedNodes.has(node)));
+    const files = MATRIX_FILES.filter((file) => usesServers(file) || !testedNodes.has(node));
     const env = {
       PGMM_TEST_POSTGRES_BIN: postgresBin,
       PATH: [nodeBin, postgresBin, process.env['PATH']].join(delimiter),

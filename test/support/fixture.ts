@@ -205,7 +205,10 @@ export class Fixture<Cluster extends RunningCluster = TestCluster> {
 
   /** Returns the report of `pgmm verify`, or no lines if the nodes are equal. */
   async differences(waitMs = 20_000): Promise<readonly string[]> {
-    const report = await verify(targetsOfPlayground(this.cluster.dir), { waitMs });
+    const all = targetsOfPlayground(this.cluster.dir);
+    // The other databases of a shared cluster are not this file's.
+    const own = { targets: all.targets, databases: [this.cluster.database], isCluster: false };
+    const report = await verify(this.cluster instanceof SharedCluster ? own : all, { waitMs });
     return report.same ? [] : formatReport(report);
   }
 

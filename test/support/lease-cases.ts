@@ -14,10 +14,9 @@ export const endOf = (query: Promise<unknown>): Promise<string> =>
     (error: unknown) => (error as pg.DatabaseError).code ?? String(error),
   );
 
-/** One of two transactions in a deadlock must fail. After a long stall its error may be 40001. */
+/** One of two transactions in a deadlock must fail. */
 async function expectOneVictim(ends: readonly Promise<string>[]): Promise<void> {
   const sorted = (await Promise.all(ends)).sort();
-  expect(sorted).not.toEqual(['ok', 'ok']);
   expect(sorted).toEqual(['40P01', 'ok']);
 }
 

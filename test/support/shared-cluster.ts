@@ -68,7 +68,8 @@ export class SharedCluster extends RunningCluster {
     await cluster.#administer(async (client) => {
       await clear(client);
       if (!asSuperuser) await client.query(`CREATE ROLE ${cluster.role} LOGIN`);
-      await client.query(`CREATE DATABASE ${cluster.database} OWNER ${cluster.role}`);
+      // The default strategy writes the template to the WAL, which every slot would have to read.
+      await client.query(`CREATE DATABASE ${cluster.database} OWNER ${cluster.role} STRATEGY file_copy`);
     });
     return cluster;
   }

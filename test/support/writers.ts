@@ -41,7 +41,7 @@ export class Writers {
         await write(client, this.#begun++);
         this.counts[at]++;
       } catch (error) {
-        if (!allowed.includes(errorCode(error) ?? '')) throw error;
+        if (!allowed.includes(errorCode(error))) throw error;
       }
       await pause();
     }

@@ -8,13 +8,13 @@ const dir = makeTempDir('a build');
 let main: string;
 
 beforeAll(async () => {
-  main = await buildExposing(['runtime/assert.ts'], dir);
+  main = await buildExposing(['consensus/core/invariant.ts'], dir);
 });
 afterAll(() => removeTempDir(dir));
 
 /** Runs the built program, and returns the value of `expression` at its exit. */
 function atExit(words: readonly string[], expression: string): string {
-  const script = `import { invariant } from './dist/runtime/assert.js';
+  const script = `import { invariant } from './dist/consensus/core/invariant.js';
     process.on('exit', () => { try { console.log('RESULT', ${expression}) } catch (e) { console.log('RESULT', e) } });
     process.execArgv = [];
     await import('./dist/main.js');`;
@@ -24,7 +24,7 @@ function atExit(words: readonly string[], expression: string): string {
 
 it('names the source file and its line in a stack trace', () => {
   const [, file, line] = /at invariant \((.*):(\d+)\)/.exec(atExit(['--version'], `invariant(false, 'x')`))!;
-  expect(file).toBe('src/runtime/assert.ts');
+  expect(file).toBe('src/consensus/core/invariant.ts');
   expect(readFileSync(file, 'utf8').split('\n')[Number(line) - 1]).toContain('throw new');
 });
 

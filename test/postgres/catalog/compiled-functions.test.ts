@@ -6,6 +6,7 @@ import { DEBIAN_BIN, has } from '../../support/programs.ts';
 import { Fixture } from '../../support/fixture.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
+import { endOf } from '../../support/lease-cases.ts';
 
 /**
  * C functions that drop an object and change a type's owner. They compile without PostgreSQL's headers: they read their
@@ -159,7 +160,8 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
   it('reads on a node outside the cluster', async () => {
     await c.expectSame();
     for (const node of ['2', '3']) await c.cluster.dev('kill', node);
-    await expect.poll(async () => (await c.refusal(1, 'DELETE FROM t WHERE false'))?.code).toBe('57P03');
+    // The refusal ends its session.
+    await expect.poll(async () => endOf((await c.connect(1)).query('DELETE FROM t WHERE false'))).toBe('57P03');
     expect((await c.on(1, `SELECT * FROM crosstab('SELECT 1, 1, 2') c (k int, v int)`)).rows).toEqual([{ k: 1, v: 2 }]);
   });
 });

@@ -1,17 +1,17 @@
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { CASES } from '../differential/cases.ts';
-import { compare } from '../differential/compare.ts';
-import { describeProgram, type Program, type Request } from '../differential/program.ts';
-import { REFUSALS } from '../differential/refusals.ts';
-import { search } from '../differential/search.ts';
-import { shrink } from '../differential/shrink.ts';
-import { prepareTargets, type Target } from '../differential/target.ts';
-import { CALLERS } from '../differential/ways.ts';
-import { startPostgres, type TestPostgres } from '../support/postgres.ts';
-import { AUDIT_ALL, startCluster, WITH_WORKERS, type TestCluster, FEW_CLIENTS } from '../support/cluster.ts';
-import { createExtensions } from '../support/extensions.ts';
-import { queryOnce } from '../support/query-once.ts';
+import { CASES } from '../../differential/cases.ts';
+import { compare } from '../../differential/compare.ts';
+import { describeProgram, type Program, type Request } from '../../differential/program.ts';
+import { REFUSALS } from '../../differential/refusals.ts';
+import { search } from '../../differential/search.ts';
+import { shrink } from '../../differential/shrink.ts';
+import { prepareTargets, type Target } from '../../differential/target.ts';
+import { CALLERS } from '../../differential/ways.ts';
+import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
+import { AUDIT_ALL, startCluster, WITH_WORKERS, type TestCluster, FEW_CLIENTS } from '../../support/cluster.ts';
+import { createExtensions } from '../../support/extensions.ts';
+import { queryOnce } from '../../support/query-once.ts';
 
 /** Writes with an exception handler that would hide the error if the proxy wrongly ran them in read-only mode. */
 const SILENT_WRITE = `BEGIN PERFORM pg_notify('c', 'x'); PERFORM lo_from_bytea(700001, 'x');

@@ -6,7 +6,7 @@ import { BOTH_VERSIONS, startPostgres } from '../../support/postgres.ts';
 import { RUN_SEED } from '../../support/seed.ts';
 
 const PROGRAMS = 20;
-/** Skips the first seeds, which test/quick/differential.test.ts covers. */
+/** Skips the first seeds, which cases.test.ts covers. */
 const FIRST_SEED = RUN_SEED + PROGRAMS;
 
 describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: FIRST_SEED + at * PROGRAMS })))(

@@ -21,7 +21,7 @@ describe.each([
     const open = new Set<pg.Client>();
 
     beforeAll(async () => {
-      cluster = await (await startCluster({ postgresBin })).ready();
+      cluster = await (await startCluster({ postgresBin, defaultTimers: true })).ready();
       const client = await connect(1);
       await client.query('CREATE TABLE t (id int PRIMARY KEY, n int)');
       await client.query('SET synchronous_commit = remote_apply');
@@ -650,10 +650,11 @@ describe.each([
         await waiting.result;
         expect(await ended).toMatchObject({ code: '57P01' });
         expect(events).toEqual(['ended', 'granted']);
-        const late = await connect(3);
-        expect(await failure(late.query('SELECT pg_try_advisory_lock(111)'))).toMatchObject({ code: '57P03' });
+        const refused = await connect(3);
+        expect(await failure(refused.query('SELECT pg_try_advisory_lock(111)'))).toMatchObject({ code: '57P03' });
         await cluster.dev('heal');
         await waitFor('node 3 is back', () => isReady(cluster, 3), FAILOVER);
+        const late = await connect(3);
         // Retry, because node 3 may report that it is ready before it learns of its exclusion.
         await waitFor('node 3 takes locks again', () => tries(late, '111'), FAILOVER);
         expect(await tries(late, '110')).toBe(false);

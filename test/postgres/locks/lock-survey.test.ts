@@ -525,6 +525,6 @@ describe.each(versions)("the scan for a prepared transaction's locks, on Postgre
   it('reports missing WAL', async () => {
     const far = lsn((await position()) + (1n << 40n));
     const question = { xid: 5, from: far, to: lsn(far + 8192n), tables: false };
-    await expect(survey.findLocks(question)).rejects.toThrow(/WAL/);
+    await expect(survey.findLocks(question)).rejects.toThrow('could not open file "pg_wal/');
   });
 });

@@ -1,36 +1,30 @@
 import type pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { SharedCluster } from '../support/shared-cluster.ts';
-import { waitFor } from '../support/wait-for.ts';
-import { queryOnce } from '../support/query-once.ts';
-import { openClient } from '../support/clients.ts';
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { waitFor } from '../../support/wait-for.ts';
+import { queryOnce } from '../../support/query-once.ts';
+import { openClient } from '../../support/clients.ts';
+import { FEW_CLIENTS, startCluster, WITH_WORKERS, type TestCluster } from '../../support/cluster.ts';
 
 const NODES = [1, 2, 3];
 const INSERT = 'INSERT INTO t (v) VALUES (0) RETURNING id';
 const PATIENT = { timeout: 60_000 };
 
 describe('the order of sequence values', () => {
-  let cluster: SharedCluster;
-  const opened: pg.Client[] = [];
+  let cluster: TestCluster;
   let nodes: pg.Client[];
 
   async function connect(node: number): Promise<pg.Client> {
-    const client = await openClient(cluster.node(node).uri);
-    opened.push(client);
-    return client;
+    return await openClient(cluster.node(node).uri);
   }
 
   beforeAll(async () => {
-    cluster = await SharedCluster.createDatabase();
+    cluster = await (await startCluster({ ...WITH_WORKERS, ...FEW_CLIENTS })).ready();
   });
   afterAll(() => cluster.stop());
   beforeEach(async () => {
     nodes = await Promise.all(NODES.map(connect));
     await nodes[0].query('DROP SCHEMA public CASCADE; CREATE SCHEMA public');
     await nodes[0].query('CREATE TABLE t (id bigserial PRIMARY KEY, v int)');
-  });
-  afterEach(async () => {
-    for (const client of opened.splice(0)) await client.end();
   });
 
   async function take(client: pg.Client, sql = INSERT, values?: unknown[]): Promise<number> {

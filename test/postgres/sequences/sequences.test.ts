@@ -4,7 +4,7 @@ import { TestCluster } from '../../support/cluster.ts';
 import { openClient } from '../../support/clients.ts';
 
 // These tests turn `sequences.ordered` off, so a node stays in its block until it must leave it.
-// test/quick/sequence-order.test.ts covers the default.
+// sequence-order.test.ts covers the default.
 describe('sequences', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];

@@ -5,8 +5,11 @@ import { queryOnce, inDatabase } from '../query-once.ts';
 
 /** Starts the clusters that the files of test/quick share. */
 export async function setup(): Promise<() => Promise<void>> {
+  const serverSettings = [...FEW_CLIENTS.serverSettings, 'fsync = off'];
   const start = async () =>
-    (await startCluster({ ...WITH_WORKERS, ...FEW_CLIENTS, asSuperuser: true, withTemplate: true })).ready();
+    (
+      await startCluster({ ...WITH_WORKERS, ...FEW_CLIENTS, serverSettings, asSuperuser: true, withTemplate: true })
+    ).ready();
   const clusters = await Promise.all(Array.from({ length: SHARED_CLUSTERS }, start));
   for (const cluster of clusters) {
     await queryOnce(inDatabase(cluster.node(1).uri, 'template1'), createExtensions());

@@ -90,7 +90,7 @@ describe('what BASE_BACKUP sends', () => {
 
   it('is refused when it ends early, has a damaged manifest, or a tablespace that was not announced', async () => {
     await expect(receive(sent.subarray(0, -1), 512)).rejects.toThrow('in the middle of a message');
-    await expect(receive(sent.subarray(0, 4 + 1 + 10), 512)).rejects.toThrow('the copy has no manifest');
+    await expect(receive(sent.subarray(0, 4 + 1 + 10), 512)).rejects.toThrow('TAR_BAD_ARCHIVE');
     const damaged = Buffer.from(sent.toString('latin1').replace('"Size": 3000', '"Size": 3001'), 'latin1');
     await expect(receive(damaged, 512)).rejects.toThrow('the manifest of the copy is damaged');
     await expect(receive(frame('n', '16384.tar\0/ts\0'), 512)).rejects.toThrow('tablespace');

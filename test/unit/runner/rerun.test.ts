@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
-import { ALL_FILES, SAFETY_FILES } from '../../runner/files.ts';
+import { ALL_FILES, SAFETY_FILES, MATRIX_FILES } from '../../runner/files.ts';
 import { withReruns } from '../../runner/rerun.ts';
 import { hasPassed, type Failure, type StepResult } from '../../runner/results.ts';
 import { summary } from '../../runner/summary.ts';
@@ -18,7 +18,7 @@ const passing = async (file: string) => stepOf([file]);
 
 describe('the gate', () => {
   it('names files that exist', () => {
-    expect(ALL_FILES).toEqual(expect.arrayContaining([...SAFETY_FILES]));
+    expect(ALL_FILES).toEqual(expect.arrayContaining([...MATRIX_FILES, ...SAFETY_FILES]));
   });
 
   it('prints a pass after a failed setup as FLAKY', async () => {
