@@ -1,9 +1,9 @@
 import tseslint from 'typescript-eslint';
 
 const SPREAD_LITERAL = {
-          selector: 'ObjectExpression > SpreadElement > ObjectExpression',
-          message: 'Write the properties directly: a spread object is not checked for excess properties.',
-        };
+  selector: 'ObjectExpression > SpreadElement > ObjectExpression',
+  message: 'Write the properties directly: a spread object is not checked for excess properties.',
+};
 
 export default tseslint.config(
   { ignores: ['dist/', 'node_modules/', 'coverage/', 'pgmm-dev/'] },
@@ -15,10 +15,7 @@ export default tseslint.config(
     rules: {
       eqeqeq: 'error',
       'no-console': 'error',
-      'no-restricted-syntax': [
-        'error',
-        SPREAD_LITERAL,
-      ],
+      'no-restricted-syntax': ['error', SPREAD_LITERAL],
       '@typescript-eslint/consistent-type-imports': ['error', { fixStyle: 'separate-type-imports' }],
       '@typescript-eslint/switch-exhaustiveness-check': [
         'error',
@@ -86,7 +83,8 @@ export default tseslint.config(
         'error',
         SPREAD_LITERAL,
         {
-          selector: 'CallExpression[arguments.length=0][callee.property.name=toThrow][callee.object.property.name!=not]',
+          selector:
+            'CallExpression[arguments.length=0][callee.property.name=toThrow][callee.object.property.name!=not]',
           message: 'Name the expected error: any other, even a bug in the test, would pass too.',
         },
       ],

@@ -45,6 +45,7 @@ export default defineConfig({
       // A third file uses the time in which the others wait for a timer.
       project(1, 'postgres', ['postgres'], 3, WITH_SERVERS),
       project(1, 'faults', ['faults', 'consistency'], 3, WITH_SERVERS),
+      project(1, 'mutations', ['mutations'], 3),
       // These files load the machine as much as they can, or depend on how long something takes.
       project(2, 'load', ['load'], 1, WITH_SERVERS),
     ],

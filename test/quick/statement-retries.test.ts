@@ -1,9 +1,8 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { SharedCluster } from '../support/shared-cluster.ts';
 import { extended } from '../postgres/session/session-raw.ts';
 import { openClient } from '../support/clients.ts';
+import { useDatabase } from '../support/fixture.ts';
 
 const NODES = [1, 2, 3];
 const CLIENTS_A_NODE = 4;
@@ -18,14 +17,13 @@ const WAYS: Record<string, string | pg.QueryConfig> = {
 };
 
 describe('twelve clients of three nodes on one row', () => {
-  let cluster: SharedCluster;
+  const c = useDatabase();
   const clients: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await SharedCluster.createDatabase();
     for (const node of NODES) {
       for (let n = 0; n < CLIENTS_A_NODE; n++) {
-        const client = await openClient(cluster.node(node).uri);
+        const client = await openClient(c.cluster.node(node).uri);
         clients.push(client);
       }
     }
@@ -34,11 +32,10 @@ describe('twelve clients of three nodes on one row', () => {
 
   afterAll(async () => {
     await Promise.all(clients.map((client) => client.end()));
-    await cluster.stop();
   });
 
   async function repeated(): Promise<number> {
-    const pages = NODES.map(async (node) => (await fetch(cluster.node(node).metrics)).text());
+    const pages = NODES.map(async (node) => (await fetch(c.cluster.node(node).metrics)).text());
     return (await Promise.all(pages))
       .map((page) => Number(/intercepted_statements_total\{kind="repeated"\} (\d+)/.exec(page)?.[1] ?? 0))
       .reduce((sum, count) => sum + count, 0);
@@ -61,7 +58,7 @@ describe('twelve clients of three nodes on one row', () => {
     const count = clients.length * UPDATES;
     expect(returned.sort((a, b) => a - b)).toEqual(Array.from({ length: count }, (_, index) => index + 1));
     expect((await clients[0].query('SELECT n FROM hot')).rows).toEqual([{ n: count }]);
-    expect(await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 })).toMatchObject({ same: true });
+    await c.expectSame(60_000);
     // Poll, because workers report their counters only periodically.
     await expect.poll(repeated).toBeGreaterThan(before);
   });

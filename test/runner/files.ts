@@ -4,9 +4,9 @@ export const ALL_FILES: readonly string[] = readdirSync('test', { recursive: tru
   .filter((name) => name.endsWith('.test.ts'))
   .map((name) => `test/${name}`);
 
-export const usesServers = (file: string): boolean => !/^test\/(unit|transcripts|sim|mocked)\//.test(file);
+export const usesServers = (file: string): boolean => !/^test\/(unit|transcripts|sim|mocked|mutations)\//.test(file);
 
-export const isInNpmTest = (file: string): boolean => !usesServers(file) || file.startsWith('test/quick/');
+export const isInNpmTest = (file: string): boolean => /^test\/(unit|transcripts|sim|mocked|quick)\//.test(file);
 
 /** The test files that the gate (.ci/run) runs after `npm test`. */
 export const SAFETY_FILES: readonly string[] = [
@@ -17,6 +17,7 @@ export const SAFETY_FILES: readonly string[] = [
   'test/postgres/costs/costs.test.ts',
   'test/postgres/replication/streamed-transactions.test.ts',
   'test/postgres/differential/cases.test.ts',
+  'test/consistency/isolation.test.ts',
   'test/consistency/faults.test.ts',
   'test/consistency/lived-in-oldest.test.ts',
   'test/postgres/security/job-rights.test.ts',
@@ -29,6 +30,7 @@ export const SAFETY_FILES: readonly string[] = [
 /** The test files that `npm run test:matrix` runs on each version. */
 export const MATRIX_FILES: readonly string[] = [
   ...ALL_FILES.filter(isInNpmTest),
+  'test/consistency/isolation.test.ts',
   'test/faults/crash-sample.test.ts',
   'test/postgres/differential/cases.test.ts',
   'test/postgres/sequences/sequence-order.test.ts',

@@ -16,7 +16,7 @@ const SEARCHES: readonly Step[] = [
   vitestStep('differential', ['test/postgres/differential/differential.test.ts']),
   vitestStep('schedules', ['test/postgres/differential/schedules.test.ts'], { PGMM_SCHEDULES: '200' }),
   vitestStep('pairs', ['test/postgres/differential/pairs.test.ts'], { PGMM_PAIRS: '400' }),
-  vitestStep('consistency', matching(/^test\/consistency\//), {
+  vitestStep('consistency', matching(/^test\/consistency\/(?!isolation)/), {
     PGMM_CONSISTENCY_SECONDS: '8',
     PGMM_CONSISTENCY_ROUNDS: '8',
   }),
@@ -24,7 +24,7 @@ const SEARCHES: readonly Step[] = [
     PGMM_FAULT_ALL: '1',
     PGMM_FAULT_ROUNDS: '25',
   }),
-  vitestStep('isolation', matching(/^test\/(quick|postgres\/lease)\/isolation/), { PGMM_SCENARIO_ORDERS: 'all' }),
+  vitestStep('isolation', matching(/^test\/(consistency|postgres\/lease)\/isolation/), { PGMM_SCENARIO_ORDERS: 'all' }),
   { name: 'mutations', command: ['npx', 'tsx', 'test/sim/mutations-main.ts'] },
 ];
 /** Tests count up from the seed of their round. The distance is odd, so that the versions of PostgreSQL alternate. */

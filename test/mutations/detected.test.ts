@@ -1,0 +1,60 @@
+/** Some of the deliberate faults; `npx tsx test/sim/mutations-main.ts` tries all of them. */
+import { expect, test } from 'vitest';
+import { runMutation } from '../sim/mutate.ts';
+import { MUTATIONS } from '../sim/mutations.ts';
+
+const STEPS = 3000;
+
+/** Each fault has a seed that detects it. A change of the simulator or the protocol can require other seeds. */
+const SAMPLE: readonly (readonly [name: string, rule: string, seed: number])[] = [
+  ['votes before PREPARE is durable', 'I4', 1],
+  ['commits what is prepared, in any order', 'I3|I7', 1],
+  ['claims what a snapshot hides', 'I7', 1],
+  ['writes before it has what precedes its admission', 'lost update', 31],
+  ['aborts a transaction with table locks like any other', 'starvation', 50],
+  ['blames members for what they have not heard of', 'blame', 15],
+  ['the only member proposes what is not decoded', 'decoded', 1],
+  ['upgrades the log before all nodes can read it', 'readable log', 7],
+  ['commits overlapping schema changes while a node is absent', 'schema order', 50],
+  ['the only member commits a schema change that began before another', 'schema order', 135],
+  ['admits transactions after the slice', 'lease starvation', 1],
+  ['hands the lease over without stand-ins', 'lease', 1],
+  ['finds no deadlock between nodes', 'liveness', 1],
+  ['keeps the stand-ins of a dead node', 'liveness', 3],
+  ['hands the lease over while a migration is in a lock queue', 'migration', 1],
+  ['keeps the migration of a dead node pending', 'liveness', 1],
+  ['lets statements on two nodes wait for one stand-in', 'lease', 13],
+  ['steps back without waiting for the blocker', 'scopes', 2],
+  ['waits for the end of a blocker that has released the row', 'liveness', 5],
+  ['gives up a new key for stand-ins', 'lease', 2],
+  ['grants a scope between two rounds although another node holds it', 'lease', 6],
+  ['hands the lease over while tickets run', 'assertion: lease invariant violated', 1],
+  ['keeps a granted request open', 'assertion: lease invariant violated', 2],
+  ['relies on stand-ins from before a grant', 'assertion: lease invariant violated', 2],
+  ['lets a later entry block an earlier one in catch-up', 'catch-up', 36],
+  ['salvages without naming what is in doubt', 'salvage', 1],
+  ['counts the vote of a removed node', 'liveness', 4],
+  ['excludes every member when one has stopped', 'blame', 1],
+  ['admits a node that is still slow', 'health', 5],
+  ['admits a node whose link is still down', 'health', 2],
+  ['excludes slow nodes down to one copy', 'copies', 2],
+  ['excludes a silent node early down to one copy', 'copies', 143],
+  ['a slow leader keeps the leadership', 'health', 8],
+  ['a leader outside the connected majority keeps the leadership', 'health', 125],
+  ['keeps its roles from the main writer', 'main writer', 11],
+  ['takes a simple majority for the main writer', 'main writer', 11],
+  ['appends an UNLOCK without its COMMIT', 'advisory locks', 159],
+  ['answers a release before its UNLOCK is in the log', 'advisory locks', 9],
+  ['overlaps a group that it never announces', 'liveness', 73],
+  ['replays changes whose CRC differs', 'equal data', 6],
+  ['replays changes that have lost their checksum', 'equal data', 26],
+];
+
+test.for(SAMPLE)('%s: detected as %s', async ([name, rule, seed]) => {
+  const mutation = MUTATIONS.find((one) => one.name === name);
+  if (mutation === undefined) throw new Error(`no mutation is named "${name}"`);
+  const wanted = new RegExp(`^(?:${rule})$`);
+  const search = `npx tsx test/sim/mutations-main.ts --steps ${STEPS} --only "${name}" --rule "${rule}"`;
+  const verdict = await runMutation(mutation, seed, STEPS, wanted, seed);
+  expect(verdict.rule ?? 'no violation', `seed ${seed} misses the fault; find another with: ${search}`).toMatch(wanted);
+});
