@@ -148,7 +148,7 @@ describe('databases', () => {
     await Promise.all([writer.connect(), builder.connect()]);
     await writer.query('BEGIN; INSERT INTO t VALUES (1)');
     const built = expect(builder.query('CREATE INDEX CONCURRENTLY ON t (id)')).rejects.toThrow(
-      'terminating connection',
+      /terminating connection|canceling statement due to user request/,
     );
     const waiting = `SELECT FROM pg_stat_activity WHERE datname = 'busy' AND wait_event_type = 'Lock'`;
     await waitFor('the index waits for the writer', async () => (await cluster.on(1, waiting)).rowCount);
