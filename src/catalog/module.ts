@@ -19,7 +19,8 @@ export interface CatalogModule {
   readonly install?: string;
   /**
    * Grants ordinary roles access to objects of this module, one object per line. This SQL runs after the `install` part
-   * of all modules. Other objects are inaccessible. Each grant needs a reason in test/postgres/security/open-objects.ts.
+   * of all modules. Other objects are inaccessible. Each grant needs a reason in
+   * test/postgres/security/open-objects.ts.
    */
   readonly grants?: string;
   /**

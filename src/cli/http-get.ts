@@ -6,7 +6,7 @@ export interface HttpAnswer {
   readonly body: string;
 }
 
-/** Sends a GET request. Only HTTPS and redirects use `fetch`, whose first call takes as long as the rest of a command. */
+/** Sends a GET request. Only HTTPS and redirects use `fetch`, whose first call slows down a short command. */
 export async function httpGet(
   path: string,
   base: string,

@@ -1,4 +1,4 @@
-/** The steps of .ci/full. The first argument is the program directory of a PostgreSQL with client tools and pgvector. */
+/** The steps of .ci/full. The first argument names the programs of a PostgreSQL with client tools and pgvector. */
 import { join, relative } from 'node:path';
 import { Command, InvalidArgumentError } from 'commander';
 import { requirePrograms } from '../support/programs.ts';

@@ -73,8 +73,8 @@ export function patientFor(main: string | undefined): object {
 export const WITH_WORKERS: ClusterOptions = { relays: false, env: { PGMM_AUTO_WORKERS: '2' } };
 
 /**
- * Limits for a cluster with few clients. A schema statement reads pg_locks many times, and each read scans a table whose
- * size follows from these limits.
+ * Limits for a cluster with few clients. A schema statement reads pg_locks many times, and each read scans a table
+ * whose size follows from these limits.
  */
 export const FEW_CLIENTS = {
   settings: { session: { max_connections: 40 } },

@@ -77,7 +77,7 @@ export class Fixture<Cluster extends RunningCluster = TestCluster> {
     return await openClient(this.cluster.node(node).postgresUri);
   }
 
-  /** Starts a background writer for each of `nodes`. The writers stop with the current test, which their errors fail. */
+  /** Starts a background writer for each of `nodes`. They stop with the current test, which their errors fail. */
   async writers(nodes: readonly number[], write: Write, options?: WriterOptions): Promise<Writers> {
     return startWriters(await Promise.all(nodes.map((node) => this.connect(node))), write, options);
   }

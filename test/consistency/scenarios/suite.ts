@@ -22,8 +22,8 @@ const CASES = SECTIONS.flatMap(({ title, scenarios }) =>
 );
 
 /**
- * Runs every scenario on a cluster and on one server, and compares the outcomes. The run with the lease also checks what
- * the manual says of one server, and the run without it what the manual says of the cluster.
+ * Runs every scenario on a cluster and on one server, and compares the outcomes. The run with the lease also checks
+ * what the manual says of one server, and the run without it what the manual says of the cluster.
  */
 export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: boolean): void {
   let cluster: RunningCluster;

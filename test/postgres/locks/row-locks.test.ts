@@ -138,8 +138,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     expect(await c.rows('SELECT text FROM note')).toEqual([['one']]);
   });
 
-  // These cases run only once. Only the lock scan depends on the version, and test/postgres/locks/lock-survey.test.ts covers
-  // it.
+  // These cases run only once. Only the lock scan depends on the version, and lock-survey.test.ts covers it.
   if (postgresBin === undefined) {
     it.each(EXCLUDING)('excludes, committing at once: %s', async (_what, one, two) => {
       expect(await race(one, two, false)).toEqual(['40001']);
