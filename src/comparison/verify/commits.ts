@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type pg from 'pg';
 import { PUBLICATION } from '../../catalog/install.ts';
+import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { HistoryReader } from '../../replication/history/history-reader.ts';
 import { deadline } from '../../runtime/deadline.ts';
@@ -44,6 +45,8 @@ export class CommitPages {
   static async open(client: pg.Client): Promise<CommitPages | undefined> {
     const slot = (await client.query<Slot>(SLOT)).rows.at(0);
     if (slot === undefined) return undefined;
+    // The position can lie inside a record, of which a quiet server flushes the rest only after up to 15 seconds.
+    await client.query(FLUSH_WAL);
     const pages = new CommitPages(client, slot);
     await pages.#reader.start();
     return pages;

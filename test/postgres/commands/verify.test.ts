@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi, onTestFinished } from 'vitest';
 import type pg from 'pg';
 import { installCatalog } from '../../../src/catalog/install.ts';
 import { targetsOfPlayground, targetsOfUris, verify, verifyCommand } from '../../../src/cli/verify.ts';
@@ -9,6 +9,7 @@ import type { VerifyReport } from '../../../src/cli/verify.ts';
 import { VerifyService } from '../../../src/comparison/verify/service.ts';
 import { installedBin, startPostgres } from '../../support/postgres.ts';
 import type { TestPostgres } from '../../support/postgres.ts';
+import { CommitPages } from '../../../src/comparison/verify/commits.ts';
 
 /** Creates one object of nearly every kind. */
 const SCHEMA = `
@@ -236,6 +237,20 @@ describe('pgmm verify', () => {
     await watcher.query(`SELECT pg_terminate_backend(pid, 60000) ${victim}`);
     await a.query('COMMIT');
     expect((await report).same).toBe(true);
+  });
+
+  it('does not wait for a quiet server to flush the rest of a WAL record', async () => {
+    const slot = `'pgmm_history_' || (SELECT oid FROM pg_database WHERE datname = current_database())`;
+    await a.query(`SELECT pg_create_logical_replication_slot(${slot}, 'pgoutput', true)`);
+    const written = await a.query<{ lsn: string }>(
+      `SELECT pg_logical_emit_message(false, 'x', repeat('x', 20000)) lsn`,
+    );
+    await a.query('SET default_transaction_read_only = on');
+    const pages = (await CommitPages.open(a))!;
+    onTestFinished(() => pages.end());
+    const { rows } = await a.query('SELECT pg_current_wal_flush_lsn() >= $1 AS flushed', [written.rows[0].lsn]);
+    expect(rows).toEqual([{ flushed: true }]);
+    expect(await pages.next()).toEqual({ commits: [], isLast: true });
   });
 
   /** Runs verify, and calls `change` just before the second server computes the digest of a table. */
