@@ -1,1 +1,2 @@
-export function bundle(root: string, exposed?: readonly string[]): Promise<void>;
+export const ENTRY_POINTS: readonly string[];
+export function bundle(root: string, entryPoints?: readonly string[]): Promise<void>;

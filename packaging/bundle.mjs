@@ -6,7 +6,7 @@ import { dirname, join, relative, resolve } from 'node:path';
 import { build } from 'esbuild';
 
 /** The modules that begin a process or a thread. */
-const ENTRY_POINTS = ['main.ts', 'proxy/worker.ts', 'sql/classifier-thread.ts'];
+export const ENTRY_POINTS = ['main.ts', 'proxy/worker.ts', 'sql/classifier-thread.ts'];
 /** These packages load files of their own, or serve only optional features. */
 const EXTERNAL = ['msgpackr', 'libpg-query', 'pg-native', 'ioredis', '@opentelemetry/exporter-trace-otlp-http'];
 const BROWSER_SCRIPTS = 'admin/page/browser';
@@ -53,15 +53,14 @@ const prologue = (toDist, lines) =>
   ].join(' ');
 
 /**
- * Compiles `root`/src into `root`/dist, except the SQL files. The modules in `exposed`, named by their paths below src,
- * can be imported from the result.
+ * Compiles `root`/src into `root`/dist, except the SQL files. The entry points, named by their paths below src, can
+ * be imported from the result.
  */
-export async function bundle(root, exposed = []) {
+export async function bundle(root, entryPoints = ENTRY_POINTS) {
   const [source, dist] = ['src', 'dist'].map((name) => resolve(root, name));
   const { outputFiles } = await build({
     absWorkingDir: resolve(root),
-    // The tests also build older releases, which lack some of the files.
-    entryPoints: [...ENTRY_POINTS, ...exposed].map((file) => join(source, file)).filter(existsSync),
+    entryPoints: entryPoints.map((file) => join(source, file)),
     outbase: source,
     outdir: dist,
     chunkNames: 'chunks/[name]-[hash]',

@@ -1,14 +1,14 @@
 import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, symlinkSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { bundle } from '../../packaging/bundle.mjs';
+import { bundle, ENTRY_POINTS } from '../../packaging/bundle.mjs';
 
 const COPY_SQL = 'packaging/copy-sql.mjs';
 
 /** The build uses the current dependencies, so that it needs no network. */
-async function buildIn(dir: string, exposed?: readonly string[]): Promise<string> {
+async function buildIn(dir: string, entryPoints: readonly string[]): Promise<string> {
   symlinkSync(resolve('node_modules'), join(dir, 'node_modules'));
-  await bundle(dir, exposed);
+  await bundle(dir, entryPoints);
   if (existsSync(join(dir, COPY_SQL))) execFileSync(process.execPath, [COPY_SQL], { cwd: dir });
   return join(dir, 'dist/main.js');
 }
@@ -18,12 +18,14 @@ export async function buildCommit(commit: string, dir: string): Promise<string> 
   const archive = join(dir, 'source.tar');
   execFileSync('git', ['archive', '--output', archive, commit]);
   execFileSync('tar', ['-xf', archive, '-C', dir]);
-  return await buildIn(dir);
+  // Older releases lack some of the entry points.
+  const present = ENTRY_POINTS.filter((file) => existsSync(join(dir, 'src', file)));
+  return await buildIn(dir, present);
 }
 
 /** Builds the current source in an empty directory, such that a test can import and alter the given modules. */
 export async function buildExposing(modules: readonly string[], dir: string): Promise<string> {
   for (const path of ['src', 'package.json', 'tsconfig.json', 'config.schema.json', COPY_SQL])
     cpSync(path, join(dir, path), { recursive: true });
-  return await buildIn(dir, modules);
+  return await buildIn(dir, [...ENTRY_POINTS, ...modules]);
 }
