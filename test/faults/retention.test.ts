@@ -7,11 +7,11 @@ import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
-import { pace } from '../support/pace.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { openClient } from '../support/clients.ts';
+import { startWriters } from '../support/writers.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
@@ -93,31 +93,18 @@ describe('a node that is absent for longer than the retention limit', () => {
       await cluster.dev('kill', String(donor), 'both');
       await waitFor('the other one takes over', async () => (await recloneOf(3))?.donor === 3 - donor, PATIENCE);
       await cluster.dev('start', String(donor), 'both');
-      let written = 0;
-      const writing = new AbortController();
-      const other = await openClient(cluster.node(3 - donor).uri);
-      const load = (async () => {
-        while (!writing.signal.aborted) {
-          await other.query('INSERT INTO t DEFAULT VALUES').then(
-            () => written++,
-            // Writes are refused while there is no majority.
-            () => undefined,
-          );
-          await pace();
-        }
-      })();
       await back(donor);
-      const before = written;
+      await back(3 - donor);
+      const other = await openClient(cluster.node(3 - donor).uri);
+      const writers = startWriters([other], () => other.query('INSERT INTO t DEFAULT VALUES'));
       await waitFor(
         'node 3 puts a copy in place',
         () => cluster.log(3, 'proxy').includes('continues with a copy'),
         PATIENCE,
       );
-      expect(written).toBeGreaterThan(before);
+      expect(writers.acknowledged).toBeGreaterThan(0);
       await back(3);
-      writing.abort();
-      await load;
-      await other.end();
+      await writers.stop();
       expect(readdirSync(join(cluster.dir, 'node3')).filter((name) => name.includes('.pgmm-'))).toEqual([]);
       // After the copy, the nodes must still generate distinct sequence values.
       for (const node of [1, 2, 3]) {

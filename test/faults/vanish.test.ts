@@ -145,7 +145,9 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
     ]);
     console.log('noticed after ms:', noticed);
     // Node 3 alone is not a majority of three, so it must refuse writes.
-    await expect(onNode(3, 'UPDATE account SET balance = 3 WHERE id = 2')).rejects.toThrow('cannot write');
+    await expect(onNode(3, 'UPDATE account SET balance = 3 WHERE id = 2')).rejects.toThrow(
+      'cannot write: this node is not a member',
+    );
 
     await cable.plug();
     for (const node of [1, 2, 3])
