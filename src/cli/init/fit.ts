@@ -1,7 +1,6 @@
 import { accessSync, constants, existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { loadConfig, parseConfig } from '../../config/load.ts';
-import { connect } from '../../postgres/connect.ts';
 import { adviseOnAccess } from '../../proxy/access-check.ts';
 import { configText, type WrittenConfig } from './config-text.ts';
 import { postgresOf, type MachineOptions } from './options.ts';
@@ -18,6 +17,23 @@ export async function checkMajorVersion(options: MachineOptions): Promise<void> 
   );
 }
 
+/** Lists the server's settings, and the value of max_connections that ALTER SYSTEM may have overridden. */
+const SETTINGS = `SELECT name, setting FROM pg_catalog.pg_settings UNION ALL (
+  SELECT 'original_connections', setting FROM pg_catalog.pg_file_settings
+  WHERE name = 'max_connections' AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1)`;
+
+/**
+ * Returns the number of clients that the server is meant for. An earlier `pgmm init` has added the proxy's connections
+ * to max_connections. It is recognized by max_prepared_transactions, which it has set to a multiple of the clients.
+ */
+function clientLimit(settings: ReadonlyMap<string, string>): number {
+  const number = (name: string): number => Number(settings.get(name) ?? 0);
+  const reserved = number('superuser_reserved_connections') + number('reserved_connections');
+  const [current, original] = [number('max_connections') - reserved, number('original_connections') - reserved];
+  const nodes = number('max_prepared_transactions') / original;
+  return Number.isInteger(nodes) && nodes > 1 ? Math.min(original, current) : current;
+}
+
 /**
  * Returns the text of the configuration file, adapted to the PostgreSQL server. The TLS certificate and the connection
  * limit come from the server's settings. Client sessions get the host and SSL mode that cause the fewest problems with
@@ -26,13 +42,11 @@ export async function checkMajorVersion(options: MachineOptions): Promise<void> 
 export async function fitToServer(written: WrittenConfig, options: MachineOptions): Promise<string> {
   const postgres = postgresOf(options);
   const { allowUntestedVersion } = options;
-  const client = await connect({ postgres }, postgres.database, 'pgmm command');
-  const { rows } = await client
-    .ask<{ name: string; setting: string }>('SELECT name, setting FROM pg_catalog.pg_settings')
-    .finally(() => client.end());
+  const { rows } = await inDatabase({ postgres }, postgres.database, (client) =>
+    client.ask<{ name: string; setting: string }>(SETTINGS),
+  );
   const settings = new Map(rows.map(({ name, setting }) => [name, setting]));
-  const number = (name: string): number => Number(settings.get(name) ?? 0);
-  const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
+  const clients = clientLimit(settings);
   const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };
 
   // Also try the loopback address for client sessions. Debian's pg_hba.conf accepts passwords there, whereas it

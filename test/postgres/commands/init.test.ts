@@ -1,4 +1,4 @@
-import { readFileSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, statSync, writeFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { initCommand } from '../../../src/cli/init.ts';
@@ -70,6 +70,14 @@ describe('pgmm init', () => {
     expect(readFileSync(file, 'utf8')).toBe(text);
     expect(await inFile('wal_level')).toBe('logical');
     expect(await inFile('max_prepared_transactions')).toBe('485');
+  });
+
+  it('does not take the limit that it has raised for the number of clients', async () => {
+    await server.kill();
+    await server.start();
+    rmSync(file);
+    expect(await init()).not.toContain('SET max_connections');
+    expect(loadConfig(file).session.maxConnections).toBe(97);
   });
 
   it('leaves a synchronous standby to the operator', async () => {
