@@ -90,13 +90,16 @@ function firstMissingEntry({ snapshot, entries }: StoredLog, progress: CommitPro
   return entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index))?.index;
 }
 
+const DRIVER_LACKS_PASSWORD = /SASL: .*client password must be a .*/;
+const NEEDS_PASSWORD = 'it requires a password, and this node logs in without one';
+
 /** Returns the highest entry that another node's PostgreSQL has committed, or the reason why that is unknown. */
 async function committedOn(config: Config, { id, postgres }: NodeConfig): Promise<LogIndex | string> {
   if (postgres === undefined) return 'no postgres address under "nodes"';
   const remote = { ...config, postgres: { ...config.postgres, ...postgres } };
   return await inDatabase(remote, firstDatabase(config), readPostgresIdentity).then(
     ({ mark, committed }) => (mark?.cluster === config.cluster.name && mark.node === id ? committed : 'not a node now'),
-    (error: unknown) => (error as Error).message,
+    (error: unknown) => (error as Error).message.replace(DRIVER_LACKS_PASSWORD, NEEDS_PASSWORD),
   );
 }
 
