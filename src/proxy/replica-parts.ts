@@ -104,9 +104,11 @@ export function createHistoryClient(
   });
 }
 
+const LOST_POSITIONS = 'this node has lost its data, and no history has the positions of its sequences';
+
 export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
   const { history, spool, identity, databases, replica, log } = parts;
-  return new CatchUp({
+  const catchUp: CatchUp = new CatchUp({
     databases: () => replica().databases,
     skipIfUnlisted: (database) => databases.skipIfUnlisted(database),
     markIncomplete: (database) => databases.markIncomplete(database),
@@ -115,9 +117,11 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
     log,
     committed: () => parts.node().core.committed,
     apply: (gid, database, source) => {
-      // A server that lacks a transaction of its own clients was rolled back. Replaying that transaction would not
-      // advance the sequences, which would then return the same values again.
-      if (identity.doubtsData && parseGid(gid)?.node === config.node) void identity.onDataOutdated();
+      // A server that lacks a transaction of its own clients was rolled back or replaced. Replaying that transaction
+      // would not advance the sequences, which would then return the same values again.
+      const isOwn = parseGid(gid)?.node === config.node;
+      if (isOwn && identity.doubtsData) void identity.onDataOutdated();
+      else if (isOwn && identity.isFirstCatchUp) catchUp.requireCopy(LOST_POSITIONS, otherNodes(config));
       else replica().apply(gid, database, source);
     },
     inOrder: (database) => replica().hasJobs(database),
@@ -125,6 +129,7 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
     gapFilled: (from, to, entries) => parts.node().step({ type: 'gap-filled', from, to, entries }),
     onHistoryLost: (isSo) => parts.node().step({ type: 'history-gone', isLost: isSo }),
   });
+  return catchUp;
 }
 
 /**

@@ -48,6 +48,11 @@ export interface Identity {
    * the log. `outdated` once that is known, until a copy replaces the data.
    */
   readonly data?: 'unconfirmed' | 'outdated' | undefined;
+  /**
+   * Set from the first start with a new `data_dir` and a new server until the node has caught up. Both may replace
+   * those of a node that has already returned sequence values. Older versions ignore this field.
+   */
+  readonly isFirstCatchUp?: true | undefined;
 }
 
 export const OUTDATED = 'PostgreSQL lacks transactions that this node had committed';
@@ -220,6 +225,7 @@ const FILE_SCHEMA = z.looseObject({
   decided: count,
   voice: z.looseObject({ counts: z.boolean(), founders: FOUNDERS }).optional(),
   data: z.enum(['unconfirmed', 'outdated']).optional(),
+  isFirstCatchUp: z.literal(true).optional(),
   judgesClients: z.literal(true).optional(),
   peers: z
     .record(z.string(), z.looseObject({ log: z.string(), decided: count, former: z.array(z.string()) }))

@@ -76,9 +76,14 @@ export class NodeIdentity {
     return this.#own.data !== undefined;
   }
 
+  get isFirstCatchUp(): boolean {
+    return this.#own.isFirstCatchUp === true;
+  }
+
   /** Records whether catch-up has shown the server to have all of this node's commits. The first result is final. */
   async settleData(isCurrent: boolean): Promise<void> {
     if (this.#own.data === 'unconfirmed') await this.#save({ ...this.#own, data: isCurrent ? undefined : 'outdated' });
+    if (isCurrent && this.isFirstCatchUp) await this.#save({ ...this.#own, isFirstCatchUp: undefined });
   }
 
   logRefusal(lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
@@ -121,7 +126,7 @@ export class NodeIdentity {
     if (refused !== undefined) throw new IdentityError(refused);
     // Create identity.json before the caller stores the log's name in PostgreSQL. In the other order, a crash in
     // between would make the decision log appear to be lost.
-    if (this.#file.current === undefined) await this.#save(this.#own);
+    if (this.#file.current === undefined) await this.#save({ ...this.#own, isFirstCatchUp: true });
   }
 
   /**

@@ -114,7 +114,7 @@ function nextIdentity(config: Config, before: Identity | undefined, lostLog: boo
   if (isWitness(config)) throw new Error(`node ${node} is a witness: it has no data to adopt`);
   if (before === undefined)
     throw new Error(`there is no identity in ${dataDir}: if its decision log is lost, specify --lost-log`);
-  return { ...before, postgres: null, data: undefined };
+  return { ...before, postgres: null, data: undefined, isFirstCatchUp: undefined };
 }
 
 /** Returns the node whose data the server has. Throws if that data cannot be adopted. */
@@ -172,7 +172,7 @@ async function adoptServer(config: Config, identity: Identity, server: ServerDat
 /** Whether the server is known to be this node's own, and not an older state of it. */
 export async function hasCurrentData(config: Config): Promise<boolean> {
   const own = new IdentityFile(config.dataDir).current;
-  if (own === undefined || own.data !== undefined) return false;
+  if (own === undefined || own.data !== undefined || own.isFirstCatchUp === true) return false;
   const found = await inDatabase(config, config.databases[0], readPostgresIdentity);
   return validatePostgres(own, false, found, ANY_INDEX) === undefined;
 }
