@@ -33,6 +33,10 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: { summary: 'Node {{ $labels.node }} is not a member of the cluster.' }
+      - alert: PgmmRepeatedExclusions
+        expr: max by (job, node) (sum without (cause) (increase(pgmm_exclusions_total{cause!="planned"}[15m]))) > 2.5
+        labels: { severity: warning }
+        annotations: { summary: 'Node {{ $labels.node }} was excluded at least three times in 15 minutes.' }
       - alert: PgmmNodeImpaired
         expr: max by (job, node, resource) (pgmm_node_impaired) == 1
         for: 30s

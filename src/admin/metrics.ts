@@ -44,6 +44,7 @@ export type Conflict = (typeof CONFLICTS)[number];
 const LEASE_EVENTS = ['acquired', 'revoked', 'deadlock', 'missed'] as const;
 
 export const DIRECTIONS = ['client_to_server', 'server_to_client', 'to_peer', 'from_peer'] as const;
+const EXCLUSION_CAUSES = ['planned', 'stopped', 'silent', 'postgres', 'slow', 'link', 'vote', 'other'] as const;
 export type Direction = (typeof DIRECTIONS)[number];
 
 /** Histogram buckets from 0.1 ms to 10 s. A commit takes a few milliseconds if all nodes are on one machine. */
@@ -128,6 +129,7 @@ export class Metrics {
   readonly #counted: { transactions: Counter; conflicts: Counter };
   readonly #committedIndex: Gauge<'node'>;
   readonly #member: Gauge<'node'>;
+  readonly #exclusions: Counter<'node' | 'cause'>;
   readonly #lag: Gauge<'node'>;
   readonly #lagBytes: Gauge<'node'>;
   readonly #latency: Gauge<'node' | 'resource'>;
@@ -269,6 +271,10 @@ export class Metrics {
 
     this.#committedIndex = gauge('committed_index', 'Log index up to which a node has committed.', ['node']);
     this.#member = gauge('member', '1 if a node is a member of the cluster, as this node sees it.', ['node']);
+    this.#exclusions = counter('exclusions_total', `Exclusions of a node, by cause: ${EXCLUSION_CAUSES.join(', ')}.`, [
+      'node',
+      'cause',
+    ]);
     this.#latency = gauge('node_latency_seconds', "Duration of a trivial operation in a node's last checks.", [
       'node',
       'resource',
@@ -342,6 +348,12 @@ export class Metrics {
 
   setMember(node: number, isMember: boolean): void {
     this.#member.set({ node }, isMember ? 1 : 0);
+    // Prometheus' increase() would miss the first exclusion of a series that began with 1.
+    for (const cause of EXCLUSION_CAUSES) this.#exclusions.inc({ node, cause }, 0);
+  }
+
+  countExclusion(node: number, cause: (typeof EXCLUSION_CAUSES)[number]): void {
+    this.#exclusions.inc({ node, cause });
   }
 
   /** Removes the time series of a node that has left the cluster. */
@@ -349,6 +361,7 @@ export class Metrics {
     this.#nodes.delete(node);
     this.#committedIndex.remove({ node });
     this.#member.remove({ node });
+    for (const cause of EXCLUSION_CAUSES) this.#exclusions.remove({ node, cause });
     this.#lag.remove({ node });
     this.#lagBytes.remove({ node });
   }

@@ -1,7 +1,7 @@
 import type { Heartbeat } from './messages.ts';
 
 /** The contents of a heartbeat, without the clock readings and measurements. */
-export type HeartbeatState = Omit<Heartbeat, 'clock' | 'wall' | 'health'>;
+export type HeartbeatState = Omit<Heartbeat, 'clock' | 'wall' | 'health' | 'proof'>;
 
 /** The number of heartbeats that an idle node sends within `heartbeat.timeout`. */
 const BEATS_PER_TIMEOUT = 8;

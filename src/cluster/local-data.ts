@@ -237,6 +237,12 @@ export class LocalData implements ReplicaEvents {
     this.#options.node().step({ type: 'committed', index });
   }
 
+  async awaitAllMembers(index: LogIndex): Promise<void> {
+    const node = this.#options.node();
+    node.step({ type: 'notifies', index });
+    await node.conditions.until(() => node.core.isOnAllMembers(index));
+  }
+
   rolledBack(gid: Gid): void {
     this.#options.node().step({ type: 'rolled-back', gid });
   }

@@ -4,6 +4,7 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
 import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
 import type { HealthReport } from './core/health/report.ts';
+import type { ProofMessage, ProofRequest } from './core/proof/messages.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
@@ -51,6 +52,11 @@ export type PeerMessage =
        * The sender's protocol version. Sent with an ADMIT, because the leader may not have received a heartbeat yet.
        */
       readonly version?: number;
+      /**
+       * Set if an ADMIT must be ignored in case the log has a COMMIT after `asOf`, because all commits would wait while
+       * the sender fetches it. Older versions omit and ignore this field.
+       */
+      readonly mustBeCurrent?: boolean;
     }
   /** Reports that the leader of `term` has refused a proposal. The refusal is final. */
   | { readonly t: 'rejected'; readonly term: number; readonly command: LogCommand; readonly reason: Rejection }
@@ -63,6 +69,7 @@ export type PeerMessage =
       readonly slow: boolean;
     }
   | { readonly t: 'committed'; readonly index: LogIndex }
+  | ProofMessage
   | LeaseMessage
   | TableUsersMessage
   | OpenSchemaMessage
@@ -351,6 +358,8 @@ export interface Heartbeat {
   readonly security?: number;
   /** Older versions omit and ignore this field. */
   readonly health?: HealthReport | undefined;
+  /** Older versions omit and ignore this field, and are sent no `ProofMessage`. */
+  readonly proof?: ProofRequest | undefined;
 }
 
 /**

@@ -17,6 +17,7 @@ import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import type { CheckedEvent, CheckedResource } from './core/health/checks.ts';
 import { NodeCore } from './core/node-core.ts';
+import type { ConfirmLeadership } from './core/proof/messages.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
 import {
   formatNodeIds,
@@ -46,6 +47,8 @@ export interface DecisionLog {
   /** Lets this node vote in elections from now on. */
   grantVotingRight(): void;
   transferLeadership(to: NodeId): void;
+  /** Resolves when a majority has confirmed this node as the leader, and otherwise rejects. */
+  readIndex(): Promise<LogIndex>;
 }
 
 export interface ClusterNodeOptions {
@@ -80,6 +83,8 @@ export interface ClusterNodeOptions {
 interface ClusterObserver {
   /** The log has admitted or excluded a node. */
   membership(command: Extract<LogCommand, { type: 'admit' | 'exclude' }>): void;
+  /** Unlike `membership`, this is not called for the entries that a restart reads again. */
+  excluded?(node: NodeId, reason: string): void;
   leader(node: NodeId | null): void;
 }
 
@@ -178,12 +183,15 @@ export class ClusterNode implements LocalNode {
       nodes: formatNodeIds(this.#options.settings.voters),
       voters: formatNodeIds(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
+    const proof = core.proof.request(now);
+    if (proof.isUrgent) this.#heartbeatPace.forceNext();
     if (this.#heartbeatPace.isDue(state, now))
       links.broadcast({
         t: 'beat',
         clock: this.clock.next(),
         wall: Date.now(),
         health: core.health.report(now),
+        proof,
         ...state,
       });
   }
@@ -268,6 +276,8 @@ export class ClusterNode implements LocalNode {
         return;
       case 'check':
         return void this.#check(effect.resource);
+      case 'confirm-leadership':
+        return this.#confirmLeadership(effect);
       case 'hand-over':
         return this.#transferLeadership(effect.to, effect.isMainWriter === true);
       case 'members-changed': {
@@ -290,6 +300,15 @@ export class ClusterNode implements LocalNode {
   async #check(resource: CheckedResource): Promise<void> {
     const result = await this.#options.check?.(resource);
     if (result !== undefined && this.#ticker !== undefined) this.step(result);
+  }
+
+  #confirmLeadership({ term, requests }: ConfirmLeadership): void {
+    this.#options.raft.readIndex().then(
+      () => {
+        if (this.#ticker !== undefined) this.step({ type: 'leadership-confirmed', term, requests });
+      },
+      (error: unknown) => this.#options.log.debug({ err: error }, 'could not confirm the leadership of this node'),
+    );
   }
 
   // ---- elections
@@ -449,8 +468,9 @@ export class ClusterNode implements LocalNode {
         this.#options.commits?.advisoryLocks?.onReleasedElsewhere();
       if (command?.type === 'admit' || command?.type === 'exclude') this.#options.observer.membership(command);
       // A restart reads old entries again, so warn only about new exclusions.
-      if (command?.type === 'exclude' && entry.index > this.#options.lastIndex)
-        this.#options.log.warn({ index: entry.index }, `node ${command.node} was excluded: ${command.reason}`);
+      if (command?.type !== 'exclude' || entry.index <= this.#options.lastIndex) continue;
+      this.#options.observer.excluded?.(command.node, command.reason);
+      this.#options.log.warn({ index: entry.index }, `node ${command.node} was excluded: ${command.reason}`);
     }
     this.#options.outcomes.onApplied();
   }
@@ -505,8 +525,9 @@ export class ClusterNode implements LocalNode {
   }
 }
 
-const isPeriodic = (event: NodeEvent): boolean =>
-  event.type === 'tick' || event.type === 'checked' || (event.type === 'message' && event.message.t === 'beat');
+const PERIODIC: ReadonlySet<string> = new Set(['tick', 'checked', 'leadership-confirmed', 'beat', 'proof']);
+
+const isPeriodic = (event: NodeEvent): boolean => PERIODIC.has(event.type === 'message' ? event.message.t : event.type);
 
 /**
  * Copies the payloads of received log entries. They are views into the receive buffer, and would keep that whole buffer

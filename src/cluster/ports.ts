@@ -8,6 +8,7 @@ import type { Notifications } from '../replication/notifications.ts';
 import type { HybridClock } from '../runtime/hybrid-clock.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { UnpreparedTransaction } from '../ports/commits.ts';
+import type { Conditions } from './conditions.ts';
 import type { NodeCore } from './core/node-core.ts';
 import type { NodeEvent } from './core/types.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
@@ -91,6 +92,7 @@ export interface Replica {
 export interface LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
+  readonly conditions: Conditions;
   /** If there is no leader, and the cause may be that a voter has no voting right, a description of that problem. */
   readonly votingRightProblem: string | undefined;
   step(event: NodeEvent): void;

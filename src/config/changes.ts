@@ -67,6 +67,7 @@ export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   'election.follow_writer': 'reload',
   'member.vote_timeout': 'restart',
   'member.exclude_impaired': 'reload',
+  'member.exclude_early': 'restart',
   'member.slow_threshold': 'reload',
   'commit.decision_timeout': 'restart',
   'commit.visible': 'reload',

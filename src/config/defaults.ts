@@ -24,7 +24,7 @@ export const DEFAULTS = {
   /** The timeout is five heartbeat intervals. A new leader is usually elected within a second. */
   election: { timeout: '500ms', follow_writer: '5s' },
   /** The timeout is long enough to replay a large transaction, and short enough to exclude a hung node in seconds. */
-  member: { vote_timeout: '10s', exclude_impaired: true, slow_threshold: '50ms' },
+  member: { vote_timeout: '10s', exclude_impaired: true, exclude_early: false, slow_threshold: '50ms' },
   /**
    * - `order`: with `strict`, no reader on any node sees commits out of order.
    * - `committers`: applies only to `relaxed` order. Concurrent commits share fsyncs, but more than four gain little.

@@ -84,7 +84,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'heartbeat.interval': 'How soon a node reports a change. An idle node sends eight heartbeats per `timeout`.',
   'heartbeat.timeout':
-    'The longest silence of a node before it is excluded. A lower value shortens the pause after a machine fails, ' +
+    'The longest stall after which a node is still a member. A lower value shortens the pause after a machine fails, ' +
     'but also excludes nodes that only stalled. At least three times `interval`, and the same on all nodes.',
 
   'election.timeout':
@@ -100,6 +100,10 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'member.exclude_impaired':
     'Whether a node that is slow, or lacks a link to a member, is excluded. Otherwise it is only reported. The ' +
     "leader's value applies, so set it on all nodes. See docs/reference/failures.md.",
+  'member.exclude_early':
+    'Whether a silent node is excluded after three eighths of `heartbeat.timeout` if commits wait for it. Writes ' +
+    'then resume sooner after a machine fails, but a short stall ends the transactions and advisory locks of that ' +
+    'node. Needs `exclude_impaired`. Set the same value on all nodes.',
   'member.slow_threshold':
     'How long a flush, an empty query or a network round trip can take before a node can count as slow. It must ' +
     'also take five times as long as on the other nodes. Set the same value on all nodes.',
@@ -118,7 +122,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'reads.level': 'The default of `multimaster.read_level`. See docs/reference/reads.md.',
   'reads.wait_timeout': 'How long a read waits for this node to catch up before it fails with 55P03.',
   'reads.outside_cluster':
-    'Applies while this node is cut off, catching up or without a leader. `serve` answers reads from possibly ' +
+    'Applies while this node is cut off, excluded or catching up. `serve` answers reads from possibly ' +
     'outdated data, and warns each session. `refuse` fails them with 57P03 and keeps the connection.',
 
   advisory_locks:

@@ -184,6 +184,7 @@ export const configSchema = group({
   member: group({
     vote_timeout: duration('100ms', '1h').prefault(DEFAULTS.member.vote_timeout),
     exclude_impaired: boolean().default(DEFAULTS.member.exclude_impaired),
+    exclude_early: boolean().default(DEFAULTS.member.exclude_early),
     slow_threshold: duration('1ms', '1min').prefault(DEFAULTS.member.slow_threshold),
   }).prefault({}),
   commit: group({

@@ -17,6 +17,8 @@ export interface ReadNeeds {
   readonly strict: boolean;
   /** The log index up to which this node must have committed before the read. */
   readonly after: LogIndex | undefined;
+  /** If set, the read waits only until `Reads.provenUntil` is after the call, or the node refuses writes. */
+  readonly proof?: true;
 }
 
 export interface ReadWait {
@@ -29,6 +31,8 @@ export interface ReadWait {
 export interface Reads {
   /** The default read level, for sessions that do not set their own. */
   readonly level: ReadLevel;
+  /** The time until which this node cannot have been excluded, on the clock of performance.now(). */
+  readonly provenUntil: number;
   /**
    * Starts to wait until this node satisfies `needs`. `wake` is called when `result` is set, possibly synchronously.
    */

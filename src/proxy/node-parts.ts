@@ -49,6 +49,7 @@ export interface NodeParts extends Pick<
   readonly data: LocalData;
   readonly cloneServer: CloneSender;
   readonly observer: CommitObserver;
+  readonly countExclusion: (node: number, reason: string) => void;
   readonly events: EventLog;
   readonly overview: () => object;
   readonly cause: (reason: string) => string;
@@ -81,6 +82,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     log,
     observer: {
       membership: (change) => events.membership(change),
+      excluded: parts.countExclusion,
       leader: (leader) => events.leader(leader),
     },
     raft: decisionLog(raft, parts.referee),

@@ -277,6 +277,7 @@ export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
     get decided() {
       return raft.status.deliveredIndex;
     },
+    readIndex: () => raft.readIndex(),
     transferLeadership: (to) => raft.transferLeadership(to),
     grantVotingRight: () => {
       raft.grantVotingRight();

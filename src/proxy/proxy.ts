@@ -60,6 +60,7 @@ import { IdentityKeeper } from './identity-keeper.ts';
 import { createCatchUp, createHistoryClient, createReplica } from './replica-parts.ts';
 import { Voter } from './voter.ts';
 import { BUILD } from '../cluster/build.ts';
+import { causeOf } from '../cluster/core/exclusion-causes.ts';
 
 /** How long clients' open transactions may take to finish when the proxy stops, in milliseconds. */
 const DRAIN_TIMEOUT = 5000;
@@ -214,6 +215,7 @@ export class Proxy {
       data,
       cloneServer: this.#cloneServer,
       observer,
+      countExclusion: (id, reason) => this.#metrics.countExclusion(id, causeOf(reason)),
       events: this.#events,
       log,
       overview: () => this.#status.overview(),

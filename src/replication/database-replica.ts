@@ -232,7 +232,7 @@ export class DatabaseReplica {
   async openCommitters(lanes: number): Promise<void> {
     await this.#committers.open(lanes);
     // Deliver the notifications that were still pending when an earlier connection was lost.
-    this.#notify();
+    this.notify();
   }
 
   async #openPool(oid: string): Promise<void> {
@@ -487,17 +487,16 @@ export class DatabaseReplica {
   }
 
   /** Called when the transaction or group and all earlier log entries are committed locally. */
-  async onCommitted(gid: Gid, members?: readonly Gid[]): Promise<void> {
+  async onCommitted(gid: Gid): Promise<void> {
     if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
     const sequences = this.#sequenceAllocations.get(gid);
     if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key, sequences);
-    this.#options.notifications.committed(gid, members);
-    this.#notify();
+    this.notify();
     await this.#schema.committed(gid);
   }
 
   /** Delivers the notifications of committed transactions to this server's listeners. */
-  #notify(): void {
+  notify(): void {
     const { notifications, log, database } = this.#options;
     if (!notifications.areDue) return;
     this.#notifier ??= this.#connections.connect('notifier');

@@ -59,6 +59,8 @@ export interface ReplicaEvents {
   memberCommitted(gid: Gid): void;
   /** Everything up to a log entry is committed; `gid` is that entry's transaction. */
   committed(index: LogIndex, gid: Gid | undefined): void;
+  /** Resolves when all members have committed an entry that this node has committed. */
+  awaitAllMembers(index: LogIndex): Promise<void>;
   rolledBack(gid: Gid): void;
   /** A transaction from any node has committed an update of this database's job queue. */
   jobsChanged(database: string): void;

@@ -544,11 +544,22 @@ export class LocalReplica {
     if (entry !== undefined) {
       const { gid } = entry;
       const database = this.#databases.get(entry.database);
-      database?.onCommitted(gid, entry.members).catch((error: unknown) => {
+      this.#queueNotifications(entry);
+      database?.onCommitted(gid).catch((error: unknown) => {
         this.#options.log.error({ err: error, gid }, 'could not read the changed schema');
       });
     }
     this.#options.events.committed(index, entry?.gid);
+  }
+
+  /** A listener may read a transaction's rows on any node, so its notifications wait for as long as its client does. */
+  #queueNotifications({ gid, members, index, database, notify: waitsForAll }: DueCommit): void {
+    const whenVisible = (release: () => void): void =>
+      void this.#options.events.awaitAllMembers(index).then(() => {
+        release();
+        this.#databases.get(database)?.notify();
+      });
+    this.#notifications.get(database)?.committed(gid, members, waitsForAll ? whenVisible : undefined);
   }
 
   #onCommitFailed(error: Error): void {

@@ -54,6 +54,8 @@ interface TransactionNotifications {
   /** The process ID of the sending backend, if the transaction ran on this node. */
   sender?: string;
   readonly delivery: Signal;
+  /** True until all members have committed the transaction. */
+  isEarly?: boolean;
 }
 
 /**
@@ -134,12 +136,17 @@ export class Notifications {
 
   /**
    * Queues the notifications of a committed transaction, or of a group with these `members`, for delivery. Calls must
-   * be in commit order.
+   * be in commit order. If it has notifications, they wait until `whenVisible` calls its argument.
    */
-  committed(gid: Gid, members: readonly Gid[] = []): void {
+  committed(gid: Gid, members: readonly Gid[] = [], whenVisible?: (release: () => void) => void): void {
     if (this.#waiting.size === 0 && this.#deferred.size === 0) return;
     // A node that has prepared a group's transactions individually has their notifications under their own gids.
-    for (const pending of this.#waiting.get(gid) ?? members.flatMap((member) => this.#waiting.get(member) ?? [])) {
+    const queued = this.#waiting.get(gid) ?? members.flatMap((member) => this.#waiting.get(member) ?? []);
+    if (queued.length > 0 && whenVisible !== undefined) {
+      queued[0].isEarly = true;
+      whenVisible(() => (queued[0].isEarly = false));
+    }
+    for (const pending of queued) {
       this.#due.add(pending);
       this.#lastDue.set(pending.gid, pending);
     }
@@ -165,6 +172,7 @@ export class Notifications {
       await this.#resolveDoubt(connection);
       // A Set iterator visits the elements that are added during the loop, and skips those that are deleted.
       for (const first of this.#due) {
+        if (first.isEarly === true) break;
         await this.#deferred.get(first.gid)?.wait();
         this.#endDeferral(first.gid);
         await this.#send(connection, this.#batchFrom(first));
@@ -185,6 +193,7 @@ export class Notifications {
     const taken = new Set(withSender(first));
     for (const next of this.#due) {
       if (next === first) continue;
+      if (next.isEarly === true) break;
       if (this.#deferred.has(next.gid) || taken.size + next.messages.size > BATCH_SIZE) break;
       if ((next.sender === undefined) !== (first.sender === undefined)) break;
       const messages = withSender(next);

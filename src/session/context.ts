@@ -20,6 +20,7 @@ import { ClientSegment, InjectedSegment } from './backend/segments.ts';
 import type { Skip } from './backend/segments.ts';
 import type { ServerLink } from './backend/server-link.ts';
 import type { ClientText } from './backend/statements.ts';
+import type { TimeSlice } from './time-slice.ts';
 import { Transaction } from './transaction.ts';
 import { SessionModes } from './modes.ts';
 import { RetryState } from './query/retry-state.ts';
@@ -96,6 +97,7 @@ export interface ContextParts {
   readonly onLost: (error: PgError) => void;
   /** Aborts the current transaction, and reports this error to the client. */
   readonly fail: (error: PgError) => void;
+  readonly slice?: TimeSlice | undefined;
 }
 
 /** The state of a client's session, shared by all its coroutines. The server connection's state is in `backend`. */
@@ -115,6 +117,7 @@ export class Context implements ContextParts {
   readonly storedXids: XidPolicy | undefined;
   readonly readmissionTimeout: number | undefined;
   readonly wake: () => void;
+  readonly slice: TimeSlice | undefined;
   readonly activity = new Activity();
   readonly phase = new TransactionPhase();
   readonly reads: ReadState;
@@ -149,6 +152,7 @@ export class Context implements ContextParts {
     this.walAudit = parts.walAudit ?? 'auto';
     this.storedXids = parts.storedXids;
     this.wake = parts.wake;
+    this.slice = parts.slice;
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;
     this.fail = parts.fail;
@@ -283,6 +287,7 @@ export class Context implements ContextParts {
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     this.transaction.searchPath.willRun();
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
+    if (!isSet && this.reads.isOutside) this.transaction.mark('ran outside');
     this.#recordLocks(mayLock);
   }
 

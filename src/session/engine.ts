@@ -33,6 +33,7 @@ import { beginReads } from './features/reads/reads.ts';
 import { ClientSegment, PassSegment } from './backend/segments.ts';
 import type { Segment } from './backend/segments.ts';
 import { ServerLink } from './backend/server-link.ts';
+import type { TimeSlice } from './time-slice.ts';
 import { handleCancel, refusesAbort, waitFor } from './wait.ts';
 import type { XidPolicy } from '../sql/stored-xids.ts';
 import { RoutedSession } from './features/router/routed-session.ts';
@@ -78,6 +79,8 @@ export interface EngineOptions {
   readonly onActivityRequest?: (notice: string) => void;
   /** Runs `step` and then flushes the output to both sockets. Used for events from timers and from the cluster. */
   readonly run: (step: () => void) => void;
+  /** Without a time slice, the engine handles all of its input at once. */
+  readonly slice?: TimeSlice;
   readonly retryBytes: number;
   /** The maximum bytes of buffered client input. A session that exceeds it is terminated. */
   readonly maxInput?: number | undefined;
@@ -145,7 +148,7 @@ export class Engine implements ConflictVictim {
       ...options,
       link: this.#link,
       stream: this.#stream,
-      wake: () => this.#wake(),
+      wake: () => this.wake(),
       fail: (error) => this.#abort(error),
     });
     if (options.serializable === true) this.#context.modes.serializableRequested();
@@ -236,7 +239,7 @@ export class Engine implements ConflictVictim {
 
   clientClosed(): void {
     this.#context.activity.clientLeft();
-    if (this.committing && this.#routed !== undefined) this.#wake();
+    if (this.committing && this.#routed !== undefined) this.wake();
   }
 
   /**
@@ -262,7 +265,7 @@ export class Engine implements ConflictVictim {
     context.backend.clientCancels += 1;
     return () => {
       context.backend.clientCancels -= 1;
-      this.#wake();
+      this.wake();
     };
   }
 
@@ -312,7 +315,7 @@ export class Engine implements ConflictVictim {
         context.wake,
       );
     }
-    this.#wake();
+    this.wake();
     return true;
   }
 
@@ -329,7 +332,7 @@ export class Engine implements ConflictVictim {
     this.#link.toServer.push(COPY_FAIL);
   }
 
-  #wake(): void {
+  wake(): void {
     this.#options.run(() => this.#pump());
   }
 
@@ -338,6 +341,7 @@ export class Engine implements ConflictVictim {
     this.#pumping = true;
     try {
       while (this.toClient.finalError === undefined && this.#step());
+      if (this.#stream.buffered === 0) this.#context.slice?.restart();
     } finally {
       this.#pumping = false;
     }

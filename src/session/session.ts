@@ -8,8 +8,9 @@ import type { Backend } from './backend/backend.ts';
 import { Engine, SERVER_LOST } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
 import type { Reader } from './frontend/input-throttle.ts';
+import { TimeSlice } from './time-slice.ts';
 
-export interface SessionOptions extends Omit<EngineOptions, 'run'> {
+export interface SessionOptions extends Omit<EngineOptions, 'run' | 'slice'> {
   readonly backend: Backend<BackendSocket>;
   readonly onClose: () => void;
   /** Called before the session handles an event. */
@@ -41,7 +42,8 @@ export class Session implements Reader {
     this.#backend = options.backend;
     this.#directClient = new DirectSocket(client);
     this.#options = options;
-    this.engine = new Engine({ ...options, run: (step) => this.#handleEvent(step) });
+    const slice = new TimeSlice(() => this.engine.wake());
+    this.engine = new Engine({ ...options, slice, run: (step) => this.#handleEvent(step) });
   }
 
   /**

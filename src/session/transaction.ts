@@ -16,6 +16,8 @@ type Mark =
   | 'imported snapshot'
   /** The transaction may have savepoints. */
   | 'savepoints'
+  /** A statement has run while the node was outside the cluster. */
+  | 'ran outside'
   /** The text of a statement shows that it may have locked rows or tables. */
   | 'may have locked'
   /** An UPDATE or DELETE has changed no row. It may have locked a row that failed the recheck of its condition. */

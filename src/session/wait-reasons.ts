@@ -44,6 +44,8 @@ export const WAIT_REASONS = {
    * Limited by `reads.wait_timeout`.
    */
   'read barrier': { cancel: 'delegated', timeout: 'ignored', conflict: 'ends' },
+  /** The leader has yet to confirm that this node is still a member. Limited by `heartbeat.timeout`. */
+  'membership proof': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
   /** The statement writes, and this node has yet to rejoin the cluster. Limited by `session.readmission_timeout`. */
   readmission: { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
   /** The statement reads pg_prepared_xacts, or a function or view whose result the proxy supplies. */

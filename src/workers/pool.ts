@@ -14,6 +14,7 @@ import type { CorePorts } from './served/ports.ts';
 import { ServedState } from './served/state.ts';
 import { Stamp } from './stamp.ts';
 import { WorkerProcess } from './worker-process.ts';
+import { toMachineTime } from './machine-clock.ts';
 
 export interface WorkerPoolOptions {
   readonly count: number;
@@ -60,6 +61,8 @@ export class WorkerPool implements Listener {
   /** Whether the last check failed to start all missing workers. The failure is logged only once. */
   #lacksWorkers = false;
   #isStopped = false;
+  /** The end of the membership proof that the stamp has. */
+  #provenUntil = -Infinity;
 
   constructor(options: WorkerPoolOptions) {
     this.#options = options;
@@ -125,16 +128,26 @@ export class WorkerPool implements Listener {
   /** Invalidates the workers' caches if the node's state has changed. Called after each event that the node handles. */
   progressed(): void {
     this.#state.refresh();
+    const { provenUntil } = this.#options.ports.commits.reads;
+    if (provenUntil === this.#provenUntil) return;
+    if (this.#share(() => this.#stamp.setProof(toMachineTime(provenUntil)))) this.#provenUntil = provenUntil;
   }
 
   /** Invalidates the state that workers cache. After this call, they refresh it before they handle further input. */
   changed(): void {
-    if (this.#workers.size === 0) return;
+    this.#share(() => this.#stamp.advance());
+  }
+
+  /** Returns whether the stamp was written. */
+  #share(write: () => void): boolean {
+    if (this.#workers.size === 0) return false;
     try {
-      this.#stamp.advance();
+      write();
+      return true;
     } catch (error) {
       this.#options.log.error({ err: error }, 'could not send a change to the workers; replacing them');
       for (const worker of this.#workers) worker.kill();
+      return false;
     }
   }
 

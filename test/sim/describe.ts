@@ -7,11 +7,14 @@ export function describeEvent(event: NodeEvent): string | undefined {
     case 'tick':
     case 'checked':
     case 'leadership':
+    case 'leadership-confirmed':
       return undefined;
     case 'entry':
       return `reads ${event.entry.index}`;
     case 'message':
-      return event.message.t === 'beat' ? undefined : `<- n${event.from} ${describeMessage(event.message)}`;
+      return event.message.t === 'beat' || event.message.t === 'proof'
+        ? undefined
+        : `<- n${event.from} ${describeMessage(event.message)}`;
     case 'postgres-up':
       return `sees its server at ${event.committed} (${event.progress.highest}), prepared: ${[...event.prepared.keys()].join(' ') || 'none'}`;
     case 'gap-filled':
@@ -24,10 +27,11 @@ export function describeEvent(event: NodeEvent): string | undefined {
 export function describeEffect(effect: NodeEffect): string | undefined {
   switch (effect.type) {
     case 'send':
-      return `-> n${effect.to} ${describeMessage(effect.message)}`;
+      return effect.message.t === 'proof' ? undefined : `-> n${effect.to} ${describeMessage(effect.message)}`;
     case 'commit':
       return `COMMIT PREPARED ${effect.entry.gid} as ${effect.entry.index}`;
     case 'check':
+    case 'confirm-leadership':
     case 'release':
     case 'answer':
       return undefined;

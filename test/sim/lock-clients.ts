@@ -1,6 +1,5 @@
 import type { LockAnswer, LockEffect } from '../../src/cluster/core/lock-agent.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
-import type { ReadAnswer } from '../../src/consensus/core/types.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
@@ -277,8 +276,6 @@ export class LockClients {
   #questions = 0;
   /** The send time of each pending request for the read index. */
   readonly #asked = new Map<number, number>();
-  /** The requests for the read index that this node received as leader, and that Raft has yet to answer. */
-  readonly #reads = new Map<number, { readonly from: number; readonly id: number }>();
 
   constructor(node: SimNode) {
     this.#node = node;
@@ -318,7 +315,6 @@ export class LockClients {
   lost(): void {
     for (const client of this.#clients) client.reset();
     this.#asked.clear();
-    this.#reads.clear();
   }
 
   get busy(): boolean {
@@ -369,17 +365,10 @@ export class LockClients {
   }
 
   #read(from: number, id: number): void {
-    const context = ++this.#questions;
-    this.#reads.set(context, { from, id });
-    this.#node.stepRaft({ type: 'readIndex', context });
-  }
-
-  onRead(answer: ReadAnswer): void {
-    const read = this.#reads.get(answer.context);
-    this.#reads.delete(answer.context);
-    if (read === undefined || !answer.ok) return;
-    if (read.from === (this.#node.id as number)) this.#answered(read.id, answer.index);
-    else this.#node.send(read.from as SimNode['id'], { t: 'read-index-is', id: read.id, index: answer.index });
+    this.#node.readIndex((index) => {
+      if (from === (this.#node.id as number)) this.#answered(id, index);
+      else this.#node.send(from as SimNode['id'], { t: 'read-index-is', id, index });
+    });
   }
 
   onMessage(from: number, message: Extract<PeerMessage, { t: 'read-index' | 'read-index-is' }>): void {

@@ -2,6 +2,7 @@ import { HEALTH_MUTATIONS } from './health-mutations.ts';
 import { OVERLAP_MUTATIONS } from './overlap-mutations.ts';
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { CLIENT_PREPARED_MUTATIONS } from './client-prepared-mutations.ts';
+import { PROOF_MUTATIONS } from './proof-mutations.ts';
 
 /** A deliberate fault, given as replacements in the source text. */
 export interface Mutation {
@@ -47,6 +48,7 @@ export const MUTATIONS: readonly Mutation[] = [
   ...CLIENT_PREPARED_MUTATIONS,
   ...LEASE_MUTATIONS,
   ...HEALTH_MUTATIONS,
+  ...PROOF_MUTATIONS,
   ...OVERLAP_MUTATIONS,
   { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
   { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },
@@ -59,8 +61,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         NODE,
-        'return proposals.excludeStopped(event.peer);',
-        'return this.#node.settings.nodes.forEach((node) => proposals.excludeStopped(node));',
+        'return this.#parts.exclusions.onStopped(event.peer);',
+        'return this.#node.settings.nodes.forEach((node) => this.#parts.exclusions.onStopped(node));',
       ],
     ],
   },

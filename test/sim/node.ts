@@ -11,7 +11,7 @@ import type { Founders, VoterState } from '../../src/consensus/core/voting-right
 import { RaftCore } from '../../src/consensus/core/raft-core.ts';
 import { DEFAULT_LIMITS, type Effects, type RaftEvent } from '../../src/consensus/core/types.ts';
 import { HybridClock } from '../../src/runtime/hybrid-clock.ts';
-import { nodeId, type Gid, type NodeId } from '../../src/runtime/ids.ts';
+import { nodeId, type Gid, type LogIndex, type NodeId } from '../../src/runtime/ids.ts';
 import { Clients } from './clients.ts';
 import { runCheck } from './health.ts';
 import { LeaseClients } from './lease-clients.ts';
@@ -24,6 +24,7 @@ import { Replica } from './replica.ts';
 import { RaftStorage } from './storage.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
+import { PROXY_STOPPED } from '../../src/cluster/core/exclusion-causes.ts';
 
 /** The number of pieces of a large transaction that remain to be decoded when it is announced to the members. */
 const EARLY_BY = 3;
@@ -59,6 +60,8 @@ export class SimNode implements Endpoint {
   #sequence = 0;
   readonly #events: NodeEvent[] = [];
   #stepping = false;
+  readonly #reads = new Map<number, (index: LogIndex) => void>();
+  #lastRead = 0;
   /** The number of the latest wake-up timer. Earlier timers are ignored. */
   #alarms = 0;
   /** `drift` is the rate of the node's clocks, and `skew` is the offset of its wall clock. */
@@ -259,6 +262,7 @@ export class SimNode implements Endpoint {
         postgres: this.replica.isUp,
         bypassed: false,
         health: core.health.report(this.now),
+        proof: core.proof.request(this.now),
         ...(this.version !== FIRST_VERSION && { version: this.version }),
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
@@ -311,8 +315,17 @@ export class SimNode implements Endpoint {
       if (ready) world.count('leaders');
       this.feed({ type: 'leadership', leader, term, ready });
     }
-    for (const read of effects.reads) this.locks.onRead(read);
+    for (const read of effects.reads) {
+      const confirmed = this.#reads.get(read.context);
+      this.#reads.delete(read.context);
+      if (read.ok) confirmed?.(read.index);
+    }
     return effects;
+  }
+
+  readIndex(confirmed: (index: LogIndex) => void): void {
+    this.#reads.set(++this.#lastRead, confirmed);
+    this.stepRaft({ type: 'readIndex', context: this.#lastRead });
   }
 
   // ---- the core
@@ -345,6 +358,12 @@ export class SimNode implements Endpoint {
   }
 
   #append({ term, index, command }: Extract<NodeEffect, { type: 'append' }>): boolean {
+    if (
+      command.type === 'exclude' &&
+      command.reason === PROXY_STOPPED &&
+      this.world.nodes[command.node - 1].process.alive
+    )
+      this.world.oracle.freshness.refused(command.epoch);
     const unlogged = { attempt: undefined, serializable: undefined, committed: undefined };
     const logged = 'attempt' in command ? { ...command, ...unlogged } : command;
     const { proposal } = this.stepRaft({ type: 'propose', payload: encode(logged), expectedTerm: term });
@@ -409,6 +428,8 @@ export class SimNode implements Endpoint {
         return this.#wakeAfter(effect.after);
       case 'check':
         return runCheck(this, effect.resource);
+      case 'confirm-leadership':
+        return this.readIndex(() => this.feed({ ...effect, type: 'leadership-confirmed' }));
       case 'hand-over':
         return void this.stepRaft({ type: 'transferLeadership', to: effect.to });
       case 'members-changed':

@@ -1,4 +1,4 @@
-import { PROXY_STOPPED } from '../../src/cluster/core/proposals.ts';
+import { PROXY_STOPPED } from '../../src/cluster/core/exclusion-causes.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
 import { COMMIT_WINDOW } from '../../src/commit/core/commit-progress.ts';
 import { gidsIn } from '../../src/commit/core/commit-queue.ts';
@@ -13,6 +13,7 @@ import type { SimNode } from './node.ts';
 import { SchemaChangeOracle } from './schema-changes.ts';
 import { ClientPreparedOracle } from './client-prepared-oracle.ts';
 import { Violation } from './trace.ts';
+import { Freshness } from './freshness.ts';
 
 type Commit = Extract<LogCommand, { type: 'commit' }>;
 
@@ -30,6 +31,7 @@ interface Logged {
  * in the cores cannot mislead it.
  */
 export class Oracle {
+  readonly freshness = new Freshness();
   /** Nodes whose port has refused a peer. */
   readonly reportedStopped = new Set<number>();
   readonly #nodes: () => readonly SimNode[];
@@ -381,6 +383,7 @@ export class Oracle {
       throw new Violation('I6', `the client of ${gid} is told that it is committed; the log does not have it`);
     if (outcome.index !== index)
       throw new Violation('I6', `${gid} is committed at ${index}, the answer says ${outcome.index}`);
+    if (everywhere) this.freshness.announced(index);
     for (const one of everywhere ? [...node.core.logState.members.keys()] : [node.id]) {
       const { postgres } = this.#nodes()[one - 1];
       if (this.hasAll(postgres, index)) continue;
@@ -437,6 +440,7 @@ export class Oracle {
     if (core.logState.index > this.log.length)
       throw new Violation('one log', `node ${node.id} has read ${core.logState.index} entries of ${this.log.length}`);
     this.#provesNoMore(node.id, postgres);
+    this.freshness.check(node);
   }
 
   /** Checks that the replication origins show exactly the commits that the server has. */

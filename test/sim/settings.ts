@@ -63,7 +63,7 @@ export function drawSettings(rng: Rng, seed: number): SimSettings {
   return {
     nodes,
     hasIdenticalRows: seed % 8 === 4,
-    health: seed % 3 === 2 ? { excludeImpaired: true, slowThreshold: 80 } : undefined,
+    health: seed % 3 === 2 ? { excludeImpaired: true, excludeEarly: seed % 6 === 5, slowThreshold: 80 } : undefined,
     followWriter: seed % 12 === 11 ? 50 : 0,
     hasTransactionLocks: seed % 10 === 9,
     begins: rng.chance(0.3),

@@ -64,7 +64,7 @@ export async function logStatements(cluster: RunningCluster): Promise<void> {
 }
 
 /** Raft's messages include heartbeats, and one message can carry several entries. */
-const MESSAGES = String.raw`peer_messages_total\{type="(?!raft"|beat"|report").*`;
+const MESSAGES = String.raw`peer_messages_total\{type="(?!raft"|beat"|proof"|report").*`;
 /** The other connections of a proxy mostly work in the background. */
 const STATEMENT = /^\[(?:app|pgmm (?:apply|committer|lock survey))\] LOG: {2}(?:statement|execute|fastpath)/gm;
 

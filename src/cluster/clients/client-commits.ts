@@ -161,6 +161,8 @@ export class ClientCommits implements Commits {
       readIndex: () => outcomes.readIndex(),
       committed: () => this.#node.core.committed,
       maxVisibleIndex: () => this.#node.core.dispatched,
+      provenUntil: () => this.#node.core.proof.validUntil,
+      isWritable: () => this.isWritable,
     });
     this.advisoryLocks = this.#createLocks(options);
   }
@@ -209,10 +211,10 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    // During an election, writes are accepted but reads are not, because this node may have been cut off from the
-    // cluster. A write is safe: its commit waits for the next leader, and can still fail. A read would return at once,
-    // possibly with stale data.
-    const reason = this.unwritable ?? (this.#node.core.hasLeader ? undefined : reports.NO_LEADER);
+    const { hasLeader, proof } = this.#node.core;
+    // An older leader grants no proofs, so its loss is the only sign that this node may have been cut off.
+    const mayBeCutOff = !hasLeader && proof.validUntil === Infinity;
+    const reason = this.unwritable ?? (mayBeCutOff ? reports.NO_LEADER : undefined);
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
 

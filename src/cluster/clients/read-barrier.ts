@@ -16,6 +16,8 @@ export interface ReadBarrierOptions {
   readonly committed: () => LogIndex;
   /** The highest log index whose commit a client of this node may have seen. */
   readonly maxVisibleIndex: () => LogIndex;
+  readonly provenUntil: () => number;
+  readonly isWritable: () => boolean;
 }
 
 /** The format of `multimaster.token()`: the cluster name and a log index. */
@@ -42,6 +44,10 @@ export class ReadBarrier implements Reads {
     return this.#options.level;
   }
 
+  get provenUntil(): number {
+    return this.#options.provenUntil();
+  }
+
   token(index?: LogIndex): string {
     return `${this.#options.cluster}:${index ?? this.#options.maxVisibleIndex()}`;
   }
@@ -51,9 +57,15 @@ export class ReadBarrier implements Reads {
     return cluster === this.#options.cluster ? (Number(index) as LogIndex) : undefined;
   }
 
-  wait({ strict, after }: ReadNeeds, wake: () => void): ReadWait {
+  wait({ strict, after, proof }: ReadNeeds, wake: () => void): ReadWait {
     const wait = new Wait(wake, (one) => this.#waiting.delete(one));
     this.#waiting.add(wait);
+    if (proof === true) {
+      // This wait needs no limit, because a node without a proof refuses writes after `heartbeat.timeout`.
+      wait.needsProofAt = performance.now();
+      this.#check(wait);
+      return wait;
+    }
     wait.limit(this.#options.timeout, () => this.#timedOut(wait));
     if (!strict) {
       wait.index = after ?? (0 as LogIndex);
@@ -70,13 +82,15 @@ export class ReadBarrier implements Reads {
     return wait;
   }
 
-  /** Called when the committed index may have advanced. */
+  /** Called when the committed index or the membership proof may have changed. */
   progressed(): void {
     for (const wait of this.#waiting) this.#check(wait);
   }
 
   #check(wait: Wait): void {
-    if (wait.index !== undefined && wait.index <= this.#options.committed()) wait.end('ready');
+    const { committed, isWritable } = this.#options;
+    if (wait.index !== undefined && wait.index <= committed()) wait.end('ready');
+    if (wait.needsProofAt !== undefined && (wait.needsProofAt < this.provenUntil || !isWritable())) wait.end('ready');
   }
 
   #readIndex(): Promise<LogIndex> {
@@ -123,6 +137,7 @@ export class ReadBarrier implements Reads {
 
 class Wait implements ReadWait {
   index: LogIndex | undefined;
+  needsProofAt: number | undefined;
   result: 'ready' | PgError | undefined;
   readonly #wake: () => void;
   readonly #ended: (wait: Wait) => void;

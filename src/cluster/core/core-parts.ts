@@ -4,6 +4,7 @@ import { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Decisions } from './decisions.ts';
+import { Exclusions } from './exclusions.ts';
 import { Finisher } from './finisher.ts';
 import { Health } from './health/health.ts';
 import { Inquiries } from './inquiries.ts';
@@ -16,14 +17,20 @@ import { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import { Origin } from './origin.ts';
 import { PeerTransactions } from './peer-transactions.ts';
+import { Proofs } from './proof/proofs.ts';
 import { Proposals } from './proposals.ts';
 import { Recovery } from './recovery.ts';
 import type { NodeEffect } from './types.ts';
+import { Visibility } from './visibility.ts';
 import { VotingAgent } from './voting-agent.ts';
 
 export interface CoreParts {
   /** The node's state and epoch, and whether it accepts writes. */
   readonly membership: Membership;
+  /** Renews the proof of membership that reads need, and grants such proofs as the leader. */
+  readonly proofs: Proofs;
+  /** Requests exclusions, and appends them as the leader. */
+  readonly exclusions: Exclusions;
   /** Finds the nodes that are slow or lack a link, and excludes them as the leader. */
   readonly health: Health;
   /** Compares PostgreSQL with the log after a start, a lost connection or an exclusion. */
@@ -38,6 +45,8 @@ export interface CoreParts {
   readonly peers: PeerTransactions;
   /** Commits the decided transactions in log order. */
   readonly decisions: Decisions;
+  /** Tracks how far all members have committed. */
+  readonly visibility: Visibility;
   /** Asks origins about transactions that stay undecided. */
   readonly inquiries: Inquiries;
   /** Ends client-prepared transactions. */
@@ -77,6 +86,8 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     mayAdmit: (id) => health.mayAdmit(id),
     rejected: (term, command, reason) => origin.onRejected(term, command, reason),
   });
+  const proofs = new Proofs(node, proposals, view.epoch);
+  const exclusions = new Exclusions(node, { proposals, proofs });
   const locks = new LockAgent(
     { self, resendAfter, validity: ADVISORY_LOCK_VALIDITY * heartbeatTimeout, requestTimeout: decisionTimeout },
     {
@@ -88,6 +99,8 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const lostClientPrepared = (): Gid[] => peers.lostClientPrepared;
   const membership: Membership = new Membership(node, {
     proposals,
+    exclusions,
+    proof: proofs.own,
     voting,
     locks,
     lostClientPrepared,
@@ -96,6 +109,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   });
   const health: Health = new Health(node, {
     proposals,
+    exclusions,
     membership,
     oldestCommit: () => origin.coordinator.oldestBegun,
   });
@@ -129,6 +143,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     schemaOrder,
     membership,
     proposals,
+    exclusions,
     leases,
     locks,
     recover: () => recovery.onTransactionMissing(),
@@ -144,5 +159,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const decisions = new Decisions(node, { membership, origin, peers, finisher, locks, schemaOrder });
   const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
   const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting, mainWriter };
-  return { ...readers, health, inquiries, leases, schemaOrder, logReader: new LogReader(node, readers) };
+  const logReader = new LogReader(node, readers);
+  const visibility = new Visibility(node);
+  return { ...readers, visibility, proofs, exclusions, health, inquiries, leases, schemaOrder, logReader };
 }

@@ -6,6 +6,7 @@ import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Heartbeat } from '../messages.ts';
 import { DirectRequests } from './lease/old-proxies/direct-requests.ts';
+import { silentFor } from './exclusion-causes.ts';
 
 /** A node that lags by more log entries than this is not admitted, because all commits would wait for it. */
 export const MAX_ADMISSION_LAG = 32;
@@ -169,7 +170,7 @@ export class LeaderDuties {
     for (const [node, epoch] of this.#overlay.members) {
       const silent = now - Math.max(this.#lastHealthyAt.get(node) ?? 0, this.#startedAt);
       if (silent >= this.#settings.heartbeatTimeout) {
-        overdue.push({ node, epoch, reason: `no heartbeat as a member for ${Math.round(silent)} ms` });
+        overdue.push({ node, epoch, reason: silentFor(silent) });
       }
     }
     return overdue;
@@ -203,6 +204,14 @@ export class LeaderDuties {
       if (since === undefined) this.#orphanedAt.set(key, now);
       return since !== undefined && now - since >= FREE_LOCKS_AFTER * this.#settings.heartbeatTimeout;
     });
+  }
+
+  get lastCommit(): LogIndex {
+    return this.#overlay.lastCommit;
+  }
+
+  canExclude(node: NodeId, epoch: Epoch): boolean {
+    return this.epochOf(node) === epoch && this.#overlay.members.size > this.#settings.minimumMembers;
   }
 
   epochOf(node: NodeId): Epoch | undefined {

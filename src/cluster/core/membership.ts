@@ -2,18 +2,24 @@ import { NO_LEADER } from '../../commit/core/reports.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Admission } from './admission.ts';
+import { KEPT_OUT, POSTGRES_DOWN, PROXY_STOPPING } from './exclusion-causes.ts';
+import type { Exclusions } from './exclusions.ts';
 import { reasonOf, type Impairment } from './health/report.ts';
 import type { LockAgent } from './lock-agent.ts';
 import type { NodeContext } from './node-context.ts';
+import type { OwnProof } from './proof/own-proof.ts';
 import type { Proposals } from './proposals.ts';
 import type { NodeState } from './types.ts';
 import type { VotingAgent } from './voting-agent.ts';
 
 const CATCHING_UP = 'it is catching up with the cluster';
-const KEPT_OUT = 'an operator has excluded it for maintenance';
+const TOO_SLOW = `${CATCHING_UP}, but does not commit as fast as the other nodes write`;
+const UNPROVEN = 'the leader does not confirm its membership';
 
 interface Parts {
-  readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'suspect' | 'proposeToLeader'>;
+  readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'requestAdmission'>;
+  readonly exclusions: Pick<Exclusions, 'request'>;
+  readonly proof: Pick<OwnProof, 'isOverdue' | 'validUntil'>;
   readonly voting: Pick<VotingAgent, 'problem'>;
   readonly locks: Pick<LockAgent, 'left'>;
   readonly lostClientPrepared: () => Gid[];
@@ -37,6 +43,7 @@ export class Membership {
   #fenced: string | undefined;
   /** The reason, if any, why this node cannot accept its own clients' writes, although it replays and votes. */
   #unready: string | undefined;
+  #hasPostgres = false;
   #isHistoryLost = false;
   #isLeaving = false;
   #isKeptOut = false;
@@ -86,8 +93,8 @@ export class Membership {
 
   get #reasonToLeave(): string | undefined {
     if (this.#fenced !== undefined) return this.#fenced;
-    if (this.#isLeaving) return 'its proxy is being stopped';
-    if (this.#state === 'recovering') return 'its PostgreSQL is not available';
+    if (this.#isLeaving) return PROXY_STOPPING;
+    if (this.#state === 'recovering') return POSTGRES_DOWN;
     if (this.#isHistoryLost) return 'the other nodes no longer have the history that it lacks';
     return this.#isKeptOut ? KEPT_OUT : undefined;
   }
@@ -122,12 +129,19 @@ export class Membership {
     return !this.hasLeader && this.#node.now - this.#leaderLostAt < this.#node.settings.heartbeatTimeout;
   }
 
+  /** Whether this node has learned its true state since it gave up waiting for a leader. */
+  get #isConfirmed(): boolean {
+    const gaveUpAt = this.#leaderLostAt + this.#node.settings.heartbeatTimeout;
+    return this.#parts.hasCurrentLog() && (this.#state !== 'member' || this.#parts.proof.validUntil > gaveUpAt);
+  }
+
   /** The reason why this node refuses writes. Undefined if it accepts them, even if they must wait for an election. */
   get refusal(): string | undefined {
     if (this.#fenced !== undefined) return `fenced: ${this.#fenced}`;
-    if (this.#isLeaving) return 'its proxy is being stopped';
+    if (this.#isLeaving) return PROXY_STOPPING;
     if (!this.hasLeader && !this.awaitsLeader) return NO_LEADER;
-    if (this.#mayBeExcluded && !this.#parts.hasCurrentLog()) return CATCHING_UP;
+    if (this.#mayBeExcluded && !this.#isConfirmed) return CATCHING_UP;
+    if (this.#parts.proof.isOverdue) return UNPROVEN;
     // A new member accepts writes only once it has committed all log entries that precede its ADMIT, whose index is
     // `#epoch`. The transactions of those entries hold no locks on the local server yet, so a new transaction could
     // overwrite their changes.
@@ -138,10 +152,10 @@ export class Membership {
     const pause = this.#admission.backoff(this.#node.now);
     if (pause > 0)
       return `its votes were repeatedly late: it will ask for admission again in ${Math.ceil(pause / 1000)} s`;
-    if (this.#state === 'recovering') return 'its PostgreSQL is not available';
+    if (this.#state === 'recovering' && !this.#hasPostgres) return POSTGRES_DOWN;
     if (this.#isHistoryLost)
       return 'the other nodes no longer have the history that it lacks: it needs a copy of their data';
-    return CATCHING_UP;
+    return this.#admission.isTooSlow ? TOO_SLOW : CATCHING_UP;
   }
 
   /**
@@ -158,6 +172,10 @@ export class Membership {
     this.#unready = problem;
   }
 
+  setPostgres(isUp: boolean): void {
+    this.#hasPostgres = isUp;
+  }
+
   setKeptOut(isKeptOut: boolean): void {
     this.#isKeptOut = isKeptOut;
   }
@@ -172,7 +190,16 @@ export class Membership {
   }
 
   onCommitted(): void {
-    this.#admission.committed(this.#node.now);
+    if (this.#state === 'catching-up' || this.#state === 'joining') this.#measureLag();
+  }
+
+  onFetched(): void {
+    this.#admission.fetched(this.#node.instant);
+  }
+
+  #measureLag(): void {
+    const { instant, log } = this.#node;
+    this.#admission.progressed(instant, log.queue.committed, log.state.index);
   }
 
   /**
@@ -191,6 +218,7 @@ export class Membership {
 
   endRecovery(): void {
     this.#state = 'catching-up';
+    this.#admission.beginCatchUp();
   }
 
   /**
@@ -234,7 +262,7 @@ export class Membership {
 
   tick(): void {
     if (!this.hasLeader && !this.awaitsLeader) this.#mayBeExcluded = this.#state === 'member';
-    else if (this.#parts.hasCurrentLog()) this.#mayBeExcluded = false;
+    else if (this.#isConfirmed) this.#mayBeExcluded = false;
     this.#askForExclusion();
     this.#askForAdmission();
   }
@@ -246,7 +274,7 @@ export class Membership {
     const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
     const reason = this.#reasonToLeave;
-    if (reason !== undefined) this.#parts.proposals.suspect(self, epoch, reason, false);
+    if (reason !== undefined) this.#parts.exclusions.request({ node: self, epoch, reason });
   }
 
   #askForAdmission(): void {
@@ -258,6 +286,7 @@ export class Membership {
     // request. So it asks for admission only after regaining its voting right. The VOTER entry that restores the right
     // comes after all of the old ADMIT entries.
     if (voting.problem !== undefined) return;
+    this.#measureLag();
     if (!this.#admission.tryRequest(this.#node.now, this.#node.log.queue.length)) return;
     this.#state = 'joining';
     const { self } = this.#node.settings;
@@ -269,6 +298,6 @@ export class Membership {
       time: this.#node.wall,
       ...(lost.length > 0 && { lost }),
     };
-    proposals.proposeToLeader(command);
+    proposals.requestAdmission(command, !this.#admission.hasReadyDonor(this.#node.now));
   }
 }

@@ -9,6 +9,7 @@ import type { Health } from './health/health.ts';
 import type { LeaseAgent } from './lease/lease-agent.ts';
 import { LocalLog } from './local-log.ts';
 import { NodeContext } from './node-context.ts';
+import type { OwnProof } from './proof/own-proof.ts';
 import type { NodeEffect, NodeEvent, NodeSettings, NodeState } from './types.ts';
 
 /**
@@ -69,6 +70,10 @@ export class NodeCore {
     return this.#parts.locks.validUntil;
   }
 
+  get proof(): Pick<OwnProof, 'validUntil' | 'request'> {
+    return this.#parts.proofs.own;
+  }
+
   get logState(): LogState {
     return this.#node.log.state;
   }
@@ -114,6 +119,10 @@ export class NodeCore {
    */
   get votingRightProblem(): string | undefined {
     return this.#parts.voting.problem;
+  }
+
+  isOnAllMembers(index: LogIndex): boolean {
+    return this.#parts.visibility.isOnAllMembers(index);
   }
 
   /** Whether this node's coordinator or participant has the transaction in progress. */
@@ -176,15 +185,19 @@ export class NodeCore {
       case 'link-up':
         return this.#onLinkUp(event.peer);
       case 'peer-stopped':
-        return proposals.excludeStopped(event.peer);
+        return this.#parts.exclusions.onStopped(event.peer);
+      case 'leadership-confirmed':
+        return this.#parts.proofs.onConfirmed(event);
       case 'voting':
         voting.begin(event.memory);
         logReader.readVoterState();
         return voting.ask(proposals.leader?.node);
       case 'postgres-up':
+        membership.setPostgres(true);
         recovery.onPostgresUp(event);
         return this.#parts.schemaOrder.recovered(event.prepared);
       case 'postgres-down':
+        membership.setPostgres(false);
         return recovery.onPostgresDown();
       case 'readiness':
         return membership.setReadiness(event.problem);
@@ -198,6 +211,8 @@ export class NodeCore {
         return this.#parts.health.onChecked(event);
       case 'committed':
         return decisions.onCommitted(event.index);
+      case 'notifies':
+        return this.#parts.visibility.report(event.index);
       case 'member-committed':
         return origin.step(event);
       case 'gap-filled':
@@ -206,8 +221,10 @@ export class NodeCore {
         if (event.holder.type === 'backend' && event.holder.precedence !== undefined)
           leases.blocksReplay(event.holder.precedence);
         return peers.step(event);
-      case 'applied':
       case 'caught-up':
+        membership.onFetched();
+        return peers.step(event);
+      case 'applied':
         return peers.step(event);
       case 'rolled-back':
         origin.step(event);
@@ -263,10 +280,11 @@ export class NodeCore {
   }
 
   #onMessage(from: NodeId, message: PeerMessage): void {
-    const { origin, peers, inquiries, proposals, voting, leases } = this.#parts;
+    const { origin, peers, inquiries, proposals, proofs, exclusions, voting, leases } = this.#parts;
     switch (message.t) {
       case 'beat':
         this.#parts.health.onBeat(from, message);
+        proofs.onBeat(from, message);
         proposals.duties?.onBeat(from, message, this.#node.instant);
         return this.#onCommittedElsewhere(from, message.committed);
       case 'announce':
@@ -287,7 +305,13 @@ export class NodeCore {
       case 'rejected':
         return origin.onRejected(message.term, message.command, message.reason);
       case 'suspect':
-        return proposals.exclude(message.node, message.epoch, message.reason, message.slow);
+        return exclusions.onRequest(message);
+      case 'proof':
+      case 'revoke-proof':
+        return proofs.onMessage(from, message);
+      case 'proof-revoked':
+        proofs.onMessage(from, message);
+        return exclusions.onRevoked(from);
       case 'committed':
         return this.#onCommittedElsewhere(from, message.index);
       case 'want-lease':
@@ -331,6 +355,7 @@ export class NodeCore {
 
   #onCommittedElsewhere(node: NodeId, index: LogIndex): void {
     const { recovery, origin, finisher } = this.#parts;
+    this.#parts.visibility.onCommitted(node, index);
     finisher.onCommittedElsewhere(node, index);
     if (!recovery.areMembersOutdated) origin.step({ type: 'committed', node, index });
   }
@@ -346,6 +371,7 @@ export class NodeCore {
     const { membership, origin, finisher, proposals, locks } = this.#parts;
     const hadLeader = membership.hasLeader;
     proposals.onLeadership(event);
+    this.#parts.proofs.onLeaderChanged();
     membership.onLeaderChanged(hadLeader);
     origin.step({ type: 'leader', leader: proposals.leader });
     locks.leaderChanged();
@@ -358,6 +384,8 @@ export class NodeCore {
     origin.step({ type: 'tick', now });
     membership.confirmToOwnLeader();
     proposals.tick(now);
+    this.#parts.proofs.tick();
+    this.#parts.exclusions.tick();
     this.#parts.health.tick();
     locks.tick(now);
     mainWriter.tick();

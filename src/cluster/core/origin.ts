@@ -6,6 +6,7 @@ import { groupGid, parseGid } from '../../commit/gid.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 import { Announcements, GROUP_LIMITS } from './announcements.ts';
+import type { Exclusions } from './exclusions.ts';
 import type { LeaseAgent } from './lease/lease-agent.ts';
 import type { LockAgent } from './lock-agent.ts';
 import type { Membership } from './membership.ts';
@@ -15,7 +16,8 @@ import type { NodeEvent } from './types.ts';
 
 interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'isRecovering'>;
-  readonly proposals: Pick<Proposals, 'propose' | 'suspect'>;
+  readonly proposals: Pick<Proposals, 'propose'>;
+  readonly exclusions: Pick<Exclusions, 'request'>;
   readonly leases: Pick<LeaseAgent, 'committing' | 'proposed' | 'long'>;
   readonly locks: Pick<LockAgent, 'onProposed'>;
   readonly schemaOrder: SchemaOrder;
@@ -166,7 +168,7 @@ export class Origin {
   }
 
   #onCoordinatorEffect(effect: CoordinatorEffect): void {
-    const { membership, proposals, recover } = this.#parts;
+    const { membership, exclusions, recover } = this.#parts;
     switch (effect.type) {
       case 'propose':
         return this.#propose(effect);
@@ -185,7 +187,7 @@ export class Origin {
         return this.#announceToAll(effect.gid);
       case 'suspect': {
         const reason = `no vote for ${effect.gid} within member.vote_timeout`;
-        return proposals.suspect(effect.node, effect.epoch, reason, true);
+        return exclusions.request({ node: effect.node, epoch: effect.epoch, reason, slow: true });
       }
       case 'release':
         this.#announcements.release(effect.gid);

@@ -10,8 +10,6 @@ import type { NodeEffect, NodeEvent, NodeSettings } from './types.ts';
 type Proposal = Extract<PeerMessage, { t: 'propose' }>;
 type Reason = Extract<PeerMessage, { t: 'rejected' }>['reason'];
 
-export const PROXY_STOPPED = 'its proxy has stopped, and its peer port refuses connections';
-
 export interface ProposalsView {
   /** The state of the log entries that this node has applied. */
   readonly logState: () => LogState;
@@ -106,8 +104,17 @@ export class Proposals {
   // ---- proposals
 
   propose(to: NodeId, term: number, command: LogCommand, votes: readonly (readonly [NodeId, Epoch])[] = []): void {
-    let message: Proposal = { t: 'propose', term, command, votes, asOf: this.#view.readUpTo() };
-    if (command.type === 'admit') message = { ...message, version: this.#settings.version ?? PROTOCOL_VERSION };
+    this.#send(to, { t: 'propose', term, command, votes, asOf: this.#view.readUpTo() });
+  }
+
+  requestAdmission(command: Extract<LogCommand, { type: 'admit' }>, mustBeCurrent: boolean): void {
+    if (this.#leader === undefined) return;
+    const { node, term } = this.#leader;
+    const version = this.#settings.version ?? PROTOCOL_VERSION;
+    this.#send(node, { t: 'propose', term, command, votes: [], asOf: this.#view.readUpTo(), version, mustBeCurrent });
+  }
+
+  #send(to: NodeId, message: Proposal): void {
     if (to === this.#settings.self) this.onProposal(to, message);
     else this.#view.emit({ type: 'send', to, message });
   }
@@ -135,6 +142,7 @@ export class Proposals {
       this.#upgrade();
     }
     if (command.type === 'admit' && !this.#view.mayAdmit(command.node)) return;
+    if (proposal.mustBeCurrent === true && duties.lastCommit > asOf) return;
     const reason = duties.check(command, new Map(votes), asOf);
     if (reason === undefined)
       this.#view.emit({ type: 'append', term, index: duties.append(command, this.#view.now()), command });
@@ -160,38 +168,9 @@ export class Proposals {
     this.#proposeAsLeader({ type: 'voter', node, memory: logName, time: this.#view.wall() });
   }
 
-  exclude(node: NodeId, epoch: Epoch, reason: string, slow: boolean): void {
-    if (this.#duties?.epochOf(node) !== epoch) return;
-    this.#proposeAsLeader({ type: 'exclude', node, epoch, reason, time: this.#view.wall(), slow });
-  }
-
-  /**
-   * Excludes a member whose proxy this node has found stopped, but only if this node is the leader. A follower does not
-   * forward its finding, which could date from before the member restarted and was admitted again.
-   */
-  excludeStopped(node: NodeId): void {
-    const epoch = this.#duties?.epochOf(node);
-    if (epoch !== undefined) this.exclude(node, epoch, PROXY_STOPPED, false);
-  }
-
-  /** Excludes a member if this node is the leader, and otherwise asks the leader to do so. */
-  suspect(node: NodeId, epoch: Epoch, reason: string, slow: boolean): void {
-    if (this.#duties !== undefined) this.exclude(node, epoch, reason, slow);
-    else if (this.#leader !== undefined)
-      this.#view.emit({
-        type: 'send',
-        to: this.#leader.node,
-        message: { t: 'suspect', node, epoch, reason, slow },
-      });
-  }
-
-  /**
-   * Runs the leader's periodic work: raises the log's protocol version, excludes silent members, and frees the expired
-   * advisory locks of ended epochs.
-   */
+  /** Runs the leader's periodic work: raises the log's protocol version, and frees expired advisory locks. */
   tick(now: number): void {
     this.#upgrade();
-    for (const { node, epoch, reason } of this.#duties?.overdue(now) ?? []) this.exclude(node, epoch, reason, false);
     for (const { node, epoch } of this.#duties?.freeable(this.#view.logState(), now) ?? [])
       this.#proposeAsLeader({ type: 'free-locks', node, epoch });
   }

@@ -16,6 +16,7 @@ import type { LeaderSettings } from './leader-duties.ts';
 import type { LeaseAgentEffect, LeaseAgentEvent } from './lease/lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
 import type { LeaseNodeSettings } from './lease/settings.ts';
+import type { ConfirmLeadership, LeadershipConfirmed } from './proof/messages.ts';
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
   /** All data nodes, including this node. */
@@ -59,8 +60,8 @@ export type NodeEvent =
   | { readonly type: 'message'; readonly from: NodeId; readonly message: PeerMessage }
   | { readonly type: 'link-up'; readonly peer: NodeId }
   /**
-   * The peer's proxy is not running. The event is repeated while that lasts. A false report is safe: it only causes the
-   * peer's exclusion.
+   * The peer's proxy is not running. The event is repeated while that lasts. A false report loses no data. It causes
+   * the peer's exclusion, after which the peer's reads can be stale until its membership proof ends.
    */
   | { readonly type: 'peer-stopped'; readonly peer: NodeId }
   /**
@@ -100,7 +101,10 @@ export type NodeEvent =
   /** Reports whether an operator wants this node to stay out of the membership. It continues to catch up. */
   | { readonly type: 'keep-out'; readonly isKeptOut: boolean }
   | CheckedEvent
+  | LeadershipConfirmed
   | { readonly type: 'committed'; readonly index: LogIndex }
+  /** A locally committed entry has notifications, which every node delivers when all members have committed it. */
+  | { readonly type: 'notifies'; readonly index: LogIndex }
   | From<CoordinatorEvent, 'member-committed'>
   /**
    * The answer to `gap`: all COMMIT entries after `from` and up to `to`, rebuilt from a donor's history. An entry's
@@ -178,6 +182,7 @@ export type NodeEffect =
   | LeaseAgentEffect
   | Finished
   | CheckEffect
+  | ConfirmLeadership
   /** Transfers the Raft leadership. The transfer may fail. */
   | { readonly type: 'hand-over'; readonly to: NodeId; readonly isMainWriter?: true }
   /** Sets the timer for the event `wake` to `after` milliseconds, replacing any earlier timer. Undefined cancels it. */

@@ -12,6 +12,7 @@ import { RESOURCES } from '../core/health/report.ts';
 import type { HealthReport, Impairment, LinkReport, Slowness } from '../core/health/report.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';
+import type { ProofRequest } from '../core/proof/messages.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
 import { ACTIVITY_ACTIONS } from '../messages.ts';
@@ -219,7 +220,11 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     voters: text.optional(),
     security: count.optional(),
     health: health.optional(),
+    proof: object<ProofRequest>({ duration: number, askedAt: number.optional(), isUrgent: flag }).optional(),
   },
+  proof: { epoch: count, askedAt: number },
+  'revoke-proof': { term: count, id: count },
+  'proof-revoked': { term: count, id: count },
   announce: {
     gid: text,
     members: z.array(text).optional(),
@@ -304,6 +309,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     votes: z.array(z.tuple([count, count])),
     asOf: count,
     version: count.optional(),
+    mustBeCurrent: flag.optional(),
   },
   rejected: { term: count, command, reason: rejection },
   suspect: { node: count, epoch: count, reason: text, slow: flag },

@@ -33,6 +33,7 @@ import {
   refuseWrite,
   WAS_OUTSIDE_CLUSTER,
 } from '../features/reads/readmission.ts';
+import { hasUsedSequence, mayHaveStaleValues } from '../features/sequences/outside-cluster.ts';
 
 /**
  * Commits the open transaction, for which `probe` has already been sent. A transaction that wrote nothing gets a plain
@@ -52,6 +53,12 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
     if (awaitsReadmission(context)) return yield* abortUntilReadmitted(context, style);
   }
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
+  const hasStaleValues = mayHaveStaleValues(context) && (yield* hasUsedSequence(context, style));
+  if (hasStaleValues !== false) {
+    if (hasStaleValues !== true) return yield* abortWith(context, style, failureOf(context, hasStaleValues));
+    if (awaitsReadmission(context)) return yield* abortUntilReadmitted(context, style);
+    return yield* refuse(context, style, refuseWrite(context) ?? WAS_OUTSIDE_CLUSTER);
+  }
   if (result.type === 'written') {
     if (result.isFastPath) context.hooks.count('confined');
     const error = mayBeLarge(context) ? yield* awaitDecoder(context, style) : undefined;
@@ -72,6 +79,7 @@ function refuse(context: Context, style: Style, refusal: PgError): Coroutine<Com
 function* abortUntilReadmitted(context: Context, style: Style): Coroutine<CommitError> {
   context.hooks.count('refused');
   yield* rollBack(context, style);
+  context.retries.wasExcluded = true;
   return errorResponse((yield* awaitReadmission(context)) ?? WAS_OUTSIDE_CLUSTER);
 }
 

@@ -44,6 +44,7 @@ import { isContended, runContended } from '../features/lease/step-back.ts';
 import { sequencesFor } from '../features/sequences/sequence-order.ts';
 import { continuesPipeline, executesOnce, repliesBeforeSync } from './look-ahead.ts';
 import { refuseWrite } from '../features/reads/readmission.ts';
+import { awaitProof, refuseOrWarn } from '../features/reads/membership.ts';
 
 /**
  * Runs the statements of a batch (the extended-protocol messages up to a Sync), each according to its kind. First opens
@@ -247,6 +248,15 @@ export class BatchExecutor {
     if (!this.#context.reads.changed || this.#block.state === 'none') return;
     yield* this.#sender.awaitReplies();
     const error = this.#sender.failed ? undefined : yield* awaitReadLevel(this.#context, 'extended');
+    if (error !== undefined) yield* this.#block.refuse(error);
+  }
+
+  /** Waits until a statement in an open transaction cannot read stale data in silence. */
+  *confirmMembership(): Coroutine {
+    const context = this.#context;
+    if (!(yield* this.#sender.awaitReplies())) return;
+    const cancelled = yield* awaitProof(context);
+    const error = context.phase.isAborted() ? context.phase.reportAbort() : (cancelled ?? refuseOrWarn(context));
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 

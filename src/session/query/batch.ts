@@ -19,6 +19,7 @@ import { RecordedBatch } from './recorded-batch.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
+import { needsMembershipCheck } from '../features/reads/membership.ts';
 
 /**
  * Handles a batch, the extended-protocol messages up to a Sync, one by one (see "Pipelining" in PostgreSQL's manual).
@@ -83,7 +84,7 @@ export class Batch {
     while (!this.#over) {
       while (!hasMessage) {
         if (this.#context.phase.isAborted() && !this.#sender.failed) yield* this.#loseConflict();
-        hasMessage = stream.next();
+        hasMessage = this.#context.slice?.allowsMessage() !== false && stream.next();
         if (!hasMessage) yield;
       }
       hasMessage = false;
@@ -131,6 +132,7 @@ export class Batch {
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#executor.beforeBlock();
         yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bytes.subarray(start, end)));
+        if (this.#mustConfirmMembership(type)) yield* this.#executor.confirmMembership();
         if (this.#sender.failed) return;
         if (this.#block.state !== 'none')
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
@@ -161,6 +163,11 @@ export class Batch {
     this.#sender.setFlushing(type === Frontend.flush);
   }
 
+  /** Without a transaction, the statement reads no data. */
+  #mustConfirmMembership(type: number): boolean {
+    return this.#block.state !== 'none' && needsMembershipCheck(this.#context, type);
+  }
+
   /** The same as `#sender.failed`, for use after a `yield`, where TypeScript wrongly assumes that it is unchanged. */
   get #hasFailed(): boolean {
     return this.#sender.failed;
@@ -175,6 +182,7 @@ export class Batch {
     }
     const { prepared, replacement } = yield* registerParseOrWait(this.#context, bytes, start, end);
     yield* this.#executor.ensureBlockAndLease(prepared);
+    if (this.#mustConfirmMembership(Frontend.parse)) yield* this.#executor.confirmMembership();
     if (this.#sender.failed) {
       this.#context.backend.statements.withdraw(prepared);
       return;
@@ -269,5 +277,5 @@ export function repeatableBatch(context: Context): Coroutine {
     if (context.retries.isOptimistic && !executesOnce(context)) context.retries.requireLease();
     return new Batch(context, undefined, undefined, recorded).run(false);
   };
-  return runWithRetries(context, attempt, () => recorded.alwaysRetries);
+  return runWithRetries(context, attempt, recorded);
 }

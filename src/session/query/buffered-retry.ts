@@ -4,6 +4,7 @@ import { ProgressNotices } from '../frontend/progress-notices.ts';
 import { mayMeetRemoval } from '../features/lease/removed-keys.ts';
 import { valuesMoved } from '../features/sequences/sequences.ts';
 import { retry, type Retryable } from './retry.ts';
+import { awaitsReadmission } from '../features/reads/readmission.ts';
 
 /**
  * The errors after which a retry may succeed, whether another node's transaction or PostgreSQL caused the rollback.
@@ -22,19 +23,26 @@ const MAX_SEQUENCE_RETRIES = 3;
  */
 const MAX_LOCK_RETRIES = 10;
 
+interface RetryRules {
+  /** Whether the statement is retried even beyond the session's retry limit. */
+  readonly alwaysRetries: boolean;
+  /** Whether the transaction has several statements. It is then retried only after an exclusion of this node. */
+  readonly isPipeline: boolean;
+}
+
 /**
  * Runs a statement that is alone in an implicit transaction, and buffers its reply so that it can be retried. Once the
  * buffer has been sent to the client, for example because it overflowed, no retry is possible.
  * - `run` makes one attempt. It must end the transaction and produce the whole reply, including ReadyForQuery.
- * - `alwaysRetries` returns true if the statement is retried even beyond the session's retry limit.
+ * - `rules` is read after each attempt.
  */
 export function* runWithRetries(
   context: Context,
   run: (isRetry: boolean) => Coroutine,
-  alwaysRetries: () => boolean = () => false,
+  rules: RetryRules = { alwaysRetries: false, isPipeline: false },
 ): Coroutine {
   yield* settled(context);
-  const statement = new BufferedStatement(context, run, alwaysRetries);
+  const statement = new BufferedStatement(context, run, rules);
   if ((yield* retry(context, statement)) === 'cancelled') {
     context.client.discard();
     context.sendError(CANCELLED);
@@ -46,7 +54,7 @@ class BufferedStatement implements Retryable {
   readonly queues = true;
   readonly #context: Context;
   readonly #run: (isRetry: boolean) => Coroutine;
-  readonly #alwaysRetries: () => boolean;
+  readonly #rules: RetryRules;
   readonly #notices: ProgressNotices;
   #conflictRetries: number;
   #sequenceRetries = MAX_SEQUENCE_RETRIES;
@@ -55,10 +63,10 @@ class BufferedStatement implements Retryable {
   #hasLost = false;
   #hasDeadlocked = false;
 
-  constructor(context: Context, run: (isRetry: boolean) => Coroutine, alwaysRetries: () => boolean) {
+  constructor(context: Context, run: (isRetry: boolean) => Coroutine, rules: RetryRules) {
     this.#context = context;
     this.#run = run;
-    this.#alwaysRetries = alwaysRetries;
+    this.#rules = rules;
     this.#conflictRetries = context.statementRetries;
     this.#notices = new ProgressNotices(context.client, context.statementRetries > 0, context.wake);
   }
@@ -69,6 +77,7 @@ class BufferedStatement implements Retryable {
     client.startBuffering(retryBytes);
     this.#notices.beginAttempt();
     if (this.#conflictRetries > 0 && !this.#hasLost) retries.runOptimistically();
+    retries.wasExcluded = false;
     yield* this.#run(isRetry);
     const { optimisticStatement } = retries;
     retries.requireLease();
@@ -77,11 +86,18 @@ class BufferedStatement implements Retryable {
     // Do not retry if the reply reports a changed setting. PREPARE TRANSACTION has made the change permanent, so the
     // retry would start with different settings.
     if (reports || sqlstate === '') return false;
+    if (this.#failedOutsideCluster(sqlstate)) return this.#conflictRetries-- > 0;
+    if (this.#rules.isPipeline) return false;
     if (yield* this.#takeRetry(sqlstate)) return true;
     if (sqlstate !== '23505' || optimisticStatement === undefined) return false;
     // If another node is deleting the duplicate, the statement waits for that transaction once it uses the lease.
     this.#hasLost = (yield* mayMeetRemoval(this.#context, optimisticStatement)) === true;
     return this.#hasLost && client.bufferedReply.sqlstate === sqlstate;
+  }
+
+  #failedOutsideCluster(sqlstate: string): boolean {
+    if (sqlstate !== '40001' && sqlstate !== '57P03') return false;
+    return this.#context.retries.wasExcluded || awaitsReadmission(this.#context);
   }
 
   sendReply(): void {
@@ -96,7 +112,7 @@ class BufferedStatement implements Retryable {
     // every retry could run into the same deadlock.
     if (sqlstate === '40P01' && this.#hasDeadlocked && advisory?.any === true) return false;
     this.#hasDeadlocked ||= sqlstate === '40P01';
-    const lostLock = advisory?.takeUndone() === true || this.#alwaysRetries();
+    const lostLock = advisory?.takeUndone() === true || this.#rules.alwaysRetries;
     if (lostLock && this.#lockRetries > 0 && sqlstate === '40001') this.#lockRetries--;
     else if (this.#sequenceRetries > 0 && (yield* valuesMoved(this.#context))) this.#sequenceRetries--;
     else if (this.#conflictRetries > 0 && RETRYABLE_ERRORS.has(sqlstate)) this.#conflictRetries--;

@@ -15,7 +15,7 @@ import { commitQuery } from '../commit/explicit.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { abortBlock, failDoomed, refuseNext, refuseQuery } from './fail.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
-import { awaitReadLevel, warnOfOldData } from '../features/reads/reads.ts';
+import { awaitReadLevel } from '../features/reads/reads.ts';
 import { reportBeforeChange, reportBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary/temporary-tables.ts';
 import { becomeSerializable } from '../features/lease/serializable.ts';
@@ -47,6 +47,7 @@ import {
   WAS_OUTSIDE_CLUSTER,
 } from '../features/reads/readmission.ts';
 import { SET_CONFIG } from '../../catalog/model/expression.ts';
+import { awaitProof, isMembershipInDoubt, needsMembershipCheck, refuseOrWarn } from '../features/reads/membership.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
@@ -72,6 +73,8 @@ export class Dispatcher {
   #answered = false;
   /** True if the next request has already waited until this node is as current as multimaster.read_level requires. */
   #hasAwaitedReadLevel = false;
+  /** True from the end of `#confirmMembership` until the request is dispatched again. */
+  #isConfirmed = false;
   /**
    * The classification of a Query that had to wait and will be dispatched again. `message` is the Query's sequence
    * number in the client's stream.
@@ -88,17 +91,18 @@ export class Dispatcher {
     // While a statement such as BEGIN or ROLLBACK is unanswered, the next message's transaction status is unknown.
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
-    if (type === undefined) return 'wait';
+    if (type === undefined || this.#context.slice?.allowsMessage() === false) return 'wait';
     if (this.#context.phase.mustFailBlock && executesStatement(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
       // An unanswered Parse may have reused the name of a prepared statement such as COMMIT. If that Parse fails, the
       // name keeps its old meaning, and this request still runs because it comes after the Sync. Wait for the result,
       // to know which statement the request would execute.
       if (link.queue.length > 0 && this.#context.backend.statements.isAmbiguous) return 'wait';
-      if (awaitsReadmission(this.#context) && this.#isWrite()) return this.#awaitReadmission();
-      const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
-      if (refusal !== undefined) return this.refuse(refusal);
-      warnOfOldData(this.#context);
+      const isOutside = awaitsReadmission(this.#context);
+      this.#context.retries.beganAsMember = !isOutside;
+      if (isOutside && this.#isWrite()) return this.#awaitReadmission();
+      if (this.#mustConfirmMembership) return this.#confirmMembership();
+      this.#isConfirmed = false;
       const first = this.#checkReadLevel() ?? this.#checkQuestions();
       if (first !== undefined) return first;
       this.#hasAwaitedReadLevel = false;
@@ -129,6 +133,21 @@ export class Dispatcher {
       default:
         return this.#pass();
     }
+  }
+
+  get #mustConfirmMembership(): boolean {
+    return this.#context.link.status !== 'E' && !this.#isConfirmed && isMembershipInDoubt(this.#context);
+  }
+
+  /** Delays the next request until it cannot read stale data in silence. It is then dispatched again, or refused. */
+  *#confirmMembership(): Coroutine {
+    const context = this.#context;
+    const cancelled = yield* awaitProof(context);
+    if (context.phase.isAborted() || context.link.status === 'E') return;
+    if (cancelled === undefined && awaitsReadmission(context) && this.#isWrite()) return;
+    const error = cancelled ?? refuseOrWarn(context);
+    if (error === undefined) this.#isConfirmed = true;
+    else yield* this.refuse(error);
   }
 
   /** Whether the next request counts as a write on a node outside the cluster. */
@@ -208,7 +227,7 @@ export class Dispatcher {
    * Otherwise the following statement would skip those waits.
    */
   refuse(error: PgError): Coroutine {
-    this.#hasAwaitedReadLevel = this.#answered = false;
+    this.#isConfirmed = this.#hasAwaitedReadLevel = this.#answered = false;
     return refuseNext(this.#context, error);
   }
 
@@ -495,8 +514,9 @@ export class Dispatcher {
     const { statements } = context.backend;
     const { bytes, start, end } = stream;
     // A statement earlier in this batch may have changed a setting such as multimaster.read_level. This message may
-    // then have to wait until this node has committed more of the log, which `Batch` handles.
-    if (context.reads.changed && context.link.open !== undefined)
+    // then have to wait until this node has committed more of the log, which `Batch` handles. It also
+    // handles a statement that arrives after the end of the membership proof.
+    if (context.link.open !== undefined && (context.reads.changed || needsMembershipCheck(context, type)))
       return new Batch(context, context.link.open).run(true);
     switch (type) {
       case Frontend.parse: {

@@ -9,8 +9,8 @@ const STATEMENT = 0x53; // 'S': a Close of a statement, not of a portal
 
 /**
  * Stores a client's extended-protocol messages up to a Sync, so that they can be retried. A batch can be retried only
- * if it has exactly one Execute, and the statement is safe to run again. It must also have no Flush, because a Flush
- * forces the proxy to send the replies at once.
+ * if its statements are safe to run again. It must also have no Flush, because a Flush forces the proxy to send the
+ * replies at once. A batch with several statements is recorded only for `session.readmission_timeout`.
  */
 export class RecordedBatch {
   readonly #context: Context;
@@ -21,6 +21,7 @@ export class RecordedBatch {
   #isAbandoned = false;
   /** True if the batch's statement is retried regardless of the session's retry limit; see `isAlwaysRetried`. */
   alwaysRetries = false;
+  isPipeline = false;
   /** The named statements that the batch has prepared. They survive the rollback, and must be closed before a retry. */
   readonly #named = new Set<string>();
 
@@ -36,7 +37,8 @@ export class RecordedBatch {
     // If an Execute is skipped after an error, its Bind may have been skipped too, and then its statement is unknown.
     // Accept the Execute anyway. The next attempt will check whether the statement may be retried.
     const isAllowed =
-      (isSkipped && type === Frontend.execute && !this.#executed) || this.#allows(type, bytes, start, end);
+      (isSkipped && type === Frontend.execute && (!this.#executed || this.#acceptPipeline())) ||
+      this.#allows(type, bytes, start, end);
     if (this.#length <= this.#context.retryBytes && isAllowed) return;
     this.#isAbandoned = true;
     this.#messages = [];
@@ -58,6 +60,13 @@ export class RecordedBatch {
     this.#bound = false;
   }
 
+  /** The Sync must have arrived, because a client may wait for the replies that fill PostgreSQL's output buffer. */
+  #acceptPipeline(): boolean {
+    const { readmissionTimeout, stream } = this.#context;
+    this.isPipeline ||= readmissionTimeout !== undefined && stream.lookAhead((type) => type === Frontend.sync);
+    return this.isPipeline;
+  }
+
   #allows(type: number, bytes: Buffer, start: number, end: number): boolean {
     switch (type) {
       case Frontend.parse: {
@@ -73,7 +82,7 @@ export class RecordedBatch {
         this.#executed = true;
         const { kind, repeatable } = this.#context.backend.statements.portal(readExecute(bytes, start, end));
         this.alwaysRetries = isAlwaysRetried(kind);
-        return first && repeatable;
+        return repeatable && (first || this.#acceptPipeline());
       }
       case Frontend.close:
         // A batch that closes a prepared statement after a Bind cannot be retried, because the retry may have to bind

@@ -2,6 +2,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { awaitOwnCancel } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { waitFor } from '../wait.ts';
+import { awaitReadmission, awaitsReadmission } from '../features/reads/readmission.ts';
 
 /**
  * A statement that the proxy can retry without the client seeing the failed attempts. It must be the only statement of
@@ -23,6 +24,8 @@ export function* retry(context: Context, statement: Retryable): Coroutine<'ended
   const cancelsSince = context.activity.cancelRequests;
   for (let isRetry = false; yield* statement.attempt(isRetry); isRetry = true) {
     yield* awaitOwnCancel(context);
+    if (canContinue(context) && awaitsReadmission(context) && (yield* awaitReadmission(context, true)) !== undefined)
+      return 'cancelled';
     const slot = statement.queues ? context.joinRetryQueue() : undefined;
     const isOver = (): boolean => slot?.granted !== false || !mayRetry(context);
     // Call waitFor even if the session does not queue: it also reports any cancel request that has arrived since the
@@ -38,8 +41,12 @@ export function* retry(context: Context, statement: Retryable): Coroutine<'ended
   return 'ended';
 }
 
-function mayRetry({ activity, backend, commits, database, link, stream }: Context): boolean {
+function canContinue({ activity, backend, client, link, stream }: Context): boolean {
   if (activity.hasClientLeft || stream.peek() === Frontend.terminate) return false;
-  if (backend.isLost || link.fatal || link.status !== 'I') return false;
-  return commits.refusal(database) === undefined && commits.readRefusal() === undefined;
+  return !backend.isLost && !link.fatal && link.status === 'I' && client.finalError === undefined;
+}
+
+function mayRetry(context: Context): boolean {
+  const { commits, database } = context;
+  return canContinue(context) && commits.refusal(database) === undefined && commits.readRefusal() === undefined;
 }

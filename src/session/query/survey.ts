@@ -46,6 +46,9 @@ function batch(context: Context, limit: number): ForwardableBatch | 'wait' | 'at
   return found.needsBatch === undefined && stream.buffered < limit ? 'wait' : 'attend';
 }
 
+/** A batch with more statements is left to `Batch`, which lets other sessions run while it classifies them. */
+const MAX_PARSES = 100;
+
 function isForwardable(
   context: Context,
   segment: PassSegment,
@@ -60,6 +63,7 @@ function isForwardable(
   if (segment.setsReads && type !== Frontend.close) return false;
   switch (type) {
     case Frontend.parse: {
+      if (segment.parses.length >= MAX_PARSES) return false;
       const registered = registerParse(context, bytes, start, end);
       if (registered === undefined) return false;
       segment.parses.push(registered.prepared);

@@ -56,6 +56,9 @@ export class RemoteCommits implements Commits {
       get level() {
         return mirror.settings.config.reads.level;
       },
+      get provenUntil() {
+        return mirror.provenUntil;
+      },
       wait: (needs, wake) => this.#awaitRead(needs, wake),
       token: (index) => core.callSync('token', index),
       parseToken: (text) => core.callSync('parseToken', text),
@@ -92,9 +95,7 @@ export class RemoteCommits implements Commits {
   }
 
   readRefusal(): PgError | undefined {
-    const mirror = this.#mirror;
-    const mayBeStale = mirror.isCoreSilent && mirror.settings.config.reads.outsideCluster === 'refuse';
-    return mirror.state.isReadable && !mayBeStale ? undefined : this.#core.callSync('readRefusal');
+    return this.#mirror.state.isReadable ? undefined : this.#core.callSync('readRefusal');
   }
 
   holdNotifications(database: string, gid: Gid): void {

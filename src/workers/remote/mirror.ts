@@ -4,6 +4,7 @@ import type { Lsn } from '../../runtime/ids.ts';
 import type { SafetyNames } from '../../sql/names.ts';
 import type { Readings, Report, Settings, MirroredState, ToCore } from '../calls.ts';
 import type { Stamp } from '../stamp.ts';
+import { toOwnTime } from '../machine-clock.ts';
 
 /** A worker's copy of the catalog facts that it needs to classify statements in one database. */
 interface CachedSafety {
@@ -24,7 +25,7 @@ export class Mirror {
     () => performance.now(),
   );
   readonly #core: ToCore;
-  readonly #stamp: Pick<Stamp, 'read'>;
+  readonly #stamp: Pick<Stamp, 'read' | 'provenUntil'>;
   readonly #databases = new Map<string, CachedSafety>();
   readonly #positions = new Map<string, Lsn>();
   #seen: number | undefined;
@@ -32,9 +33,9 @@ export class Mirror {
   #state!: MirroredState;
   #settings!: Settings;
   #settingsNumber = 0;
-  #unanswered = 0;
+  #proof = { shared: -Infinity, own: -Infinity };
 
-  constructor(core: ToCore, stamp: Pick<Stamp, 'read'>) {
+  constructor(core: ToCore, stamp: Pick<Stamp, 'read' | 'provenUntil'>) {
     this.#core = core;
     this.#stamp = stamp;
   }
@@ -58,12 +59,12 @@ export class Mirror {
     return this.#settings;
   }
 
-  /**
-   * Whether the core has yet to answer two or more of this worker's periodic reports. The core may then be stalled, and
-   * unaware of changes in the cluster.
-   */
-  get isCoreSilent(): boolean {
-    return this.#unanswered > 1;
+  /** The end of the node's membership proof, on the clock of this process. */
+  get provenUntil(): number {
+    this.#check();
+    const shared = this.#stamp.provenUntil;
+    if (shared !== this.#proof.shared) this.#proof = { shared, own: toOwnTime(shared) };
+    return this.#proof.own;
   }
 
   /**
@@ -98,9 +99,7 @@ export class Mirror {
   /** Sends the worker's counters to the core, and refreshes the clock and the WAL positions. Called periodically. */
   async report(report: Report): Promise<void> {
     const databases = [...this.#positions.keys()];
-    this.#unanswered++;
     this.updateReadings(databases, await this.#core.request('report', report, databases));
-    this.#unanswered--;
   }
 
   /** Reads and returns the core's change counter, and refreshes the cache if the counter has advanced. */

@@ -74,6 +74,7 @@ describe('the local PostgreSQL', () => {
         down: nothing,
         committed: nothing,
         applied: nothing,
+        awaitAllMembers: () => Promise.resolve(),
         rolledBack: nothing,
         blocked: nothing,
 

@@ -23,6 +23,7 @@ import type { TestPostgres, TestPostgresOptions } from '../../support/postgres.t
 /** A fake read barrier that records each request. While `holds` is set, reads wait until release(). */
 class PausableReads implements Reads {
   level: ReadLevel = 'local';
+  provenUntil = Infinity;
   holds = false;
   /** If set, every new wait fails with this error. */
   failing: PgError | undefined;

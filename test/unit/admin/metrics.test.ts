@@ -32,6 +32,7 @@ describe('metrics', () => {
         'pgmm_conflicts_total',
         'pgmm_differences',
         'pgmm_event_loop_lag_seconds',
+        'pgmm_exclusions_total',
         'pgmm_finding',
       ],
       ...[

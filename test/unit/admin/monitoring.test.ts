@@ -33,7 +33,9 @@ describe('dashboard and alerts', () => {
   });
 
   it.each(queries)('%s uses only existing labels and values', async (_title, expr) => {
-    const { registry } = new Metrics();
+    const metrics = new Metrics();
+    metrics.setMember(1, true);
+    const { registry } = metrics;
     const own = (expr.match(/\bpgmm_\w+/g) ?? []).flatMap((name) => {
       const metric = registry.getSingleMetric(name.replace(/_(bucket|sum|count)$/, ''));
       return [

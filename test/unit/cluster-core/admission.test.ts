@@ -20,11 +20,30 @@ describe("a node's request for admission", () => {
   });
 
   it('is not sent while the node is far behind, or its catch-up has stalled', () => {
-    admission.committed(1000);
+    admission.progressed(900, 0, 10);
+    admission.fetched(1000);
+    admission.progressed(1000, 10, 28);
     expect(admission.tryRequest(1000, 33)).toBe(false);
     expect(admission.tryRequest(1000, 18)).toBe(true);
     expect(admission.tryRequest(3001, 18)).toBe(false);
     expect(admission.tryRequest(3001, 0)).toBe(true);
+  });
+
+  it('is not sent by a lagging node that has committed only what it had prepared', () => {
+    admission.progressed(0, 0, 1);
+    admission.progressed(10, 1, 2);
+    expect(admission.tryRequest(10, 1)).toBe(false);
+  });
+
+  it('is not sent while the node stays a second behind, which its status reports', () => {
+    const states = Array.from({ length: 8 }, (_, second) => {
+      admission.fetched(second * 1000);
+      admission.progressed(second * 1000, second, second + 1);
+      return [admission.tryRequest(second * 1000, 1), admission.isTooSlow];
+    });
+    expect(states).toEqual([...Array<boolean[]>(7).fill([false, false]), [false, true]]);
+    admission.progressed(7100, 8, 9);
+    expect([admission.tryRequest(7100, 1), admission.isTooSlow]).toEqual([true, false]);
   });
 
   it('is not sent by a lagging node before its first commit', () => {

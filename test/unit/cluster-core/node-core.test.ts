@@ -125,9 +125,9 @@ test('a node accepts writes only after it has caught up on the commits before it
   story.admit(2);
   const missing = { type: 'missing', gid: gid(2, 1), index: 2, database: 'app', member: false };
   expect(story.commit(gid(2, 1))).toContainEqual(missing);
-  story.commit(gid(2, 1, 2));
   story.step({ type: 'leadership', leader: two, term: 1, ready: false });
   story.tick();
+  story.commit(gid(2, 1, 2));
   expect(story.core.state).toBe('catching-up');
   // The node asks for admission only after a donor has shown that the missing transactions are available.
   story.step({ type: 'caught-up', gid: gid(2, 1), index: logIndex(2), database: 'app' });
@@ -289,8 +289,9 @@ test('a node does not ask for admission if no donor has its missing entries, how
   story.postgresUp();
   story.admit(2);
   story.commit(gid(2, 1));
-  story.commit(gid(2, 1, 2));
   story.step({ type: 'leadership', leader: two, term: 1, ready: false });
+  story.tick();
+  story.commit(gid(2, 1, 2));
   story.step({ type: 'caught-up', gid: gid(2, 1), index: logIndex(2), database: 'app' });
   story.step({ type: 'committed', index: logIndex(2) });
   story.step({ type: 'history-gone', isLost: true });

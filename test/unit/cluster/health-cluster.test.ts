@@ -12,21 +12,31 @@ interface Conditions {
   readonly latency?: (node: number, resource: CheckedResource, now: number) => number;
   readonly allowance?: number;
   readonly cuts?: readonly string[];
+  readonly excludeEarly?: boolean;
   readonly isLost?: (from: number, to: number, now: number) => boolean;
 }
 
-function run({ count = 3, isIdle = false, latency = () => 1, allowance = 0, cuts = [], isLost }: Conditions) {
+function run({
+  count = 3,
+  isIdle = false,
+  latency = () => 1,
+  allowance = 0,
+  cuts = [],
+  isLost,
+  excludeEarly = true,
+}: Conditions) {
   const ids = Array.from({ length: count }, (_, index) => nodeId(index + 1));
   const excluded = new Set<number>();
   const effects: NodeEffect[] = [];
   const nodes = ids.map((self) => {
     const settings = { self, nodes: ids, voters: ids, heartbeatTimeout: 2000, minimumMembers: (count + 1) / 2 };
     const context = new NodeContext(
-      { ...settings, health: { slowThreshold: 50, excludeImpaired: true } } as never,
+      { ...settings, health: { slowThreshold: 50, excludeImpaired: true, excludeEarly } } as never,
       { state: { members: new Map(ids.map((id) => [id, 1])) } } as never,
     );
     const health = new Health(context, {
-      proposals: { leader: { node: ids[0] }, exclude: (node: number) => excluded.add(node) } as never,
+      proposals: { leader: { node: ids[0] } } as never,
+      exclusions: { attempt: ({ node }: { node: number }) => excluded.add(node) } as never,
       membership: { activeEpoch: epoch(1), isAvailable: true, isKeptOut: false },
       oldestCommit: () => (isIdle ? undefined : 0),
     });
@@ -83,6 +93,7 @@ const silent: Conditions = { isLost: (from, _to, now) => from === 3 && isPause(n
 
 it.each<[string, number[], Conditions]>([
   ['while commits wait', [3], silent],
+  ['without member.exclude_early', [], { ...silent, excludeEarly: false }],
   ['in an idle cluster', [], { ...silent, isIdle: true }],
   ['during a batch', [], { ...silent, allowance: 750 }],
   ['toward the leader alone', [], { isLost: (from, to, now) => from === 3 && to === 1 && isPause(now) }],

@@ -31,7 +31,8 @@ describe('the speed record of a node', () => {
   it.each<[string, string | undefined, number, Latencies, Latencies?, number?]>([
     ['a lasting slow flush', 'wal', 2500, { wal: 200 }],
     ['a short one', undefined, 2400, { wal: 2400 }],
-    ['a frozen server', 'postgres', 100, { postgres: 1500 }],
+    ['a frozen server', 'postgres', 100, { postgres: 2000 }],
+    ['a stall of the server below heartbeat.timeout', undefined, 100, { postgres: 1900 }],
     ['a processor that delays everything', 'processor', 2500, { processor: 45, postgres: 100, wal: 200 }],
     ['a latency below the threshold', undefined, 60_000, { network: 21 }],
     ['equally slow disks', undefined, 60_000, { wal: 900 }, { wal: 200 }],

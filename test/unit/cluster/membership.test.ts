@@ -11,11 +11,14 @@ it.each([
     { self: 1, heartbeatTimeout: 2000, voteTimeout: 10_000, resendAfter: 500 } as never,
     { startedAt: 0, queue: { length: 0, committed: 1 }, state: { lastEpoch: () => 0 } } as never,
   );
-  const proposals = { leader: {} as object | undefined, proposeToLeader: () => undefined };
+  const proposals = { leader: {} as object | undefined, requestAdmission: () => undefined };
+  const proof = { isOverdue: false, validUntil: 1500 };
   let hasCurrentLog = false;
   const membership = new Membership(node, {
     proposals: proposals as never,
     voting: { problem: undefined },
+    exclusions: {} as never,
+    proof,
     locks: {} as never,
     lostClientPrepared: () => [],
     hasCurrentLog: () => hasCurrentLog,
@@ -34,5 +37,7 @@ it.each([
   membership.tick();
   expect(membership.refusal).toBe(refusal);
   hasCurrentLog = true;
+  expect(membership.refusal).toBe(refusal);
+  proof.validUntil += time;
   expect(membership.refusal).toBeUndefined();
 });

@@ -81,6 +81,7 @@ function setUp({ isBulkUp = true } = {}) {
       receive: unused,
       decided: logIndex(0),
       transferLeadership: () => undefined,
+      readIndex: () => Promise.resolve(logIndex(0)),
       grantVotingRight: unused,
     },
     outcomes: { onApplied: () => undefined } as never,

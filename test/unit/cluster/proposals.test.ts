@@ -24,7 +24,7 @@ it('a new cluster is upgraded before its last node is admitted, although the lea
   );
   for (const [n, proposals] of all.entries()) {
     proposals.onLeadership({ type: 'leadership', leader: voters[0], term: 1, ready: true });
-    proposals.proposeToLeader({ type: 'admit', node: voters[n], previous: epoch(0), time: 0 });
+    proposals.requestAdmission({ type: 'admit', node: voters[n], previous: epoch(0), time: 0 }, true);
   }
   expect(appended).toEqual(['admit', 'admit', 'upgrade', 'admit']);
 });

@@ -16,6 +16,7 @@ import type { SafetyNames } from '../../../src/sql/names.ts';
 import { describe as lines } from '../../postgres/session/session-raw.ts';
 import type { Received } from '../../postgres/session/session-raw.ts';
 import { FakeServer } from './fake-server.ts';
+import type { TimeSlice } from '../../../src/session/time-slice.ts';
 
 const NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set() };
 
@@ -30,6 +31,7 @@ function messages(bytes: Buffer): Received[] {
 }
 
 interface BenchOptions {
+  readonly slice?: TimeSlice;
   readonly hasLease?: boolean;
   readonly followsLocks?: boolean;
   readonly cut?: (length: number) => number;
@@ -82,6 +84,7 @@ export class Bench {
     cut = (length) => length,
     statementRetries = 0,
     readmissionTimeout,
+    slice,
     greets = true,
     isRouted = false,
     hasLease = false,
@@ -93,10 +96,12 @@ export class Bench {
       database: 'app',
       readOnly: false,
       isRouted,
+      ...(slice && { slice }),
       authentication: new Authentication('nothing'),
       commits: {
         reads: {
           level: 'local',
+          provenUntil: Infinity,
           wait: () => this.readWait,
           token: () => 'test:1',
           parseToken: () => undefined,

@@ -140,6 +140,17 @@ describe.each([
     expect([await after(TIMEOUT), bench.begun, bench.engine.toClient.finalError]).toEqual([[], [], LOCKS_LOST]);
   });
 
+  it.each([
+    ['runs it again after the readmission', readmit, ['Z I'], undefined],
+    ['ends the session without ReadyForQuery', exclude, [], 'FATAL'],
+  ])('if an exclusion aborts a commit, %s', async (_, next, expected, severity) => {
+    bench.outcomes.push({ type: 'aborted', error: new PgError('40001', 'could not commit') });
+    bench.refusal = () => (bench.begun.length > 0 ? REFUSAL : undefined);
+    expect(await run(INSERT)).toEqual([]);
+    next();
+    expect([await after(TIMEOUT), bench.engine.toClient.finalError?.severity]).toEqual([expected, severity]);
+  });
+
   it('leaves no timer if the session closes during the wait', async () => {
     exclude();
     await run(INSERT);
@@ -148,8 +159,23 @@ describe.each([
   });
 });
 
-it('reports an earlier commit of the same Query before it ends the session', async () => {
+it('reports an earlier commit of the same Query before the error of a write that an exclusion interrupts', async () => {
   bench.refusal = () => (bench.begun.length > 0 ? REFUSAL : undefined);
-  expect(await bench.say(send.query(`BEGIN; ${INSERT}; COMMIT; CREATE TABLE u ()`))).toContain('C COMMIT');
+  const reply = await bench.say(send.query(`BEGIN; ${INSERT}; COMMIT; CREATE TABLE u ()`));
+  expect(reply).toContain('C COMMIT');
+  expect(results(reply)).toEqual(['E 40001', 'Z I']);
+  await bench.say(send.query('CREATE TABLE u ()'));
+  await after(TIMEOUT);
   expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
+});
+
+it.each([
+  ['behind an unanswered read', [send.query('SELECT 1')], [send.query('SELECT 2')]],
+  ['in an open batch', [send.run('SELECT 1'), send.flush()], [send.run('SELECT 2'), send.sync()]],
+  ['in an open batch of a block', [send.query('BEGIN'), send.run('SELECT 1')], [send.run('SELECT 2'), send.sync()]],
+])('warns of old data %s', async (name, before, later) => {
+  if (name.startsWith('behind')) bench.engine.fromClient(Buffer.concat(before));
+  else await bench.say(...before);
+  exclude();
+  expect((await bench.say(...later)).filter((line) => line.includes('01000'))).toHaveLength(1);
 });

@@ -81,6 +81,12 @@ const CASES: Record<WaitReason, Case> = {
       options.commits.reads.wait = (_needs, wake) => ungranted(wake);
     },
   },
+  'membership proof': {
+    endsBy: ['cancel'],
+    queries: ['SELECT 1'],
+    arrange: ({ options }) =>
+      Object.assign(options.commits.reads, { provenUntil: 0, wait: (_: unknown, wake: () => void) => ungranted(wake) }),
+  },
   readmission: {
     endsBy: ['cancel'],
     queries: ['BEGIN', INSERT],

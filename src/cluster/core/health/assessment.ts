@@ -3,6 +3,7 @@ import { bestConnectedSet } from './connected-set.ts';
 import type { LinkStates } from './link-states.ts';
 import { describeSlowness, reasonOf, type Impairment, type Latencies, type Slowness } from './report.ts';
 import { SLOW_RATIO } from './speed-record.ts';
+import { silentFor } from '../exclusion-causes.ts';
 
 /** What this node knows about a data node. */
 export interface NodeFacts {
@@ -75,7 +76,7 @@ export class Assessment {
     if (cutFrom !== undefined && !this.#active.some((other) => this.#links.hasJustReturned(other)))
       return this.#links.isRunning(node)
         ? reasonOf({ node, cutFrom, isBarred: true })
-        : `no heartbeat as a member for ${Math.round(this.#links.silenceOf(node))} ms`;
+        : silentFor(this.#links.silenceOf(node));
     if (slowness === undefined || probation !== undefined) return undefined;
     const quicker = this.#active.filter((other) => {
       const facts = this.#of(other);
@@ -89,7 +90,7 @@ export class Assessment {
   earlyExclusionOf(node: NodeId): string | undefined {
     const listeners = this.#active.filter((other) => other !== node);
     if (listeners.length < this.#copies || !this.#links.isGone(node, listeners)) return undefined;
-    return `no heartbeat as a member for ${Math.round(this.#links.silenceOf(node))} ms, while commits wait`;
+    return `${silentFor(this.#links.silenceOf(node))}, while commits wait`;
   }
 
   /** The peers that could take over the leadership, the best first. */

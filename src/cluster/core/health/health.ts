@@ -1,5 +1,6 @@
 import type { Epoch, NodeId } from '../../../runtime/ids.ts';
 import type { Heartbeat } from '../../messages.ts';
+import type { Exclusions } from '../exclusions.ts';
 import type { NodeContext } from '../node-context.ts';
 import type { Proposals } from '../proposals.ts';
 import { Assessment, type NodeFacts } from './assessment.ts';
@@ -10,7 +11,8 @@ import { lowerMedian } from './samples.ts';
 import { SLOW_RATIO, SpeedRecord } from './speed-record.ts';
 
 interface Parts {
-  readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'exclude'>;
+  readonly proposals: Pick<Proposals, 'leader' | 'duties'>;
+  readonly exclusions: Pick<Exclusions, 'attempt'>;
   readonly membership: { readonly activeEpoch: Epoch; readonly isAvailable: boolean; readonly isKeptOut: boolean };
   /** The time at which this node's oldest commit in progress began. */
   readonly oldestCommit: () => number | undefined;
@@ -146,7 +148,7 @@ export class Health {
     return node === this.#node.settings.self ? this.#ownMeasurements : this.#links.beatOf(node)?.health;
   }
 
-  #compareSpeeds({ slowThreshold }: HealthSettings, elapsed: number): void {
+  #compareSpeeds({ slowThreshold, excludeEarly }: HealthSettings, elapsed: number): void {
     const { nodes } = this.#node.settings;
     for (const node of this.#speeds.keys()) if (!nodes.includes(node)) this.#speeds.delete(node);
     const all = nodes.map((node) => ({ node, measured: this.#measurementsOf(node) }));
@@ -154,7 +156,7 @@ export class Health {
       // A peer that was downgraded reports nothing, and could never end its probation.
       if (measured === undefined && this.#links.beatOf(node) !== undefined) this.#speeds.delete(node);
       if (measured === undefined) continue;
-      const record = this.#speeds.get(node) ?? new SpeedRecord(this.#timeout);
+      const record = this.#speeds.get(node) ?? new SpeedRecord(this.#timeout, excludeEarly);
       this.#speeds.set(node, record);
       const peers = all.filter((other) => other.node !== node && other.measured !== undefined);
       const others = peers.flatMap((other) => other.measured?.latencies ?? []);
@@ -205,9 +207,9 @@ export class Health {
     };
   }
 
-  #lead(assessment: Assessment, { excludeImpaired }: HealthSettings): void {
+  #lead(assessment: Assessment, { excludeImpaired, excludeEarly }: HealthSettings): void {
     const { self, nodes } = this.#node.settings;
-    const { proposals, membership } = this.#parts;
+    const { exclusions, membership } = this.#parts;
     const impairments = nodes.flatMap((node) => assessment.impairmentOf(node) ?? []);
     this.#impairments = excludeImpaired ? impairments : impairments.map((one) => ({ ...one, isBarred: false }));
     const isUnfit = this.#speeds.get(self)?.slowness !== undefined || this.#now - this.#couldLeadAt > this.#timeout / 4;
@@ -216,9 +218,10 @@ export class Health {
     // The successor excludes a slow leader, whose own entries would be slow.
     for (const node of nodes.filter((one) => one !== self)) {
       // Nodes ask for checks when their commits are waiting.
-      const reason = assessment.exclusionOf(node) ?? (this.#isChecking ? assessment.earlyExclusionOf(node) : undefined);
+      const isEarly = excludeEarly && this.#isChecking;
+      const reason = assessment.exclusionOf(node) ?? (isEarly ? assessment.earlyExclusionOf(node) : undefined);
       const epoch = this.#epochOf(node);
-      if (reason !== undefined && epoch !== undefined) proposals.exclude(node, epoch, reason, false);
+      if (reason !== undefined && epoch !== undefined) exclusions.attempt({ node, epoch, reason });
     }
   }
 

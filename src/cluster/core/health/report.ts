@@ -13,6 +13,8 @@ export interface HealthSettings {
   readonly slowThreshold: number;
   /** If false, impaired nodes are only reported. */
   readonly excludeImpaired: boolean;
+  /** Whether a node that stands still is excluded before `heartbeat.timeout`. */
+  readonly excludeEarly: boolean;
 }
 
 /** What a node has received from one peer. */

@@ -9,8 +9,8 @@ const SETBACK = 3;
 // The following times are multiples of `heartbeat.timeout`.
 /** How long a node must be slower than the others before it counts as slow. */
 const SLOW_AFTER = 1.25;
-/** The latency of an empty query from which PostgreSQL counts as slow at once. */
-const FROZEN_AFTER = 0.75;
+/** The latency of an empty query from which PostgreSQL counts as slow at once, and with `member.exclude_early`. */
+const [FROZEN_AFTER, FROZEN_EARLY] = [1, 0.75];
 /** How long a slow node must be quick before it returns. Each relapse doubles the time. */
 const FIRST_PROBATION = 2.5;
 /** How long one resource must be slow before its figures replace those for which the node became slow. */
@@ -58,6 +58,7 @@ function findSlowness(own: Latencies, others: readonly Latencies[], threshold: n
  */
 export class SpeedRecord {
   readonly #timeout: number;
+  readonly #frozenAfter: number;
   #phase: Phase = { name: 'quick', slowFor: 0 };
   #latest: Slowness | undefined;
   /** The time for which the same resource has been the slow one. */
@@ -66,7 +67,8 @@ export class SpeedRecord {
   /** The number of recent returns. It decreases continuously while the node is quick. */
   #relapses = 0;
 
-  constructor(heartbeatTimeout: number) {
+  constructor(heartbeatTimeout: number, isEarly = false) {
+    this.#frozenAfter = heartbeatTimeout * (isEarly ? FROZEN_EARLY : FROZEN_AFTER);
     this.#timeout = heartbeatTimeout;
   }
 
@@ -114,7 +116,7 @@ export class SpeedRecord {
   #afterQuick(slowFor: number, slowness: Slowness | undefined, allowance: number, elapsed: number): Phase {
     this.#relapses = Math.max(0, this.#relapses - elapsed / (FORGET_AFTER * this.#timeout));
     if (slowness === undefined) return { name: 'quick', slowFor: Math.max(0, slowFor - SETBACK * elapsed) };
-    const isFrozen = slowness.resource === 'postgres' && slowness.latency - allowance >= FROZEN_AFTER * this.#timeout;
+    const isFrozen = slowness.resource === 'postgres' && slowness.latency - allowance >= this.#frozenAfter;
     if (isFrozen || slowFor + elapsed >= SLOW_AFTER * this.#timeout) return { name: 'slow', slowness };
     return { name: 'quick', slowFor: slowFor + elapsed };
   }

@@ -48,10 +48,18 @@ function needsMembership(kind: StatementKind): boolean {
 }
 
 /**
- * Returns the error for a write if the node refuses writes. With `session.readmission_timeout`, it also ends the
- * session. The caller must fail the statement in either case.
+ * Returns the error for a write if the node refuses writes. With `session.readmission_timeout`, a request that has had
+ * no chance to wait gets an error that asks for a retry, and any other ends the session. The caller must fail the
+ * statement in either case.
  */
-export function refuseWrite({ commits, database, readmissionTimeout, client }: Context): PgError | undefined {
+export function refuseWrite(context: Context): PgError | undefined {
+  const { retries } = context;
+  if (!retries.beganAsMember || !awaitsReadmission(context)) return refuseForGood(context);
+  retries.wasExcluded = true;
+  return WAS_OUTSIDE_CLUSTER;
+}
+
+function refuseForGood({ commits, database, readmissionTimeout, client }: Context): PgError | undefined {
   const refusal = commits.refusal(database);
   if (refusal !== undefined && readmissionTimeout !== undefined) {
     const { sqlstate, message, detail, hint } = refusal;
@@ -64,7 +72,7 @@ export function refuseWrite({ commits, database, readmissionTimeout, client }: C
  * Waits until the node accepts writes, and ends the session if the time expires. Returns the statement's error, if any.
  * Roll back a transaction that has run statements first, because its locks could block the node's catch-up.
  */
-export function* awaitReadmission(context: Context): Coroutine<PgError | undefined> {
+export function* awaitReadmission(context: Context, isRetry = false): Coroutine<PgError | undefined> {
   const { commits, database, phase, readmissionTimeout = 0 } = context;
   const end = performance.now() + readmissionTimeout;
   // After a partition, a node finds the leader before it reads its own exclusion, and accepts writes for a moment. So
@@ -90,10 +98,15 @@ export function* awaitReadmission(context: Context): Coroutine<PgError | undefin
     onClose: stop,
   });
   stop();
+  context.reads.isOutside = commits.refusal() !== undefined;
+  if (isRetry) phase.abortEnded();
+  const isLost = context.advisoryIfUsed?.areLocksValid === false;
+  // The failed attempt's reply ends with ReadyForQuery, which would make a pool keep the connection.
+  if (isRetry && (isLost || commits.refusal(database) !== undefined)) context.client.discard();
   // The session's advisory locks may have expired during the wait, and the report of their loss may still be queued.
-  if (context.advisoryIfUsed?.areLocksValid === false) {
+  if (isLost) {
     context.client.endWith(LOCKS_LOST);
     return LOCKS_LOST;
   }
-  return error ?? (phase.isAborted() ? undefined : refuseWrite(context));
+  return error ?? (phase.isAborted() ? undefined : refuseForGood(context));
 }

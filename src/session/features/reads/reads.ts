@@ -31,21 +31,6 @@ export function* beginReads(context: Context): Coroutine {
   context.client.push(noticeResponse(new PgError(sqlstate, message, { severity: 'WARNING', detail, hint })));
 }
 
-/** Warns the client that data may be stale while this node is not a member. Warns only once for each outage. */
-export function warnOfOldData(context: Context): void {
-  const { reads } = context;
-  const refusal = context.commits.refusal();
-  if (refusal === undefined) reads.isWarned = false;
-  if (refusal === undefined || reads.isWarned || !context.isSettled) return;
-  reads.isWarned = true;
-  const warning = new PgError('01000', 'data may be out of date: this node is not a member of the cluster now', {
-    severity: 'WARNING',
-    detail: refusal.detail,
-    hint: refusal.hint,
-  });
-  context.client.push(noticeResponse(warning));
-}
-
 /**
  * Waits, before a statement takes a snapshot, until this node has committed everything that the session's read level
  * requires. Returns the error, if any.

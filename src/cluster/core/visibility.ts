@@ -1,0 +1,32 @@
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { NodeContext } from './node-context.ts';
+
+/** Tracks how far all members have committed, so that a notification does not arrive before its transaction's rows. */
+export class Visibility {
+  readonly #node: NodeContext;
+  readonly #committed = new Map<NodeId, LogIndex>();
+
+  constructor(node: NodeContext) {
+    this.#node = node;
+  }
+
+  /** Whether the other members have committed an entry. A later member commits it before it answers without warning. */
+  isOnAllMembers(index: LogIndex): boolean {
+    if (this.#node.log.state.index < index) return false;
+    return this.#otherMembers.every((node) => (this.#committed.get(node) ?? 0) >= index);
+  }
+
+  onCommitted(node: NodeId, index: LogIndex): void {
+    if (index > (this.#committed.get(node) ?? 0)) this.#committed.set(node, index);
+  }
+
+  /** Reports a commit for which all members wait. They would otherwise learn of it from the next heartbeat. */
+  report(index: LogIndex): void {
+    for (const node of this.#otherMembers) this.#node.send(node, { t: 'committed', index });
+  }
+
+  get #otherMembers(): NodeId[] {
+    const { log, settings } = this.#node;
+    return [...log.state.members.keys()].filter((node) => node !== settings.self);
+  }
+}
