@@ -273,6 +273,7 @@ function faultsCommand(): Command {
     .addOption(some('systems', SYSTEMS))
     .addOption(some('faults', FAULTS))
     .option('--seconds <n>', 'length of a fault, unless writes have stopped', integer, 15)
+    .option('--exclude-early', 'set member.exclude_early')
     .option('--plot <file>', 'write the latencies over time as SVG')
     .option('--json <file>', 'write the time and duration of every write')
     .option('--no-build', 'measure dist/ as it is')

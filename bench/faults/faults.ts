@@ -16,7 +16,9 @@ interface Fault {
   /** Only the cluster has relays. */
   readonly needsRelays?: boolean;
   readonly roles?: readonly Role[];
-  /** Registers in `undo` what must happen before the system can be stopped. */
+  /** The seconds after which the fault ends. By default, it lasts for the whole measurement. */
+  readonly length?: number;
+  /** Registers in `undo` what ends the fault. */
   readonly begin: (system: System, disk: SlowDisk, undo: (() => unknown)[]) => unknown;
 }
 
@@ -34,7 +36,16 @@ function suspend(pids: readonly number[], undo: (() => unknown)[]): void {
   }
 }
 
+const stall = (length: number): Fault => ({
+  title: `The node stalls for ${length} s`,
+  length,
+  begin: ({ victim }, _, undo) => suspend(victim.processes, undo),
+});
+
 export const FAULTS = {
+  'stall-500': stall(0.5),
+  'stall-1500': stall(1.5),
+  'stall-3000': stall(3),
   'flush-200': { title: 'Flushes take 200 ms', begin: flushes(200) },
   'flush-1000': { title: 'Flushes take 1 s', begin: flushes(1000) },
   processor: {
@@ -59,6 +70,7 @@ export interface FaultsOptions {
   readonly systems: readonly SystemName[];
   readonly faults: readonly (keyof typeof FAULTS)[];
   readonly seconds: number;
+  readonly excludeEarly?: boolean;
   readonly plot?: string;
   readonly json?: string;
 }
@@ -67,6 +79,17 @@ const WARM_UP_SECONDS = 5;
 /** A fault is prolonged up to this time until enough writes have succeeded, so that a failover is included. */
 const MOST_SECONDS = 50;
 const ENOUGH_WRITES = 20;
+
+/** Waits until the affected node has been committing for two seconds. */
+async function observeReturn(own: Writers, others: Writers, endedAt: number): Promise<Partial<FaultResult>> {
+  const backAt = (): number => own.commits.find(({ at, duration }) => at - duration > endedAt)?.at ?? Infinity;
+  while (performance.now() < Math.min(backAt() + 2000, endedAt + MOST_SECONDS * 1000)) await sleep(250);
+  const later = others.commits.filter(({ at, duration }) => at - duration > endedAt);
+  return {
+    victim: { errors: own.errors.length, backAfter: (backAt() - endedAt) / 1000 },
+    duringReturn: Math.max(...later.map(({ duration }) => duration)) / 1000,
+  };
+}
 
 async function observe(
   system: System,
@@ -78,19 +101,28 @@ async function observe(
     queryOnce({ host: '127.0.0.1', port, user: 'postgres' }, Writers.SCHEMA);
   await Promise.any(system.ports.map(create));
   const writers = new Writers(system.ports);
+  const own = system.victim.port === undefined ? undefined : new Writers([system.victim.port], 1);
   const undo: (() => unknown)[] = [];
+  const endFault = async (): Promise<number> => {
+    for (const step of undo.splice(0)) step();
+    if (fault.needsRelays === true) await system.network?.heal();
+    return performance.now();
+  };
   try {
     await sleep((WARM_UP_SECONDS + BEFORE) * 1000);
     await fault.begin(system, disk, undo);
     const [begun, before] = [performance.now(), writers.commits.length];
     const since = (at = performance.now()): number => (at - begun) / 1000;
+    const endedAt = fault.length === undefined ? undefined : await sleep(fault.length * 1000).then(endFault);
     while (since() < (writers.commits.length - before < ENOUGH_WRITES ? MOST_SECONDS : seconds)) await sleep(250);
     const writes = writers.commits.map(({ at, duration }): Write => [since(at), duration]);
-    for (const message of new Set(writers.errors)) console.log(`  error: ${message}`);
-    return { seconds: since(), writes: writes.filter(([second]) => second >= -BEFORE), errors: writers.errors.length };
+    const measured = { seconds: since(), writes: writes.filter(([second]) => second >= -BEFORE) };
+    const returned = own && (await observeReturn(own, writers, endedAt ?? (await endFault())));
+    for (const message of new Set([...writers.errors, ...(own?.errors ?? [])])) console.log(`  error: ${message}`);
+    return { ...measured, ...returned, errors: writers.errors.length };
   } finally {
-    for (const step of undo) step();
-    await writers.stop();
+    await endFault();
+    await Promise.all([writers.stop(), own?.stop()]);
   }
 }
 
@@ -108,7 +140,7 @@ export async function faults(options: FaultsOptions): Promise<void> {
   try {
     for (const { fault, role, system } of runs) {
       interrupts.check();
-      const running = await SYSTEMS[system](disk, role);
+      const running = await SYSTEMS[system](disk, role, options.excludeEarly);
       const observed = await observe(running, fault, disk, options.seconds).finally(() => running.stop());
       results.push({ system, title: `${fault.title}: ${role}`, ...observed });
       console.log(`  ${tableOf(results).split('\n').at(-1)}`);

@@ -12,13 +12,17 @@ export interface FaultResult {
   readonly seconds: number;
   readonly writes: readonly Write[];
   readonly errors: number;
+  /** The clients of the affected node, and the seconds from the fault's end until its next write. */
+  readonly victim?: { readonly errors: number; readonly backAfter: number } | undefined;
+  /** The longest write on the other nodes, in seconds, of those that began after the fault's end. */
+  readonly duringReturn?: number | undefined;
 }
 
 /** The seconds that are measured before a fault, and that a system gets to react. */
 export const BEFORE = 5;
 const REACTION = 5;
 
-function figuresOf({ writes, seconds, errors }: FaultResult): string[] {
+function figuresOf({ writes, seconds, errors, victim, duringReturn }: FaultResult): string[] {
   const medianOf = (chosen: readonly Write[]): string =>
     chosen.length === 0 ? 'none' : median(chosen.map(([, duration]) => duration)).toFixed(1);
   const times = [0, ...writes.map(([second]) => second).filter((second) => second > 0), seconds];
@@ -26,11 +30,13 @@ function figuresOf({ writes, seconds, errors }: FaultResult): string[] {
   const waits = writes.filter(([second]) => second > 0).map(([, duration]) => duration / 1000);
   const pause = Math.max(...waits, ...times.slice(1).map((second, index) => second - times[index]));
   const [before, after] = [writes.filter(([second]) => second < 0), writes.filter(([second]) => second > REACTION)];
-  return [medianOf(before), medianOf(after), pause.toFixed(1), String(errors)];
+  const afterwards = [victim?.errors.toString(), victim?.backAfter.toFixed(1), duringReturn?.toFixed(2)];
+  return [medianOf(before), medianOf(after), pause.toFixed(1), String(errors), ...afterwards.map((one) => one ?? '')];
 }
 
 export function tableOf(results: readonly FaultResult[]): string {
   const head = ['fault', 'system', 'median before, ms', `after ${REACTION} s, ms`, 'longest pause, s', 'errors'];
+  head.push("victim's errors", 'back after, s', 'longest write then, s');
   return aligned([head, ...results.map((one) => [one.title, one.system, ...figuresOf(one)])]).join('\n');
 }
 

@@ -5,6 +5,8 @@ export interface System {
   /** The ports that clients try in turn. The victim's is included only if no other node accepts writes. */
   readonly ports: readonly number[];
   readonly victim: {
+    /** Present if the node has clients of its own, beside those of `ports`. */
+    readonly port?: number;
     /** The directory below which the node keeps all of its files. */
     readonly directory: string;
     readonly postmaster: number;
@@ -14,6 +16,7 @@ export interface System {
   /** Present if the traffic between the nodes passes through relays. */
   readonly network?: {
     readonly delay: (milliseconds: number) => Promise<unknown>;
+    readonly heal: () => Promise<unknown>;
     /** Cuts the link between the victim and a follower. */
     readonly cutLink: () => Promise<unknown>;
   };

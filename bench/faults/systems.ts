@@ -10,8 +10,9 @@ async function directoryOf(uri: string): Promise<string> {
   return dirname((await queryOnce<{ data_directory: string }>(uri, 'SHOW data_directory'))[0].data_directory);
 }
 
-async function startPgmm({ postgresBin, env }: SlowDisk, role: Role): Promise<System> {
-  const cluster = await startProxies({ nodes: 3, postgresBin, env, relays: true });
+async function startPgmm({ postgresBin, env }: SlowDisk, role: Role, isEarly = false): Promise<System> {
+  const settings = { member: { exclude_early: isEarly } };
+  const cluster = await startProxies({ nodes: 3, postgresBin, env, settings, relays: true });
   const leader = await cluster.leader();
   // Of two followers without a link, the one with the higher ID leaves.
   const [other, follower] = [1, 2, 3].filter((node) => node !== leader);
@@ -19,9 +20,15 @@ async function startPgmm({ postgresBin, env }: SlowDisk, role: Role): Promise<Sy
   const [postmaster, proxy] = [cluster.postgres[node - 1], cluster.proxies[node - 1]];
   return {
     ports: cluster.ports.filter((_, index) => index + 1 !== node),
-    victim: { directory: await directoryOf(cluster.servers[node - 1]), postmaster, processes: [postmaster, proxy] },
+    victim: {
+      port: cluster.ports[node - 1],
+      directory: await directoryOf(cluster.servers[node - 1]),
+      postmaster,
+      processes: [postmaster, proxy],
+    },
     network: {
       delay: (milliseconds) => cluster.dev('delay', String(node), String(milliseconds)),
+      heal: () => cluster.dev('heal'),
       cutLink: () => cluster.dev('partition', String(node), String(other)),
     },
     stop: () => cluster.stop(),

@@ -17,11 +17,12 @@ export class Writers {
   #isOver = false;
 
   static readonly SCHEMA = `CREATE TABLE counters (id int PRIMARY KEY, n int);
-    INSERT INTO counters SELECT generate_series(0, ${CLIENTS}), 0`;
+    INSERT INTO counters SELECT generate_series(0, ${2 * CLIENTS}), 0`;
 
-  constructor(ports: readonly number[]) {
+  /** The second `set` of clients has other rows. */
+  constructor(ports: readonly number[], set: 0 | 1 = 0) {
     this.#ports = ports;
-    this.#running = Promise.all(Array.from({ length: CLIENTS }, (_, id) => this.#run(id)));
+    this.#running = Promise.all(Array.from({ length: CLIENTS }, (_, id) => this.#run(set * CLIENTS + id)));
   }
 
   async stop(): Promise<void> {
