@@ -344,6 +344,9 @@ test('a node that has lost its leader accepts writes until the wait for the next
   story.tick(1);
   expect([story.core.refusal, story.core.awaitsLeader]).toEqual([NO_LEADER, false]);
   story.step({ type: 'leadership', leader: two, term: 4, ready: false });
+  // The others may have excluded it meanwhile, so it first needs a proof of its membership.
+  expect(story.core.refusal).toBe('it is catching up with the cluster');
+  story.step({ type: 'message', from: two, message: { t: 'proof', epoch: epoch(1), askedAt: 2100 } });
   expect(story.core.refusal).toBeUndefined();
 });
 
