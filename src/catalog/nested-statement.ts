@@ -195,6 +195,9 @@ function firesEventTriggers(statement: RawStatement): boolean {
   return !UNCAPTURED_STATEMENTS.has(statement.name) && !isOneOf(objectTypeOf(statement), UNCAPTURED_OBJECTS);
 }
 
+/** Whether the event triggers take part in replicating a top-level statement. */
+export const needsEventTriggers = (sql: string): boolean => parse(sql)?.some(firesEventTriggers) ?? true;
+
 /**
  * Whether the replay of a top-level statement repeats the changes of roles that happened during it. Otherwise a
  * function or an event trigger has made those changes, and may not run on the other nodes.

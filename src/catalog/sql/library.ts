@@ -71,6 +71,7 @@ const FILES: readonly string[] = [
   'streams/refill.sql',
   'ddl/created-tables.sql',
   'ddl/rewrite.sql',
+  'ddl/stored-defaults.sql',
   'transactions/outcome.sql',
   'large-objects/search.sql',
   'large-objects/capture.sql',

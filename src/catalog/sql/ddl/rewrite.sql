@@ -1,5 +1,6 @@
 -- Keeps rows equal on all nodes when ALTER TABLE changes them. Such changes are not decoded: each node computes them
--- when it replays the statement. If the results could differ, the origin sends its values afterwards (rows.sql).
+-- when it replays the statement. If the results could differ, the origin sends its values afterwards (rows.sql and
+-- stored-defaults.sql).
 
 -- @install
 
@@ -123,7 +124,7 @@ $function$;
 
 -- Among the columns that this transaction has added or changed, returns those whose default may evaluate differently on
 -- each node. A domain's default counts too, and so does the literal 'now', which each node turns into a different
--- constant. With `only_stored`, returns only columns whose value for existing rows is stored in attmissingval.
+-- constant. With `only_stored`, returns only columns whose value for existing rows a node may store in attmissingval.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean)
 RETURNS SETOF pg_attribute
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
@@ -137,7 +138,7 @@ BEGIN
       CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
     AND {{is_own_row(a)}}
-    AND (a.atthasmissing OR NOT only_stored)
+    AND (a.atthasmissing OR NOT only_stored OR {{may_be_added(a)}})
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
       -- If one statement has both ADD COLUMN and SET DEFAULT, the new default may have replaced the default that filled
@@ -173,56 +174,6 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text
     AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(t.typdefaultbin::text) END
 $function$;
 
--- During replay, sets a column's attmissingval to the origin's value. Parsing the value can run domain constraints,
--- which must not run as a superuser. The table's owner therefore parses it, as the default of a scratch table's column.
-CREATE OR REPLACE FUNCTION multimaster.set_stored_default(relation regclass, column_name name, value text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  owner name := pg_get_userbyid((multimaster.current_class(relation)).relowner);
-  model_table text := format('multimaster.%I', 'default of ' || relation::oid);
-  model pg_attribute;
-BEGIN
-  {{begin_rolled_back}}
-    EXECUTE format('CREATE UNLOGGED TABLE %s (); ALTER TABLE %1$s OWNER TO %I', model_table, owner);
-    PERFORM multimaster.run_as(owner, session_role => owner, statements => ARRAY[
-      format('ALTER TABLE %s ADD value %s DEFAULT %L', model_table, format_type(a.atttypid, a.atttypmod), value)])
-    FROM pg_attribute a WHERE a.attrelid = relation AND a.attname = column_name;
-    model := (SELECT a FROM pg_attribute a WHERE a.attrelid = model_table::regclass AND a.attnum = 1);
-    {{end_rolled_back}}
-  -- Copy the value only if its type matches. Parsing it may have run code of the table owner, and that code could have
-  -- altered the scratch table.
-  UPDATE pg_attribute a SET attmissingval = model.attmissingval
-  WHERE a.attrelid = relation AND a.attname = column_name AND a.atthasmissing
-    AND model.atthasmissing AND model.atttypid = a.atttypid;
-END
-$function$;
-
--- Sends the origin's attmissingval of new columns, where it may differ between nodes. ADD COLUMN with a stable default
--- such as now() does not rewrite the table: PostgreSQL evaluates the default once, and stores it in pg_attribute.
-CREATE OR REPLACE FUNCTION multimaster.check_stored_defaults(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
-DECLARE
-  leaf regclass;
-BEGIN
-  FOR leaf IN
-    WITH RECURSIVE family (oid) AS (
-      SELECT relation::oid
-      UNION SELECT unnest(ARRAY(SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = f.oid)) FROM family f
-    ) SELECT f.oid FROM family f, LATERAL (SELECT * FROM pg_class x WHERE x.oid = f.oid OFFSET 0) c
-    WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
-  LOOP
-    PERFORM multimaster.run_on_others(CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain
-      ELSE multimaster.call_or_run('set_stored_default',
-        ARRAY[leaf::text, a.attname::text, array_to_string(a.attmissingval, '')], s.plain) END)
-    FROM multimaster.unpredictable_columns(leaf, true) a, format(
-      'UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in(%L, %L::pg_catalog.regtype, %s) '
-        'WHERE attrelid = %L::pg_catalog.regclass AND attname = %L AND atthasmissing',
-      a.attmissingval, format_type(a.atttypid, -1), a.atttypmod, leaf, a.attname
-    ) s (plain) WHERE multimaster.has_rows(leaf);
-  END LOOP;
-END
-$function$;
-
 -- Records a table whose rewrite may produce different rows on each node. on_rows() in rows.sql then sends its rows.
 CREATE OR REPLACE FUNCTION multimaster.on_table_rewrite() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -245,11 +196,11 @@ BEGIN
   THEN
     PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
       ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
-    -- Save the count of inserted rows before the statement's first rewrite. If the count grows, a function has inserted
-    -- rows during the rewrite. on_second_run() then refuses the statement, because the other nodes would insert those
-    -- rows again when they replay it.
-    PERFORM set_config('multimaster.inserted',
-      coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
+    -- Save the count of written rows before the statement's first rewrite. If the count grows, a function has written
+    -- during the rewrite. on_second_run() then refuses the statement, because the other nodes would keep the writes of
+    -- their own replay too.
+    PERFORM set_config('multimaster.rows_before',
+      coalesce(nullif(current_setting('multimaster.rows_before', true), ''), {{rows_written_so_far}}), true);
   END IF;
 END
 $function$;

@@ -1,6 +1,6 @@
 -- Handles schema statements whose replay on another node would have a different result than on the origin:
 --
--- - Rows and defaults are sent after the statement (rewrite.sql).
+-- - Rows and defaults are sent after the statement (rewrite.sql and stored-defaults.sql).
 -- - Partition bounds are sent with the statement (sql/schema/partition-bounds.ts).
 -- - All other cases are refused.
 
@@ -41,21 +41,21 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $funct
     WHERE x.adrelid = object AND a.attgenerated <> '' AND {{is_own_row(x)}}
 $function$;
 
--- Refuses a statement that inserted rows during a table rewrite, or that stored 'now' or a similar literal in a
--- definition. This trigger must fire before users' event triggers, or their inserts would be blamed on the rewrite.
+-- Refuses a statement that wrote rows during a table rewrite, or that stored 'now' or a similar literal in a
+-- definition. This trigger must fire before users' event triggers, or their writes would be blamed on the rewrite.
 CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
-  inserted text := current_setting('multimaster.inserted', true);
+  before text := current_setting('multimaster.rows_before', true);
   written text := {{running_text}};
 BEGIN
   {{return_if_unobserved}}
-  IF inserted <> '' THEN
-    PERFORM set_config('multimaster.inserted', '', true);
-    IF inserted <> {{inserted_rows}} THEN
-      RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows'
+  IF before <> '' THEN
+    PERFORM set_config('multimaster.rows_before', '', true);
+    IF before <> {{rows_written_so_far}} THEN
+      RAISE EXCEPTION 'a table cannot be rewritten by a function that writes rows or large objects'
         USING ERRCODE = 'feature_not_supported',
-        DETAIL = 'The other nodes would insert them again.',
+        DETAIL = 'The other nodes would write them again.',
         HINT = 'Add the column without a default, and fill it by UPDATE.';
     END IF;
   END IF;
@@ -81,7 +81,7 @@ $function$;
 -- The client's query, followed by the call stack if the schema statement runs inside a function.
 concat(current_query(), current_setting('multimaster.ddl_context', true))
 
--- @define inserted_rows
--- The number of rows that this backend has inserted into users' tables, according to its unflushed statistics.
-(SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
+-- @define rows_written_so_far
+-- The number of this backend's writes to users' tables and large objects, according to its unflushed statistics.
+(SELECT (sum({{changedRows(c.oid)}}) + {{LARGE_OBJECT_ROWS}})::text FROM pg_class c
   WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()))

@@ -30,7 +30,7 @@ BEGIN
         SELECT FROM pg_attribute a
         WHERE a.attrelid = relation AND a.attnum = ANY (i.indkey) AND NOT a.attnotnull
       )
-      AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attgenerated = 'v')
+      AND {{has_virtual_column}}
     ORDER BY i.indnkeyatts, c.relname LIMIT 1
   ), 'FULL');
 END
@@ -68,10 +68,10 @@ BEGIN
   IF has_key AND current IN ('f', 'i') THEN
     SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
   END IF;
-  -- If the table's original identity was NOTHING ('n'), the proxy changed it to DEFAULT. So the current FULL or USING
-  -- INDEX was set by the user, not by the proxy.
+  -- If the table's original identity was NOTHING ('n') or FULL ('f'), the proxy changed it to DEFAULT. So the current
+  -- FULL or USING INDEX was set by the user, not by the proxy.
   IF has_key AND current IN ('f', 'i') AND ours THEN
-    DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
+    DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original IN ('n', 'f');
     ours := NOT FOUND;
   END IF;
 
@@ -84,8 +84,8 @@ BEGIN
     IF current IN ('f', 'i') AND ours THEN
       PERFORM multimaster.execute_keeping_plans(format('ALTER TABLE %s REPLICA IDENTITY DEFAULT', relation));
       DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'd';
-    ELSIF current IN ('n', 'i') THEN
-      IF current = 'n' THEN
+    ELSIF current IN ('n', 'i') OR current = 'f' AND {{has_virtual_column}} THEN
+      IF current <> 'i' THEN
         RAISE NOTICE 'table "%" keeps its key as replica identity', relation
           USING DETAIL = 'The other nodes find changed rows by it.';
       END IF;
@@ -112,6 +112,9 @@ BEGIN
   END LOOP;
 END
 $function$;
+
+-- @define has_virtual_column
+EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attgenerated = 'v')
 
 -- @export restore_identities
 -- A query for the statements that restore the replica identities, and the triggers of deferrable constraints, as their

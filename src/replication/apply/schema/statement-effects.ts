@@ -27,6 +27,9 @@ const FINISH = `SELECT encode(multimaster.to_utf8(multimaster.finish_effects(${L
 /** NOT NULL is a constraint only in newer versions, and PostgreSQL 16 has changed the options of memberships. */
 const DEPENDS_ON_VERSION = / (constraint|option)$/;
 
+/** REINDEX reports the indexes of TOAST tables, whose names differ between nodes. */
+const NAMED_AFTER_OID = /^pg_toast\./;
+
 const read = (content: Buffer): Effects => JSON.parse(content.toString()) as Effects;
 
 /** Whether a record states that the statement with this ordinal did nothing on its origin. */
@@ -62,7 +65,8 @@ export class StatementEffects {
     const origin = read(message);
     const here = origin.ordinal === undefined ? this.#last : this.#topLevel;
     if (here === undefined || (origin.ordinal ?? here.ordinal) !== here.ordinal) return;
-    const isCompared = ([, type]: Effect): boolean => origin.version === here.version || !DEPENDS_ON_VERSION.test(type);
+    const isCompared = ([, type, identity]: Effect): boolean =>
+      !NAMED_AFTER_OID.test(identity) && (origin.version === here.version || !DEPENDS_ON_VERSION.test(type));
     for (const part of ['reported', 'unreported'] as const) {
       const [expected, found] = [origin[part]?.filter(isCompared), here[part]?.filter(isCompared)];
       if (expected !== undefined && found !== undefined) this.#requireSame(expected, found);

@@ -2,7 +2,7 @@ import { answered, refused } from '../../context.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import { ORDINAL_STEP } from '../../../catalog/ddl-message.ts';
 import { beginEffects } from '../../../catalog/effects.ts';
-import { replaysRoleChanges } from '../../../catalog/nested-statement.ts';
+import { needsEventTriggers, replaysRoleChanges } from '../../../catalog/nested-statement.ts';
 import { ROLE_ROWS } from '../../../catalog/sql/commit/row-counts.ts';
 import { PROXY_MARK } from '../../../catalog/sql/constants.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../../catalog/statement-settings.ts';
@@ -145,6 +145,11 @@ const CALLS_TEMPORARY = refused(
   'Create the function in an ordinary schema, and drop it afterwards.',
 );
 
+const WITHOUT_EVENT_TRIGGERS = refused(
+  'a schema statement cannot be replicated while "event_triggers" is off',
+  'Use ALTER EVENT TRIGGER ... DISABLE for the event triggers that must not fire.',
+);
+
 function* announce(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.transaction.schema.running = undefined;
   context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
@@ -171,6 +176,7 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
   // changes first, because afterwards they could not be distinguished from this statement's.
   const columns = new SelectList({
     enableTriggers: WITH_TRIGGERS,
+    eventTriggers: `pg_catalog.current_setting('event_triggers', true)`,
     refuseCatalogWrites: 'multimaster.refuse_catalog_writes()',
     noteRoles,
     readyForBounds: bounds.length === 0 ? undefined : `ARRAY[${bounds.join(', ')}]`,
@@ -185,6 +191,10 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
   yield* answered(query);
   if (query.failed !== undefined) return failureOf(context, query.failed);
   const announced = columns.read(query.rows[0]);
+  if (announced.eventTriggers === 'off' && needsEventTriggers(ddl.statement)) {
+    context.hooks.count('refused');
+    return errorResponse(WITHOUT_EVENT_TRIGGERS);
+  }
   if (announced.awaitsSharedObjects === 't') {
     const error = yield* sendSharedObjects(context, style);
     if (error !== undefined) return failureOf(context, error);
