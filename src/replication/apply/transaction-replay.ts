@@ -127,7 +127,7 @@ export class TransactionReplay {
     this.#role = context.role;
     this.#scripts = new ExtensionScripts(context.role.catalog);
     this.#views = new FilledViews(context.role.asProxy);
-    this.#refill = new Refill(context.role.asProxy);
+    this.#refill = new Refill(context.role, this.#views);
     this.#effects = new StatementEffects(context.role.catalog, isDecided);
     this.changes = new RowChanges(context, replayMode, this.#checks, () => this.#beforeLookup());
     this.#parents = new ParentLookups(this.#checks, context.role, context.pipeline, () => this.#settled());
@@ -355,7 +355,7 @@ export class TransactionReplay {
       await this.#settled();
     }
     this.#checks.onTruncate(names);
-    if (this.#refill.isOpen) return;
+    if (this.#refill.isHidden) return;
     const tables = names.map((name) => ({ name, only: `ONLY ${name}` }));
     if (tables.length > 0)
       this.#role.asProxy.once(truncate(tables, { restartIdentity, cascade, ignoresReferences: true }));
@@ -364,7 +364,6 @@ export class TransactionReplay {
   #endRefill(): void {
     this.changes.flush();
     this.#checkDeferred();
-    this.#role.resetSettings();
     this.#refill.end();
   }
 
@@ -422,7 +421,6 @@ export class TransactionReplay {
       return undefined;
     }
     if (prefix === DDL_PREFIX) {
-      this.#views.close();
       this.#checkDeferred();
       return this.#runDdl(content);
     }
@@ -495,6 +493,7 @@ export class TransactionReplay {
     this.#isInStatement = true;
     const { pipeline, cache } = this.#context;
     const role = this.#role;
+    this.#views.close();
     // Check pending foreign keys now, before the statement can change the tables' names and keys.
     if (this.#checks.size > 0) await this.#checkPendingKeys();
     role.resetSettings();

@@ -30,16 +30,40 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.refresh_quietly(text, text);
 
--- Refreshes the view. `path` is the caller's search_path, which the functions in the view's query may depend on.
+-- Makes the rows of the view equal to those of table `fresh`. Rows are compared as text, which must be exact.
+CREATE OR REPLACE FUNCTION multimaster.refresh_rows(view regclass, fresh text, owner name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres
+SET extra_float_digits = 1 AS $function$
+DECLARE
+  twice text;
+BEGIN
+  twice := multimaster.ask_as(owner,
+    format('SELECT (t.*)::text FROM %s t WHERE t.* IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
+  IF twice IS NOT NULL THEN
+    RAISE EXCEPTION 'new data for materialized view "%" contains duplicate rows without any null columns',
+      (multimaster.current_class(view)).relname
+      USING ERRCODE = 'cardinality_violation', DETAIL = format('Row: %s', twice);
+  END IF;
+  -- Rows with nulls can be identical despite the unique index, so identical rows are numbered and matched by number.
+  PERFORM multimaster.run_as(owner, ARRAY[format($query$
+    DELETE FROM ONLY %1$s WHERE ctid IN (
+      SELECT place FROM (SELECT ctid AS place, {{numbered_image}} FROM ONLY %1$s t) o
+      WHERE NOT EXISTS (
+        SELECT FROM (SELECT {{numbered_image}} FROM %2$s t) n WHERE n.image = o.image AND n.number = o.number));
+    INSERT INTO %1$s SELECT (n.found).* FROM (SELECT (t.*)::%2$s AS found, {{numbered_image}} FROM %2$s t) n
+    WHERE NOT EXISTS (
+      SELECT FROM (SELECT {{numbered_image}} FROM ONLY %1$s t) o WHERE o.image = n.image AND o.number = n.number)
+  $query$, view, fresh)]);
+END
+$function$;
+
+-- Refreshes the view. Its query runs with the caller's settings, and `path` is the caller's search_path.
 CREATE OR REPLACE FUNCTION multimaster.refresh_concurrently(view regclass, path text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres
-SET extra_float_digits = 1
-SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
   found_view pg_class;
   owner name;
   called text;
-  twice text;
   fresh text := format('multimaster.%I', 'refreshed ' || view::oid);
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
@@ -91,27 +115,7 @@ BEGIN
         THEN format(' "%s"', found_view.relname) ELSE '' END
       USING ERRCODE = 'feature_not_supported';
   END IF;
-  twice := multimaster.ask_as(owner,
-    format('SELECT t::text FROM %s t WHERE t IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
-  IF twice IS NOT NULL THEN
-    RAISE EXCEPTION 'new data for materialized view "%" contains duplicate rows without any null columns',
-      found_view.relname
-      USING ERRCODE = 'cardinality_violation', DETAIL = format('Row: %s', twice);
-  END IF;
-  -- Rows with nulls can be identical despite the unique index, so identical rows are numbered and matched by number.
-  PERFORM multimaster.run_as(owner, ARRAY[format($query$
-    DELETE FROM ONLY %1$s WHERE ctid IN (
-      SELECT place FROM (SELECT ctid AS place, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number
-        FROM ONLY %1$s t) o
-      WHERE NOT EXISTS (
-        SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
-        WHERE n.image = o.image AND n.number = o.number));
-    INSERT INTO %1$s SELECT (n.found).*
-    FROM (SELECT t AS found, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
-    WHERE NOT EXISTS (
-      SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
-      WHERE o.image = n.image AND o.number = n.number)
-  $query$, view, fresh)]);
+  PERFORM multimaster.refresh_rows(view, fresh, owner);
   PERFORM multimaster.execute_quietly(format('DROP VIEW %s; DROP TABLE %s', query, fresh));
   UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident,
     relacl = found_view.relacl WHERE oid = view;
@@ -121,3 +125,7 @@ $function$;
 -- @grants
 
 GRANT EXECUTE ON FUNCTION multimaster.refresh_concurrently(regclass, text) TO PUBLIC;
+
+-- @define numbered_image
+-- The text of row `t`, and its number among the identical rows. A bare `t` would denote a column of that name.
+(t.*)::text AS image, row_number() OVER (PARTITION BY (t.*)::text) AS number

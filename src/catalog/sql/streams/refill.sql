@@ -55,3 +55,33 @@ BEGIN
   PERFORM pg_advisory_unlock_all();
 END
 $function$;
+
+-- Makes the new rows of a materialized view visible to all snapshots, as they are on the origin. Otherwise the view
+-- would be empty for an older snapshot. Only REFRESH can freeze the rows, so the view's query is replaced for a moment
+-- by one that reads the view itself.
+--
+-- The owner runs REFRESH, because an index can call a user's function. Before PostgreSQL 17, that function can depend
+-- on `path`, which is the search path of the client's role `writer`.
+CREATE OR REPLACE FUNCTION multimaster.freeze_view(view regclass, path text, writer name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET multimaster.quiet = on {{plan_by_default}} AS $function$
+DECLARE
+  class pg_class := (SELECT c FROM pg_class c WHERE c.oid = view);
+  owner name := pg_get_userbyid(class.relowner);
+  rule pg_rewrite := (SELECT r FROM pg_rewrite r WHERE r.ev_class = view AND r.ev_type = '1');
+  query text := format('multimaster.%I', 'query of ' || view::oid);
+  alias name := 'frozen ' || view::oid;
+  statement text := format('REFRESH MATERIALIZED VIEW multimaster.%I', alias);
+BEGIN
+  IF pg_relation_size(view) = 0 THEN RETURN; END IF;
+  EXECUTE format('CREATE VIEW %s AS TABLE %s', query, view);
+  UPDATE pg_rewrite SET ev_action = (SELECT r.ev_action FROM pg_rewrite r WHERE r.ev_class = query::regclass)
+  WHERE oid = rule.oid;
+  -- The owner may lack privileges on the view or on its schema. The update also makes this session read the new rule.
+  UPDATE pg_class SET relacl = NULL, relnamespace = 'multimaster'::regnamespace, relname = alias WHERE oid = view;
+  PERFORM multimaster.replay_as(owner, ARRAY[statement], path, writer, owner, NULL, NULL, NULL);
+  UPDATE pg_rewrite SET ev_action = rule.ev_action WHERE oid = rule.oid;
+  UPDATE pg_class SET relacl = class.relacl, relnamespace = class.relnamespace, relname = class.relname
+  WHERE oid = view;
+  EXECUTE format('DROP VIEW %s', query);
+END
+$function$;

@@ -123,9 +123,14 @@ export class ReplayRole {
     return this.#usedClientRole;
   }
 
+  /** The client's session that wrote the current rows, if the origin has sent it. */
+  get session(): OriginSession | undefined {
+    return this.#sessions.at(this.#at);
+  }
+
   /** Returns the sink for the next statements, which change rows of this table. */
   writeRows({ info: { access } }: TableStatements, type: RowChange['type']): TableSink {
-    const session = this.#sessions.at(this.#at);
+    const { session } = this;
     if (session === undefined) return this.#pipeline.forTable(access, 'ROW EXCLUSIVE');
     if (this.#settings === undefined) {
       this.#settings = Buffer.from(JSON.stringify(session.settings));
@@ -173,7 +178,7 @@ export class ReplayRole {
    * or, at the end of the replay, the last session.
    */
   get #reader(): Writer | undefined {
-    const session = this.#sessions.at(this.#at) ?? this.#sessions.at(-1);
+    const session = this.session ?? this.#sessions.at(-1);
     return session && { ...session, privileges: null };
   }
 
