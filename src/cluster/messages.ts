@@ -366,7 +366,7 @@ export interface Heartbeat {
  * A number that increases with each release that fixes a privilege escalation. docs/security.md lists what each level
  * closes. It is used only to warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
  */
-export const SECURITY_LEVEL = 3;
+export const SECURITY_LEVEL = 4;
 
 /** Formats node IDs in sorted order, so that two sets can be compared as strings. */
 export const formatNodeIds = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

@@ -75,6 +75,7 @@ const FILES: readonly string[] = [
   'transactions/outcome.sql',
   'large-objects/search.sql',
   'large-objects/capture.sql',
+  'roles/undone-changes.sql',
   'roles/shared-objects.sql',
   'roles/passwords.sql',
   'roles/owners.sql',

@@ -29,24 +29,30 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+  searched oid[];
   catalog record;
   one record;
 BEGIN
+  IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed() THEN RETURN; END IF;
   -- owners_changed() reads statistics counters, which may include an earlier transaction or a subtransaction that was
-  -- rolled back. A change of owner that is still in effect also leaves one of the locks below. Without such a lock, the
-  -- catalogs need not be searched.
-  IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
-    OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
-      AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384
-        -- Any use of a large object locks pg_largeobject and pg_largeobject_metadata, with their indexes.
-        AND l.relation NOT IN (2613, 2683, 2995, 2996)))
-    OR NOT multimaster.is_active()
-  THEN RETURN; END IF;
+  -- rolled back. A change of owner that is still in effect also leaves one of the locks below, except in the listed
+  -- catalogs. Without such a lock, only those of them that have updates are searched.
+  IF NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
+    AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384
+      -- Any use of a large object locks pg_largeobject and pg_largeobject_metadata, with their indexes.
+      AND l.relation NOT IN (2613, 2683, 2995, 2996)))
+  THEN
+    searched := ARRAY(
+      SELECT c FROM unnest('{pg_collation, pg_conversion, pg_foreign_data_wrapper, pg_foreign_server, pg_namespace,
+        pg_opclass, pg_operator, pg_opfamily, pg_proc, pg_publication, pg_statistic_ext, pg_ts_config, pg_ts_dict,
+        pg_type}'::regclass[]) c WHERE pg_stat_get_xact_tuples_updated(c) > 0);
+  END IF;
+  IF searched = '{}' OR NOT multimaster.is_active() THEN RETURN; END IF;
   FOR catalog IN
     SELECT c.oid::regclass AS name, a.attname AS owner FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
     WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.relisshared AND a.attname ~ 'owner$'
       AND c.relname NOT IN ('pg_extension', 'pg_language', 'pg_largeobject_metadata')
-      AND c.oid < 16384 AND a.attrelid < 16384
+      AND c.oid < 16384 AND a.attrelid < 16384 AND (searched IS NULL OR c.oid = ANY (searched))
   LOOP
     FOR one IN EXECUTE format($query$
       SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type,

@@ -108,7 +108,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   one record;
 BEGIN
-  IF pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass) > 0 THEN
+  IF {{may_have_deleted(pg_auth_members)}} THEN
     PERFORM multimaster.run_on_others(format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, g.rolname))
     FROM jsonb_array_elements(known -> 'members') k
       JOIN pg_authid r ON r.oid = (k ->> 0)::oid JOIN pg_authid m ON m.oid = (k ->> 1)::oid
@@ -118,7 +118,9 @@ BEGIN
   FOR one IN
     SELECT format('%I', r.rolname) AS role, format('%I', m.rolname) AS member,
       format('%I', g.rolname) AS grantor, a.admin_option AS admin,
-      -- The INHERIT and SET options exist from PostgreSQL 16 on. They are sent only if they differ from the defaults.
+      -- The INHERIT and SET options exist from PostgreSQL 16 on. An older server must refuse those that differ from the
+      -- defaults, and a newer one also needs the defaults, because the membership may have had other options.
+      'INHERIT ' || (to_jsonb(a) ->> 'inherit_option') || ', SET ' || (to_jsonb(a) ->> 'set_option') AS all_options,
       (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
         WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit
           OR o.key = 'set_option' AND NOT o.value::boolean) AS options
@@ -133,6 +135,10 @@ BEGIN
     PERFORM multimaster.run_on_others(format('GRANT %s TO %s%s GRANTED BY %s', one.role, one.member,
       ' WITH ' || nullif(concat_ws(', ', CASE WHEN one.admin THEN 'ADMIN OPTION' END,
         replace(one.options, '_option', '')), ''), one.grantor));
+    CONTINUE WHEN one.all_options IS NULL;
+    PERFORM multimaster.run_on_others(format('DO %L', format(
+      'BEGIN IF pg_catalog.current_setting(%L)::int >= 160000 THEN GRANT %s TO %s WITH %s GRANTED BY %s; END IF; END',
+      'server_version_num', one.role, one.member, one.all_options, one.grantor)));
   END LOOP;
 END
 $function$;
@@ -152,7 +158,7 @@ BEGIN
         s.setconfig AS settings
     FROM (
       SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'settings') k
-      WHERE pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) > 0
+      WHERE {{may_have_deleted(pg_db_role_setting)}}
       UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE {{is_own_row(s)}}
     ) k (database, role)
     LEFT JOIN pg_db_role_setting s ON s.setdatabase = k.database AND s.setrole = k.role
@@ -177,7 +183,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 BEGIN
   PERFORM multimaster.run_on_others(format('COMMENT ON %s %s IS %L', upper(i.type), i.identity, d.description)) FROM (
     SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'comments') k
-    WHERE pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
+    WHERE {{may_have_deleted(pg_shdescription)}}
     UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE {{is_own_row(d)}}
   ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object,
     pg_identify_object(k.class, k.object, 0) i
@@ -224,6 +230,8 @@ RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   known jsonb := objects::jsonb;
+  may_have_deleted boolean := {{may_have_deleted(pg_auth_members)}} OR {{may_have_deleted(pg_db_role_setting)}}
+    OR {{may_have_deleted(pg_shdescription)}};
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
     RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found'
@@ -232,10 +240,7 @@ BEGIN
   -- Refuse the changes that cannot be replicated. Under REPEATABLE READ and SERIALIZABLE, those include deletions,
   -- which cannot be identified reliably. A row counts as deleted if another connection sees it ("known") and this
   -- transaction does not. But that is also true of a row that was inserted after this transaction's snapshot.
-  IF current_setting('transaction_isolation') <> 'read committed'
-    AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
-      + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass)
-      + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
+  IF current_setting('transaction_isolation') <> 'read committed' AND may_have_deleted
     OR EXISTS (SELECT FROM pg_database d WHERE {{is_own_row(d)}}
       AND NOT to_jsonb(d) @> (known -> 'databases' -> d.oid::text) - 'grantees')
     OR EXISTS (SELECT FROM (
@@ -261,6 +266,7 @@ BEGIN
   END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known),
     multimaster.tell_comments(known);
+  IF may_have_deleted THEN PERFORM multimaster.send_remaining_rows(); END IF;
   PERFORM multimaster.tell_event_triggers(known), multimaster.explain_writes(NULL, '{pg_authid, pg_auth_members,
     pg_db_role_setting, pg_database, pg_shdescription, pg_shseclabel, pg_event_trigger, pg_depend, pg_description,
     pg_seclabel}');
@@ -273,3 +279,6 @@ $function$;
 
 -- A client's session calls this at the end of a transaction.
 GRANT EXECUTE ON FUNCTION multimaster.tell_shared_objects(text, text) TO PUBLIC;
+
+-- @define may_have_deleted(catalog)
+(pg_stat_get_xact_tuples_deleted('{{catalog}}'::regclass) > 0 OR current_setting('track_counts') <> 'on')
