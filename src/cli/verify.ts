@@ -7,6 +7,7 @@ import { INTERRUPTED } from '../comparison/verify/snapshot.ts';
 import { errorCode } from '../postgres/errors.ts';
 import { PRINT_INTERVAL_MS, type Print } from './progress.ts';
 import { compareOnce, type Pass, type VerifyOptions } from './verify/compare.ts';
+import { withIndexes } from './verify/indexes.ts';
 import { formatReport, type VerifyReport } from './verify/report.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris, type Targets } from './verify/targets.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
@@ -28,6 +29,7 @@ interface CommandOptions {
   readonly maxSlotLag: number;
   readonly rows: number;
   readonly maxRate?: number;
+  readonly indexes?: true;
   readonly json?: true;
 }
 
@@ -50,6 +52,7 @@ export function verifyCommand(print: Print = console.log): Command {
     )
     .option('--rows <n>', 'number of differing rows to show per table', count, VERIFY_DEFAULTS.rowLimit)
     .option('--max-rate <size>', 'how much of its tables each node reads in a second (default: no limit)', rate)
+    .option('--indexes', 'also check B-tree indexes, in the databases that have the extension amcheck')
     .option('--json', 'print JSON')
     .action(async (uris: string[], options: CommandOptions, command: Command) => {
       const targets = chooseTargets(uris, options, command);
@@ -60,6 +63,7 @@ export function verifyCommand(print: Print = console.log): Command {
         maxSlotLag: options.maxSlotLag,
         rowLimit: options.rows,
         maxRate: options.maxRate,
+        indexes: options.indexes,
         progress: (text) => (step = text),
       }).finally(() => clearInterval(timer));
       if (options.json) print(JSON.stringify(report, null, 2));
@@ -77,12 +81,17 @@ function chooseTargets(uris: readonly string[], { config, dir }: CommandOptions,
   return targetsOfUris(uris);
 }
 
+export async function verify(targets: Targets, options: Partial<VerifyOptions> = {}): Promise<VerifyReport> {
+  const report = await compare(targets, options);
+  return options.indexes === true ? await withIndexes(report, targets, options.progress) : report;
+}
+
 /**
  * Compares all nodes. A difference is reported only if it persists after `waitMs`, and in two passes in a row,
  * because jobs such as CREATE INDEX CONCURRENTLY reach the nodes at different times. A pass that begins after `waitMs`
  * skips the tables that were equal, so a large database is read only once.
  */
-export async function verify(targets: Targets, options: Partial<VerifyOptions> = {}): Promise<VerifyReport> {
+async function compare(targets: Targets, options: Partial<VerifyOptions>): Promise<VerifyReport> {
   const { waitMs, ...settings } = { ...VERIFY_DEFAULTS, ...options };
   const deadline = Date.now() + waitMs;
   const pass: Pass = {

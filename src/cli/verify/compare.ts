@@ -31,6 +31,8 @@ export interface VerifyOptions {
   readonly rowLimit: number;
   /** The bytes of its tables that each node reads in a second. By default there is no limit. */
   readonly maxRate?: number | undefined;
+  /** Whether to check indexes too, after the comparison. */
+  readonly indexes?: boolean | undefined;
   /** Receives a description of each step as it begins. */
   readonly progress?: Print;
 }

@@ -2,7 +2,8 @@ import { plural } from '../../runtime/plural.ts';
 
 /** An object that differs between the nodes, or a problem on a single node. */
 export interface Difference {
-  readonly kind: 'data' | 'schema' | 'prepared' | 'slot' | 'commit index' | 'order' | 'connection' | 'interrupted';
+  readonly kind:
+    'data' | 'schema' | 'index' | 'prepared' | 'slot' | 'commit index' | 'order' | 'connection' | 'interrupted';
   readonly database?: string;
   /** The object that differs, such as `table public.t`, `function public.f(integer)` or `slot pgmm_1`. */
   readonly object: string;
@@ -79,7 +80,7 @@ export function formatReport(report: VerifyReport): string[] {
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
   }
   for (const { kind, database, object, nodes, rows, key = [], columns = [] } of report.differences) {
-    const label = isUnread(kind) ? 'NOT COMPARED' : 'DIFFERENT';
+    const label = isUnread(kind) ? 'NOT COMPARED' : kind === 'index' ? 'CORRUPT' : 'DIFFERENT';
     lines.push(`${label}  ${database === undefined ? '' : `${database}: `}${kind}: ${object}`);
     for (const [node, value] of Object.entries(nodes)) lines.push(`  ${node}: ${value}`);
     if (columns.length > 0) lines.push(`  columns that differ: ${columns.join(', ')}`);

@@ -17,6 +17,7 @@ import {
   type SchemaObject,
 } from './catalogs.ts';
 import { CommitPages } from './commits.ts';
+import { checkIndex, listIndexes } from './indexes.ts';
 import { INTERRUPTED, pagesOf, readCommitted, takeSnapshot, type Pauses, type SnapshotPosition } from './snapshot.ts';
 import { TableReader, type Table } from './table-reader.ts';
 
@@ -47,6 +48,7 @@ WHERE application_name = '${APPLICATION_NAME} job' AND usename = session_user
 
 const nothing = z.null();
 const text = z.string().refine((value) => !value.includes('\0'));
+const oid = z.uint32();
 const bits = z.int().min(0).max(64);
 const selection = z.object({ table: text, byKey: z.boolean(), bits, buckets: z.array(z.string().regex(/^-?\d+$/)) });
 
@@ -105,6 +107,9 @@ export class VerifyService implements CommandService {
       this.#commits ??= await CommitPages.open(this.#client).then((pages) => pages && this.#keep(pages));
       return (await this.#commits?.next()) ?? null;
     }),
+    /** Returns the next indexes after an OID. This operation and the next must precede any snapshot. */
+    indexes: operation(oid, (after) => listIndexes(this.#client, after)),
+    checkIndex: operation(oid, (index) => checkIndex(this.#client, index)),
     /** Takes the snapshot that the operations below use, in place of any earlier snapshot. */
     snapshot: operation(z.object({ after: z.int(), timeout: z.int().min(0).max(MAX_SNAPSHOT_WAIT) }), (point) =>
       this.#snapshot(point),
