@@ -110,6 +110,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   it('makes a database the first node', async () => {
     one = await withService();
     await createDatabase(one, SCALE);
+    await one.run(`psql -c "CREATE USER dba SUPERUSER PASSWORD 'dba'"`, 'postgres');
     token = /--token (\S+)/.exec(await one.run(block(INSTALL, 'pgmm init')))![1];
     await ready([one]);
     // This statement needs every part of the SQL parser, and so tests the versions that npm has installed.
@@ -131,6 +132,12 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       expect(await one.run(block('how-to/tuning', 'pgmm reload'))).toContain('applied: log.slow_commit');
     });
     await expectEqual(one, 'node 1, node 2, node 3');
+  });
+
+  it('checks the indexes of all nodes', async () => {
+    await one.run(`PGPASSWORD=dba psql -h 127.0.0.1 -p 6432 -U dba app -c 'CREATE EXTENSION amcheck'`);
+    const report = await one.run(block('how-to/verify', '--indexes'));
+    for (const node of [1, 2, 3]) expect(report).toMatch(new RegExp(`app: node ${node}: checked [1-9]\\d* B-trees`));
   });
 
   it('repairs a table, and gets the replaced row back', async () => {
