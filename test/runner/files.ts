@@ -32,6 +32,7 @@ export const MATRIX_FILES: readonly string[] = [
   ...ALL_FILES.filter(isInNpmTest),
   'test/consistency/isolation.test.ts',
   'test/faults/crash-sample.test.ts',
+  'test/postgres/catalog/descriptions.test.ts',
   'test/postgres/differential/cases.test.ts',
   'test/postgres/sequences/sequence-order.test.ts',
 ];

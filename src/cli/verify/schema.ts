@@ -1,3 +1,5 @@
+import { DESCRIPTION_FORMAT } from '../../catalog/descriptions/catalogs.ts';
+import type { SchemaObject } from '../../comparison/verify/catalogs.ts';
 import { byNode, readList, unlessOlder } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';
@@ -9,7 +11,9 @@ export async function compareSchemas(
 ): Promise<SchemaReading & { objects: number; notes: string[] }> {
   const majors = new Set(snapshots.map(({ major }) => major));
   const mixed = majors.size > 1;
-  const schemas = await Promise.all(snapshots.map((snapshot) => readSchema(snapshot, mixed)));
+  const formats = await Promise.all(snapshots.map(({ ask }) => unlessOlder(ask('descriptionFormat', null))));
+  const isComplete = formats.every((format) => format === DESCRIPTION_FORMAT);
+  const schemas = await Promise.all(snapshots.map((snapshot) => readSchema(snapshot, mixed, isComplete)));
   const objects = [...new Set(schemas.flatMap((schema) => [...schema.keys()]))].sort();
   const isEqual = (object: string): boolean => schemas.every((one) => one.get(object) === schemas[0].get(object));
   const differences = objects
@@ -28,6 +32,7 @@ export async function compareSchemas(
         'the versions and objects of extensions are not compared between major versions',
       ]
     : [];
+  if (!isComplete) notes.push('the proxies have different versions: only the main properties of objects are compared');
   return { objects: objects.length, differences, equal: objects.filter(isEqual), notes };
 }
 
@@ -49,18 +54,32 @@ export async function confirmSchema(
 }
 
 /** Returns a map from each object, such as `table public.t`, to the text of its definition. */
-async function readSchema(snapshot: Snapshot, mixed: boolean): Promise<Map<string, string>> {
-  const schema = new Map<string, string>();
+async function readSchema(snapshot: Snapshot, mixed: boolean, isComplete: boolean): Promise<Map<string, string>> {
+  const lines = new Map<string, string[]>();
   const isOfExtension = mixed ? await extensionMembers(snapshot) : (): boolean => false;
-  for (const { object, definition: text } of await readList(snapshot, 'schema')) {
+  for (const { object, definition } of await (isComplete ? described : listed)(snapshot, mixed)) {
     if (isOfExtension(object)) continue;
-    const relaxed = mixed && text !== null ? normalizeAcrossVersions(text) : text;
-    const definition = mixed && object.startsWith('extension ') ? 'installed' : relaxed;
-    // Objects with the same name, such as overloaded operators, share one entry that lists all their definitions.
-    const before = schema.get(object);
-    schema.set(object, before === undefined ? (definition ?? '') : [before, definition ?? ''].sort().join('\n'));
+    // An object has a line for each of its rows in the catalogs.
+    if (!lines.has(object)) lines.set(object, []);
+    lines.get(object)?.push(definition ?? '');
   }
-  return schema;
+  return new Map([...lines].map(([object, texts]) => [object, texts.sort().join('\n')]));
+}
+
+async function described(snapshot: Snapshot, mixed: boolean): Promise<SchemaObject[]> {
+  return (await readList(snapshot, 'descriptions')).map(({ object, always, deparsed, sameMajor }) => {
+    const parts = mixed ? [always, normalizeAcrossVersions(deparsed)] : [always, deparsed, sameMajor];
+    return { object, definition: parts.filter((part) => part !== '').join(' ') };
+  });
+}
+
+async function listed(snapshot: Snapshot, mixed: boolean): Promise<SchemaObject[]> {
+  const objects = await readList(snapshot, 'schema');
+  if (!mixed) return objects;
+  return objects.map(({ object, definition }) => ({
+    object,
+    definition: object.startsWith('extension ') ? 'installed' : normalizeAcrossVersions(definition ?? ''),
+  }));
 }
 
 /**

@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { descriptionQueries, type Description } from '../../catalog/descriptions/catalogs.ts';
 import { OWN_TABLE } from './read-table.ts';
 import { SCHEMA_QUERIES, sequences } from './schema-queries.ts';
 import { pagesOf } from './snapshot.ts';
@@ -9,9 +10,17 @@ export interface SchemaObject {
   readonly definition: string | null;
 }
 
+const hasSequenceTable = async (client: pg.Client): Promise<boolean> =>
+  (await client.query(OWN_TABLE, ['sequence', 'SELECT'])).rowCount === 1;
+
+export async function* readDescriptions(client: pg.Client): AsyncGenerator<Description[]> {
+  for (const query of descriptionQueries(await hasSequenceTable(client))) yield* pagesOf<Description>(client, query);
+}
+
+/** Reads the schema as proxies up to 0.9.0 do. It is needed while a cluster has such a proxy or command. */
 export async function* readSchema(client: pg.Client): AsyncGenerator<SchemaObject[]> {
-  const hasSequenceTable = (await client.query(OWN_TABLE, ['sequence', 'SELECT'])).rowCount === 1;
-  for (const query of [...SCHEMA_QUERIES, sequences(hasSequenceTable)]) yield* pagesOf<SchemaObject>(client, query);
+  for (const query of [...SCHEMA_QUERIES, sequences(await hasSequenceTable(client))])
+    yield* pagesOf<SchemaObject>(client, query);
 }
 
 export const EXTENSION_MEMBERS = `

@@ -2,6 +2,8 @@
  * Queries that list the objects of a database as pairs (object, definition). The results must contain nothing that is
  * specific to one server, such as OIDs, statistics or sequence positions. The queries must run without user schemas in
  * search_path, so that names are printed qualified.
+ *
+ * The results must stay as proxies up to 0.9.0 return them. Newer proxies compare catalog/descriptions instead.
  */
 
 const USER_SCHEMA = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster')

@@ -1,5 +1,6 @@
 import type pg from 'pg';
 import * as z from 'zod';
+import { DESCRIPTION_FORMAT, type Description } from '../../catalog/descriptions/catalogs.ts';
 import { USER_TYPES, type UserType } from '../../catalog/user-types.ts';
 import { CommandError, type CommandService } from '../../cluster/links/command-channel.ts';
 import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
@@ -12,6 +13,7 @@ import {
   EXTENSION_MEMBERS,
   majorOf,
   PASSWORD_DIGESTS,
+  readDescriptions,
   readPending,
   readSchema,
   type SchemaObject,
@@ -31,6 +33,7 @@ export const MIN_RATE = 32 * 1024;
 
 /** The type of the items of each list that the operation `page` returns. */
 export interface Lists {
+  readonly descriptions: Description;
   readonly schema: SchemaObject;
   readonly tables: Table;
   readonly extensionMembers: { readonly name: string | null };
@@ -114,8 +117,10 @@ export class VerifyService implements CommandService {
     snapshot: operation(z.object({ after: z.int(), timeout: z.int().min(0).max(MAX_SNAPSHOT_WAIT) }), (point) =>
       this.#snapshot(point),
     ),
+    /** Returns the format of the list `descriptions`. */
+    descriptionFormat: operation(nothing, () => Promise.resolve(DESCRIPTION_FORMAT)),
     /** Returns the next items of a list, or null at its end. */
-    page: operation(z.enum(['schema', 'tables', 'extensionMembers']), async (list) => {
+    page: operation(z.enum(['descriptions', 'schema', 'tables', 'extensionMembers']), async (list) => {
       const page = await required(this.#lists.get(list), 'snapshot').next();
       return page.done === true ? null : page.value;
     }),
@@ -189,6 +194,7 @@ export class VerifyService implements CommandService {
     else await client.query('ROLLBACK');
     const { position, beginCopy } = await takeSnapshot(client, point, this.#pauses);
     this.#reader = new TableReader({ client, second: this.#second, beginCopy });
+    this.#lists.set('descriptions', readDescriptions(client));
     this.#lists.set('schema', readSchema(client));
     this.#lists.set('tables', this.#reader.list());
     this.#lists.set('extensionMembers', pagesOf(client, EXTENSION_MEMBERS));

@@ -30,6 +30,8 @@ CREATE TRIGGER tg BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION g();
 CREATE RULE r AS ON DELETE TO nokey DO INSTEAD NOTHING;
 CREATE POLICY pol ON t USING (id > 0); CREATE STATISTICS st ON f, n FROM t;
 CREATE SEQUENCE q CACHE 5; CREATE SEQUENCE cyc MAXVALUE 1000 CYCLE;
+CREATE TEXT SEARCH CONFIGURATION words (PARSER = default); CREATE PUBLICATION pub;
+CREATE FOREIGN DATA WRAPPER wrapper; CREATE SERVER far FOREIGN DATA WRAPPER wrapper;
 GRANT SELECT ON t TO PUBLIC; GRANT INSERT (f) ON t TO PUBLIC;
 INSERT INTO t (p, f, n, at, b, j, a, c) SELECT i, i / 3.0, i * 1.10, '2024-01-01 00:00+00'::timestamptz + i * interval '1 h', 'ab', '{"b":1,"a":[1]}', '{1,NULL}', (i, 'x')::pair FROM generate_series(1, 500) i;
 INSERT INTO nokey VALUES (1, 'a'), (1, 'a'), (NULL, NULL); INSERT INTO child VALUES (1, 'c', 2);
@@ -108,6 +110,31 @@ describe('pgmm verify', () => {
     expect(await differing()).toEqual([]);
   });
 
+  it('prints no password of a foreign server', async () => {
+    await a.query(`CREATE USER MAPPING FOR PUBLIC SERVER far OPTIONS (token 'hidden');
+      ALTER SERVER far OPTIONS (sslpassword 'hidden')`);
+    const { differences } = await run();
+    expect(differences).toHaveLength(2);
+    expect(JSON.stringify(differences)).not.toContain('hidden');
+  });
+
+  it('compares the main properties if a proxy is older', async () => {
+    const call = VerifyService.prototype.call; // eslint-disable-line @typescript-eslint/unbound-method
+    let asked = 0;
+    const older = vi.spyOn(VerifyService.prototype, 'call').mockImplementation(function (
+      this: VerifyService,
+      name,
+      input,
+    ) {
+      return call.call(this, name === 'descriptionFormat' && asked++ % 2 === 0 ? 'absent' : name, input);
+    });
+    onTestFinished(() => older.mockRestore());
+    await a.query('DROP INDEX t_f; ALTER PUBLICATION pub ADD TABLE part');
+    const { differences, notes } = await run();
+    expect(differences.map(({ object }) => object)).toEqual(['index public.t_f']);
+    expect(notes).toContainEqual(expect.stringContaining('only the main properties'));
+  });
+
   it('compares databases without schema multimaster', async () => {
     for (const client of [a, b]) await client.query('CREATE DATABASE bare TEMPLATE template0');
     for (const [at, server] of [first, second].entries()) {
@@ -140,6 +167,21 @@ describe('pgmm verify', () => {
     ['REVOKE SELECT ON t FROM PUBLIC', 'schema: table public.t'],
     [`COMMENT ON COLUMN t.f IS 'another'`, 'schema: comment on table column public.t.f'],
     ['ALTER SEQUENCE q CACHE 6', 'schema: sequence definition public.q'],
+    ['ALTER TABLE t ALTER f SET STATISTICS 7', 'schema: column public.t.f'],
+    ['ALTER TABLE t SET (toast.autovacuum_enabled = off)', 'schema: table public.t'],
+    ['ALTER INDEX t_f DEPENDS ON EXTENSION plpgsql', 'schema: index public.t_f'],
+    ['ALTER STATISTICS st SET STATISTICS 7', 'schema: statistics object public.st'],
+    ['REVOKE USAGE ON TYPE pair FROM PUBLIC', 'schema: type public.pair'],
+    [
+      'CREATE OR REPLACE AGGREGATE total(int) (SFUNC = int4pl, STYPE = int, PARALLEL = SAFE)',
+      'schema: aggregate public.total(integer)',
+    ],
+    [
+      'ALTER TEXT SEARCH CONFIGURATION words ADD MAPPING FOR word WITH simple',
+      'schema: text search configuration public.words',
+    ],
+    ['ALTER PUBLICATION pub ADD TABLE part', 'schema: publication pub'],
+    ['CREATE USER MAPPING FOR PUBLIC SERVER far', 'schema: user mapping public on server far'],
     ['CREATE ROLE extra', 'schema: role extra'],
     ['CREATE EXTENSION hstore', 'schema: extension hstore'],
   ])('finds what %s changes', async (change, difference) => {
