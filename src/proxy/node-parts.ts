@@ -51,6 +51,7 @@ export interface NodeParts extends Pick<
   readonly observer: CommitObserver;
   readonly countExclusion: (node: number, reason: string) => void;
   readonly events: EventLog;
+  readonly awaitRunningReads: (database: string) => Promise<void>;
   readonly overview: () => object;
   readonly cause: (reason: string) => string;
   readonly log: Logger;
@@ -103,7 +104,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
 
 function createCommits(
   config: Config,
-  { databases, replica, links, catchUp, overview, cause, log }: NodeParts,
+  { databases, replica, links, catchUp, awaitRunningReads, overview, cause, log }: NodeParts,
   known: { readonly node: () => ClusterNode; readonly outcomes: Outcomes; readonly observer: CommitObserver },
 ): ClientCommits {
   const { node, cluster, reads, conflicts, advisoryLocks } = config;
@@ -138,6 +139,7 @@ function createCommits(
     replica,
     links,
     catchUp,
+    awaitRunningReads,
     overview,
     cause,
     log,

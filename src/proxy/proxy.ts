@@ -218,6 +218,7 @@ export class Proxy {
       countExclusion: (id, reason) => this.#metrics.countExclusion(id, causeOf(reason)),
       events: this.#events,
       log,
+      awaitRunningReads: (database) => this.#listener.awaitRunningReads(database),
       overview: () => this.#status.overview(),
       cause: (reason) => this.#status.cause(reason),
       persistVotingRight: (founders) => disk.identity.persistVotingRight(founders),

@@ -53,6 +53,7 @@ class Worker {
     const [core, reception] = [this.#core, this.#reception];
     core.serve({
       cancel: (pid, key) => reception.cancel(pid, key),
+      awaitRunningReads: (database) => reception.awaitRunningReads(database),
       drain: (error) => reception.drain(error),
       stop: (drain) => reception.stop(drain),
     });

@@ -18,6 +18,8 @@ import { Dispatcher, type Dispatched } from './query/dispatch.ts';
 import { duplicateUnderLock } from './features/advisory-locks/unforeseen.ts';
 import { translateRewriteError, withoutOwnBlock } from './backend/rewrite-error.ts';
 import { isStatement } from './query/look-ahead.ts';
+import { isReadOnly } from './query/route.ts';
+import type { RunningRead } from './running-reads.ts';
 import { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Outbox } from './outbox.ts';
 import type { Commits, LockCarrier } from '../ports/commits.ts';
@@ -283,6 +285,16 @@ export class Engine implements ConflictVictim {
 
   get usesLease(): boolean {
     return this.#context.usesLease;
+  }
+
+  /** The last unanswered request, if it runs without the lease in a transaction block that may still write. */
+  runningRead(database: string): RunningRead | undefined {
+    const context = this.#context;
+    const { queue, status, controlInFlight, requestedAt } = this.#link;
+    const request = queue.at(-1);
+    if (request === undefined || context.database !== database || (status !== 'T' && controlInFlight === 0)) return;
+    if (!context.usesLease || context.transaction.lease.hasPriority || isReadOnly(context)) return;
+    return { request, requestedAt };
   }
 
   get precedence(): Gid | undefined {

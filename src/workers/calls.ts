@@ -237,6 +237,7 @@ export interface WorkerCalls {
   /** Ends the worker's sessions; see `Listener.stop`. */
   stop(drain: number): Promise<void>;
   cancel(pid: number, key: Buffer): Promise<boolean>;
+  awaitRunningReads(database: string): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
   leaseChanged(gid: Gid, state: TicketState): void;
   claimNotice(gid: Gid, notice: ClaimNotice): void;

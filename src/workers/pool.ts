@@ -224,6 +224,11 @@ export class WorkerPool implements Listener {
     return (await owner?.channel.request('cancel', pid, key)) ?? false;
   }
 
+  /** Rejects if a worker exits before it replies. */
+  async awaitRunningReads(database: string): Promise<void> {
+    await Promise.all(this.#ready.map(({ channel }) => channel.request('awaitRunningReads', database)));
+  }
+
   #count({ events, traffic }: Report): void {
     for (const [event, times] of events) this.#options.metrics.count(event, times);
     this.traffic.fromClients += traffic.fromClients;

@@ -66,6 +66,7 @@ export interface ClientCommitsOptions {
   >;
   readonly links: Pick<PeerSender, 'send'>;
   readonly catchUp: Pick<CatchUp, 'problem'>;
+  readonly awaitRunningReads: (database: string) => Promise<void>;
   readonly outcomes: Outcomes;
   /** Returns the cluster's status for `Commits.overview`. */
   readonly overview: () => object;
@@ -142,6 +143,7 @@ export class ClientCommits implements Commits {
       isDefault: () => options.usesLease,
       replica: options.replica,
       links: options.links,
+      awaitRunningReads: options.awaitRunningReads,
       waitsForAdvisoryLock: (backend) => this.advisoryLocks?.isWaiting(backend) === true,
       advisoryWaits: () => this.advisoryLocks?.waits() ?? [],
       observer: options.observer.lease,

@@ -11,6 +11,8 @@ export interface TableUsersOptions {
   readonly node: () => LocalNode;
   readonly links: Pick<PeerSender, 'send'>;
   readonly replica: Pick<Replica, 'tableUsers'>;
+  /** See `Listener.awaitRunningReads`. */
+  readonly awaitRunningReads: (database: string) => Promise<void>;
   readonly log: Logger;
 }
 
@@ -45,8 +47,21 @@ export class TableUsers {
       this.#requests.onAnswer(from, message.id, message.users);
       return;
     }
+    await this.#awaitEarlierReads(message.database);
     const users = await this.#findOn(this.#options.self, message.database, message.locks);
     this.#options.links.send(from, { t: 'table-users', id: message.id, users });
+  }
+
+  /**
+   * A read that began before the migration was pending has no lease, and its backend may not have locked the table yet.
+   * The migration's own node need not wait, because there such a read queues behind the migration's lock.
+   */
+  async #awaitEarlierReads(database: string): Promise<void> {
+    const { node, awaitRunningReads, log } = this.#options;
+    if (!node().core.leases.migrations.databases.includes(database)) return;
+    await awaitRunningReads(database).catch((err: unknown) =>
+      log.warn({ err, database }, 'could not wait for the reads that precede a migration'),
+    );
   }
 
   async #findOn(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {

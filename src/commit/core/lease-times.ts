@@ -251,6 +251,11 @@ export const LEASE_TIMES = {
    */
   tableUsersTimeout: 2000,
   /**
+   * How long after it was sent a read is assumed to have locked its tables. A member waits for younger reads before it
+   * lists the users of a table, so the value must be below `tableUsersTimeout`.
+   */
+  readTakesLocks: 1000,
+  /**
    * A migration assumes a deadlock if a transaction that it waits for has itself been blocked for this long. The value
    * is the default of deadlock_timeout.
    */

@@ -86,6 +86,8 @@ export class ServerLink implements ServerSink {
   controlInFlight = 0;
   /** The last time at which no transaction was open, in monotonic milliseconds. The current transaction began later. */
   idleAt = performance.now();
+  /** When the last request was queued, in monotonic milliseconds. */
+  requestedAt = 0;
   /** True while the server waits for the client's CopyData. */
   copying = false;
   /** True once the server has sent a FATAL error, and is about to close the connection. */
@@ -117,6 +119,7 @@ export class ServerLink implements ServerSink {
 
   add<S extends Segment>(segment: S, ...bytes: readonly Buffer[]): S {
     this.queue.push(segment);
+    this.requestedAt = performance.now();
     if (segment.control) this.controlInFlight++;
     this.toServer.push(...bytes);
     return segment;

@@ -29,6 +29,8 @@ export interface Listener {
   renewTls(tls: ListenerTls | undefined): void;
   /** Handles a cancel request. Resolves to false if no session of this node has the process ID and the key. */
   cancel(pid: number, key: Buffer): Promise<boolean>;
+  /** Resolves when the reads that transaction blocks have sent without the lease appear in pg_locks. */
+  awaitRunningReads(database: string): Promise<void>;
   readonly sessions: number;
   readonly addresses: LocalConnectionCounters['addresses'];
   readonly traffic: Readonly<Traffic>;
@@ -51,6 +53,7 @@ export function createListener(options: ListenerOptions): Listener {
     },
     drain: (error) => reception.drain(error),
     cancel: (pid, key) => reception.cancel(pid, key),
+    awaitRunningReads: (database) => reception.awaitRunningReads(database),
     renewTls: (tls) => reception.renewTls(tls),
     get sessions() {
       return places.sessions;

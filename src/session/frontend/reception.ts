@@ -33,6 +33,7 @@ import type { DdlAnnouncer } from '../../ports/schema.ts';
 import { BackendSocket } from '../backend/backend-socket.ts';
 import { Backend } from '../backend/backend.ts';
 import { Relay } from './relay.ts';
+import { awaitTableLocks } from '../running-reads.ts';
 import { Session } from '../session.ts';
 import { databaseOf, fatal, planStartup } from './startup.ts';
 import type { StartupPlan, Login } from './startup.ts';
@@ -179,6 +180,10 @@ export class Reception {
     await cancelOnServer(this.#options.server, pid, key);
     arrived();
     return true;
+  }
+
+  awaitRunningReads(database: string): Promise<void> {
+    return awaitTableLocks([...this.#sessions].flatMap(({ engine }) => engine.runningRead(database) ?? []));
   }
 
   /** Refuses the client if the proxy accepts no clients, or if `check` returns an error. Returns true if refused. */

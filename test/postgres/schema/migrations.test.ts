@@ -9,6 +9,9 @@ const READ = 'SELECT FROM orders LIMIT 1';
 const ADD = 'ALTER TABLE orders ADD note text';
 /** A migration inside a function call, so that the proxy cannot see from the text which table it locks. */
 const HIDDEN = `SELECT run('${ADD}')`;
+/** A read that locks the table late, as a backend does that gets no processor time. */
+const COUNT_LATE = `CREATE FUNCTION count_late() RETURNS bigint STABLE LANGUAGE plpgsql
+  AS 'BEGIN PERFORM pg_sleep(0.4); RETURN (SELECT count(*) FROM orders); END'`;
 const increment = (id: number): string => `UPDATE orders SET n = n + 1 WHERE id = ${id}`;
 
 describe.each([0, 2])('a migration, with %i workers', (workers) => {
@@ -36,6 +39,7 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
   beforeAll(async () => {
     await c.on(1, `CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END'`);
     await c.on(1, `CREATE FUNCTION add_note() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${ADD}; END'`);
+    await c.on(1, COUNT_LATE);
   });
   beforeEach(async () => {
     await c.on(
@@ -67,6 +71,17 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     await reader.query(`${increment(1)}; COMMIT`);
     expect(await migration).toBe('ok');
     expect(await c.rows('SELECT n, note FROM orders WHERE id = 1')).toEqual([['7', null]]);
+  });
+
+  it('waits for a read on another node that was sent, but has not locked the table yet', async () => {
+    const [reader, client] = [await session(2, 'BEGIN', 'SELECT 1'), await session(1, 'BEGIN')];
+    const read = reader.query('SELECT count_late()');
+    await sleeps(2, reader);
+    const migration = endOf(client.query(ADD));
+    await read;
+    await expect.poll(async () => (await c.on(1, 'TABLE multimaster.table_waits')).rowCount).toBe(1);
+    await reader.query(`${increment(1)}; COMMIT`);
+    expect([await migration, await endOf(client.query('COMMIT'))]).toEqual(['ok', 'ok']);
   });
 
   it('fails at the statement by its timeout or NOWAIT, in both protocols, and leaves the reader alone', async () => {
