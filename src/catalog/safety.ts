@@ -35,7 +35,7 @@ export interface FunctionSafety {
   readonly volatileOperators: ReadonlySet<string>;
   /** Types whose casts or domain constraints call an unsafe function. */
   readonly volatileTypes: ReadonlySet<string>;
-  /** Views, and tables with row security, that call an unsafe function when read, directly or through other views. */
+  /** Views, and tables with row security, that lock rows or call an unsafe function when read, also indirectly. */
   readonly taintedRelations: ReadonlySet<string>;
   /** The functions and relations that may take advisory locks, according to the names in their definitions. */
   readonly hiddenAdvisory: HiddenLocks;
@@ -85,6 +85,7 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
       // The test is by schema, because a test of the OID would miss the proxy's wrappers of built-in functions.
       (schema === 'pg_catalog' && isUnsafeBuiltin(name)) ||
       (own !== undefined && isAnalyzed(own) && volatileNames.has(name)),
+    relations.filter(([, { onRead }]) => onRead?.locksRows).map(([oid]) => oid),
   );
   const deferring = relations.filter(([, relation]) => hasDeferrableTrigger(relation)).map(([oid]) => oid);
   return {
@@ -228,11 +229,12 @@ class ObjectUsers {
   }
 
   /**
-   * Returns the names of the objects that call a matching function, directly or through a view or an operator. `own` is
-   * undefined for a built-in function.
+   * Returns the names of the objects that call a matching function or read one of `relations`, directly or through a
+   * view or an operator. `own` is undefined for a built-in function.
    */
   async find(
     matches: (called: Pick<FunctionDefinition, 'name' | 'schema'>, own: FunctionDefinition | undefined) => boolean,
+    relations: readonly number[] = [],
   ): Promise<Record<UserKind, Set<string>>> {
     const { functions, builtIns } = this.#definitions;
     const start = [...this.#called].flatMap((oid) => {
@@ -241,7 +243,7 @@ class ObjectUsers {
       return (called === undefined ? oid !== 0 : matches(called, functions.get(oid))) ? `function ${oid}` : [];
     });
     const found = { relation: new Set<string>(), type: new Set<string>(), operator: new Set<string>() };
-    const reached = await closure(start, this.#users);
+    const reached = await closure([...start, ...relations.map((oid) => `relation ${oid}`)], this.#users);
     for (const [key, [kind, name]] of this.#names) if (reached.has(key)) found[kind].add(name);
     return found;
   }

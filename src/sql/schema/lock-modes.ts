@@ -48,13 +48,19 @@ const MAX_BODY_LENGTH = 16 * 1024;
 const ALTERS = /\balter\s+table\b/i;
 const LOCKS = /\b(?:truncate|drop\s+(?:table|index)|create\s+(?:unique\s+)?index|refresh\s+materialized)\b/i;
 
+/** Whether a body may release a table lock by an error that it catches. Such a lock is not replayed at COMMIT. */
+const releasesLock = (body: string): boolean =>
+  [/\block\s/i, /\braise\b/i, /\bexception\s+when\b/i].every((part) => part.test(body));
+
 /**
  * Whether a call of this routine counts as a migration, and so first waits for the transactions that use its tables.
  * The heuristic excludes routines that are called often but seldom lock a permanent table, such as a routine that adds
  * a partition if it is missing.
  */
 export function migrates({ body }: Routine): boolean {
-  if (body.length > MAX_BODY_LENGTH || !(ALTERS.test(body) || LOCKS.test(body))) return false;
+  if (body.length > MAX_BODY_LENGTH) return false;
+  if (releasesLock(body)) return true;
+  if (!ALTERS.test(body) && !LOCKS.test(body)) return false;
   if (/\b(?:temp|temporary|pg_temp|partition|inherits?)\b/i.test(body)) return false;
   return ALTERS.test(body) || !/\b(?:then|loop)\b/i.test(body);
 }

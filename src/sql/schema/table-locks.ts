@@ -210,6 +210,7 @@ const MAY_LOCK = /\b(?:alter|create|drop|lock|refresh|truncate)\b/i;
  */
 const DIVERTS = /^(?:if|case|for|foreach|while|loop|exit|return|exception|set|<<)/i;
 const BUILDS_EXCLUSIVE = /\b(?:(?:alter|drop)\s+table|truncate)\s/i;
+const BUILDS_LOCK = /['$]\s*lock\s/i;
 
 function locksOfCalls({ name, node }: RawStatement, sql: () => string, routines: readonly Routine[]): Found {
   const words = new Set(
@@ -234,8 +235,9 @@ function locksOfBody(body: string, call: string): Found {
     .filter(({ type }) => type !== 'declaration')
     .map(({ start, end }) => body.slice(start, end));
   const found = statements.flatMap((sql) => (MAY_LOCK.exec(sql)?.index === 0 ? (parse(sql) ?? []).map(locksOf) : []));
-  if (statements.some((sql) => /^execute\b/i.test(sql) && BUILDS_EXCLUSIVE.test(sql)))
-    found.push(anyTableIn(`${call} ${body}`));
+  const executes = (words: RegExp): boolean => statements.some((sql) => /^execute\b/i.test(sql) && words.test(sql));
+  if (executes(BUILDS_EXCLUSIVE)) found.push(anyTableIn(`${call} ${body}`, 'ACCESS EXCLUSIVE'));
+  else if (executes(BUILDS_LOCK)) found.push(anyTableIn(`${call} ${body}`, 'SHARE'));
   const isCertain =
     found.every(({ when }) => when === 'first') &&
     !statements.some((sql) => DIVERTS.test(sql)) &&
@@ -244,8 +246,8 @@ function locksOfBody(body: string, call: string): Found {
 }
 
 /** Returns a possible lock for every word of a text, because dynamic SQL may use any of them as a table name. */
-function anyTableIn(body: string): Found {
+function anyTableIn(body: string, mode: StrongMode): Found {
   const words = new Set([body.toLowerCase(), body].flatMap((one) => one.match(/\w+(?:\.\w+)?/g) ?? []));
   const names = [...words].map((word) => word.split('.').reverse());
-  return { locks: names.flatMap(([relname, schemaname]) => only({ relname, schemaname })), when: 'perhaps' };
+  return { locks: names.flatMap(([relname, schemaname]) => only({ relname, schemaname }, mode)), when: 'perhaps' };
 }
