@@ -57,15 +57,31 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(run.sequence);
   stack text;
+  texts text[];
+  altered text;
 BEGIN
   IF now.called OR run.filenode = pg_relation_filenode(run.sequence) THEN RETURN false; END IF;
   IF now.next <> run.first OR num_nulls(run.quiet_low, run.quiet_high) = 0 THEN RETURN true; END IF;
   -- This node has not used the sequence, so its state is the same with or without a restart. Only the text of the
   -- statement shows the difference.
   GET DIAGNOSTICS stack = PG_CONTEXT;
-  RETURN concat_ws(' ', current_query(), stack, (
+  texts := ARRAY[stack, (
     SELECT string_agg(p.prosrc, ' ') FROM pg_proc p WHERE p.proname = substring(stack FROM 'SQL function "([^"]*)"')
-  )) ~* '[[:<:]]restart[[:>:]]';
+  ), current_query()];
+  IF array_to_string(texts, ' ') ~* '\mrestart\s+identity\M' THEN RETURN true; END IF;
+  -- A pattern that finds the name of the sequence, or of its identity column, in an ALTER statement.
+  SELECT '\malter\s+(?:sequence|table|foreign)\M[^;]*(?<![\w$])(?:'
+    || string_agg(regexp_replace(replace(n.name, '"', '""'), '[][\\^$.|?*+(){}]', '\\\&', 'g'), '|') || ')(?![\w$])'
+  INTO altered FROM (
+    SELECT c.relname FROM pg_class c WHERE c.oid = run.sequence
+    UNION SELECT a.attname FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+    WHERE d.classid = 'pg_class'::regclass AND d.objid = run.sequence AND d.refclassid = d.classid AND d.deptype = 'i'
+  ) n (name);
+  -- The innermost text that alters the sequence decides. The others can contain statements about other sequences.
+  RETURN coalesce((
+    SELECT t.text ~* (altered || '(?:[^;,]|--[^\n]*|/\*[^*]*\*/)*\mrestart\M')
+    FROM unnest(texts) WITH ORDINALITY t (text, place) WHERE t.text ~* altered ORDER BY t.place LIMIT 1
+  ), array_to_string(texts, ' ') ~* '\mrestart\M');
 END
 $function$;
 
