@@ -40,13 +40,19 @@ DECLARE
   changed oid[] := multimaster.changed_event_triggers();
   former name[] := ARRAY(
     SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
+  functions text[];
   one record;
 BEGIN
   IF changed IS NULL THEN RETURN; END IF;
+  -- Without `known`, the name of a dropped trigger is lost. The next statement may drop the trigger's function, so the
+  -- other nodes identify the trigger by a function that the origin no longer has.
+  IF known IS NULL AND NOT changed <@ ARRAY(SELECT e.oid FROM pg_event_trigger e) THEN
+    functions := ARRAY(SELECT {{qualified_function}} FROM pg_proc p WHERE p.prorettype = 'event_trigger'::regtype);
+  END IF;
   IF former && ARRAY[{{TRIGGER_NAMES}}]::name[] THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
   PERFORM multimaster.run_on_others(format('DO %L',
     format($gone$
-{{drop_missing_event_triggers}}$gone$, ARRAY(SELECT e.evtname FROM pg_event_trigger e), former)));
+{{drop_missing_event_triggers}}$gone$, ARRAY(SELECT e.evtname FROM pg_event_trigger e), former, functions)));
   FOR one IN
     SELECT e.*, {{is_extension_trigger}} AS is_member,
       CASE WHEN e.evtenabled IN ('O', 'A') THEN 'ENABLE' ELSE 'DISABLE' END AS clause
@@ -84,10 +90,13 @@ GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers() TO PUBLIC;
 EXISTS (
   SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e')
 
+-- @define qualified_function
+(pg_identify_object(p.tableoid, p.oid, 0)).identity
+
 -- @define drop_missing_event_triggers
 -- A PL/pgSQL block that the other nodes run to drop the event triggers that the origin no longer has. It is a format()
--- string with two arguments: the names of the origin's current triggers, and the former names of the triggers that the
--- transaction has changed.
+-- string with three arguments: the names of the origin's current triggers, the former names of the triggers that the
+-- transaction has changed, and null or the origin's functions for event triggers.
 --
 -- A trigger that the transaction both created and dropped is in neither list. The block finds it by testing whether its
 -- `xmin` is a transaction in progress. That test is unreliable for frozen rows, but a trigger that the origin lacks is
@@ -100,6 +109,7 @@ BEGIN
     WHERE NOT {{is_extension_trigger}} AND CASE
       WHEN e.evtname = ANY (%L::name[]) THEN false
       WHEN e.evtname = ANY (%L::name[]) THEN true
+      WHEN (SELECT {{qualified_function}} FROM pg_proc p WHERE p.oid = e.evtfoid) <> ALL (%L::text[]) THEN true
       WHEN age(e.xmin) <= age(pg_current_xact_id()::xid)
         THEN pg_xact_status({{full_xid(e.xmin, own)}}::text::xid8) = 'in progress' END
   LOOP
