@@ -6,7 +6,7 @@ import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
 import { CLUSTER_FUNCTIONS } from './cluster-functions.ts';
 import type { SequenceNames } from './sequences/last-value.ts';
-import { NO_STORED_XIDS, SNAPSHOT_FUNCTIONS, type StoredXids } from './stored-xids.ts';
+import { CURRENT_ID_FUNCTIONS, NO_STORED_XIDS, SNAPSHOT_FUNCTIONS, type StoredXids } from './stored-xids.ts';
 import type { SchemaEffects } from './session-effects.ts';
 
 /** The session state that constraints, generated columns, indexes and domains read when a row is written. */
@@ -126,9 +126,10 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
   const { defaultTables, functions, views } = names.storedXids ?? NO_STORED_XIDS;
+  const xidUses = [...SNAPSHOT_FUNCTIONS, ...CURRENT_ID_FUNCTIONS, ...defaultTables, ...functions, ...views];
   const positions = ['pg_sequences', 'is_called', ...(isIncomplete(names) ? ['last_value'] : [])];
   return {
-    watched: new Set([...positions, ...SNAPSHOT_FUNCTIONS, ...defaultTables, ...functions, ...views].map(hashName)),
+    watched: new Set([...positions, ...xidUses].map(hashName)),
     sequences: hashSequences(names.sequenceNames),
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
     // Treat any statement that mentions pg_temp as a possible write. `names` does not list temporary functions, but

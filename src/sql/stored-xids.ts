@@ -2,8 +2,10 @@
 
 /** The objects of a database that take part in that, by their unqualified names. */
 export interface StoredXids {
-  /** The tables with a column that seems to store transaction IDs. That alone is harmless. */
+  /** The tables with a column that stores transaction IDs, by its type or default. That alone is harmless. */
   readonly idTables: readonly string[];
+  /** The tables in which only a column's name suggests that. They count in a statement that has such a name. */
+  readonly guessedTables: readonly string[];
   /** The tables that store snapshots. */
   readonly snapshotTables: readonly string[];
   /** Those of them in which a default takes the snapshot, so that an INSERT need not call a function. */
@@ -15,6 +17,7 @@ export interface StoredXids {
 
 export const NO_STORED_XIDS: StoredXids = {
   idTables: [],
+  guessedTables: [],
   snapshotTables: [],
   defaultTables: [],
   functions: [],
@@ -29,6 +32,13 @@ export const XID_RISK =
   'Each node counts its own transaction IDs, so a reader that compares them with a snapshot ' +
   'skips rows without an error.';
 
+export const ID_COLUMN = /(?:^|_)(?:t?xid|tx_id|xact_id|transaction_id)$/;
+
+export const CURRENT_ID_FUNCTIONS: readonly string[] = ['txid_current', 'pg_current_xact_id'].flatMap((name) => [
+  name,
+  `${name}_if_assigned`,
+]);
+
 export const SNAPSHOT_FUNCTIONS: readonly string[] = ['pg', 'txid'].flatMap((prefix) =>
   ['current_snapshot', 'snapshot_xmin', 'snapshot_xmax', 'snapshot_xip', 'visible_in_snapshot'].map(
     (name) => `${prefix}_${name}`,
@@ -41,6 +51,11 @@ const COLUMN = String.raw`[a-z_]\w* (?!\()`;
 const COMPARISON = new RegExp(
   String.raw` ${COLUMN}[<>] (?:= )?(?:\( select )?${BOUND}|${BOUND} \( \w+ \( \) \) [<>] (?:= )?${COLUMN}|` +
     String.raw`_visible_in_snapshot \( ${COLUMN}`,
+);
+const OWN_ID = String.raw`(?:pg_catalog \. )?(?:${CURRENT_ID_FUNCTIONS.join('|')}) \( \)`;
+/** Matches a comparison with the current ID. An assignment in a SET list does not match. */
+const OWN_ID_SEARCH = new RegExp(
+  String.raw` (?:where|and|or|on) (?:\( )*(?:[\w. ]{1,200} = (?:\( select )?${OWN_ID}|${OWN_ID} = )`,
 );
 const BEFORE_RELATION = ['from', 'join', 'table', 'only'];
 
@@ -57,6 +72,17 @@ export const relationsAfter = (tokens: readonly string[], words = BEFORE_RELATIO
     return words.includes(token) && end < tokens.length ? [[tokens[at + 1], tokens[end]]] : [];
   });
 
+function idTablesOf(tokens: readonly string[], { idTables, guessedTables }: StoredXids): readonly string[] {
+  const namesColumn = tokens.some((token, at) => ID_COLUMN.test(token) && tokens[at + 1] !== '(');
+  return namesColumn ? [...idTables, ...guessedTables] : idTables;
+}
+
+/** Returns the table in which a statement looks for rows by the ID of its own transaction. */
+export function findOwnIdSearch(tokens: readonly string[], known: StoredXids): string | undefined {
+  if (!OWN_ID_SEARCH.test(`${tokens.join(' ')} `)) return undefined;
+  return idTablesOf(tokens, known).find((name) => tokens.includes(name));
+}
+
 /** Returns the object through which a statement or a function's body is affected, such as `table "outbox"`. */
 export function findXidUse(tokens: readonly string[], known: StoredXids): string | undefined {
   const calls = new Set(tokens.filter((_, at) => tokens[at + 1] === '('));
@@ -68,7 +94,7 @@ export function findXidUse(tokens: readonly string[], known: StoredXids): string
   let table = relationsAfter(tokens, ['into']).find(([, name]) => known.defaultTables.includes(name))?.[1];
   if (SNAPSHOT_FUNCTIONS.some((name) => calls.has(name))) {
     const named = new Set(tokens);
-    table ??= [...known.snapshotTables, ...known.idTables].find((name) => named.has(name));
+    table ??= [...known.snapshotTables, ...idTablesOf(tokens, known)].find((name) => named.has(name));
     // The system column xmin is local, like the snapshot.
     if (!named.has('xmin') && COMPARISON.test(`${tokens.join(' ')} `))
       table ??= read.find(([first, name]) => /^(?!pg_)[^(]/.test(first) && !calls.has(name))?.[1];

@@ -14,6 +14,7 @@ beforeAll(async () => {
   await c.on(
     1,
     `CREATE TABLE audit (tx xid8 DEFAULT pg_current_xact_id(), poll int); CREATE TABLE plain (n bigint);
+    CREATE TABLE payment (id int, transaction_id bigint);
     CREATE TABLE tick (taken txid_snapshot DEFAULT txid_current_snapshot());
     CREATE VIEW finished AS SELECT * FROM audit WHERE tx < ${XMIN};
     CREATE FUNCTION poll() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT count(*) FROM finished';
@@ -28,6 +29,7 @@ describe('stored transaction IDs', () => {
     [`WITH s AS (SELECT ${XMIN} AS x) DELETE FROM "audit" USING s WHERE tx < x`, 'table "audit"'],
     [`SELECT FROM plain p WHERE p.n <= ${OLD_XMIN}`, 'table "plain"'],
     [`SELECT FROM plain WHERE txid_visible_in_snapshot(n, '1:1:')`, 'table "plain"'],
+    [`WITH s AS (SELECT ${OLD_XMIN} AS x) SELECT FROM payment, s WHERE transaction_id < x`, 'table "payment"'],
     ['INSERT INTO tick DEFAULT VALUES', 'table "tick"'],
     ['UPDATE tick SET taken = txid_current_snapshot()', 'table "tick"'],
     ['PREPARE p AS TABLE finished', 'view "finished"'],
@@ -46,7 +48,8 @@ describe('stored transaction IDs', () => {
 
   it.each([
     'INSERT INTO audit DEFAULT VALUES',
-    'SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx',
+    'UPDATE audit SET poll = 1, tx = pg_current_xact_id()',
+    'SELECT count(*), pg_current_snapshot() FROM payment',
     `SELECT ${OLD_XMIN}, horizon(), 'audit' /* poll() */`,
     `SELECT FROM pg_stat_activity WHERE backend_xid::text::bigint < ${OLD_XMIN}`,
     `SELECT FROM plain WHERE xmin::text::bigint < ${OLD_XMIN}`,
@@ -56,6 +59,17 @@ describe('stored transaction IDs', () => {
     const session = await on(3);
     await session.rows(sql);
     expect(session.notices).toEqual([]);
+  });
+
+  // The rows of another node's transaction can have the same ID.
+  it.each([
+    'SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx',
+    'DELETE FROM audit a WHERE poll > 0 AND pg_catalog.pg_current_xact_id() = a.tx',
+    'UPDATE payment p SET id = 1 WHERE (p.transaction_id = (SELECT txid_current()))',
+  ])('cause a warning in %s', async (sql) => {
+    const session = await on(3);
+    await session.rows(sql);
+    expect(session.notices.join()).toContain('are not unique in the cluster');
   });
 
   it('are named by check and by the status', async () => {

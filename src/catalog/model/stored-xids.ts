@@ -1,5 +1,5 @@
 import { forEachPaced } from '../../runtime/pace.ts';
-import { findXidUse, SNAPSHOT_FUNCTIONS, tokensOf, type StoredXids } from '../../sql/stored-xids.ts';
+import { findXidUse, ID_COLUMN, SNAPSHOT_FUNCTIONS, tokensOf, type StoredXids } from '../../sql/stored-xids.ts';
 import type { Expression } from './expression.ts';
 import type { Definitions } from './objects.ts';
 import type { ColumnDefinition, RelationDefinition } from './relations.ts';
@@ -9,16 +9,14 @@ const [BIGINT, XID8] = [20, 5069];
 const SNAPSHOT_TYPES = [2970, 5038];
 /** txid_current() and pg_current_xact_id(). */
 const CURRENT_ID = [2943, 5059];
-const ID_COLUMN = /(?:^|_)(?:t?xid|tx_id|xact_id|transaction_id)$/;
 
 const isSnapshot = ({ type }: ColumnDefinition): boolean => SNAPSHOT_TYPES.includes(type);
-const isId = ({ type, name, expression }: ColumnDefinition): boolean =>
-  type === XID8 ||
-  (type === BIGINT && ID_COLUMN.test(name)) ||
-  expression?.functions.some((oid) => CURRENT_ID.includes(oid)) === true;
+const isId = ({ type, expression }: ColumnDefinition): boolean =>
+  type === XID8 || expression?.functions.some((oid) => CURRENT_ID.includes(oid)) === true;
+const mayBeId = ({ type, name }: ColumnDefinition): boolean => type === BIGINT && ID_COLUMN.test(name);
 
 export const storesXids = ({ kind, columns }: RelationDefinition): boolean =>
-  kind !== 'v' && columns.some((column) => isId(column) || isSnapshot(column));
+  kind !== 'v' && columns.some((column) => isId(column) || mayBeId(column) || isSnapshot(column));
 
 /** A query for the relations for which `storesXids` may be true. */
 export const XID_RELATIONS = `SELECT attrelid FROM pg_catalog.pg_attribute
@@ -29,6 +27,7 @@ UNION SELECT adrelid FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ':funcid (${
 export async function findStoredXids({ relations, functions, builtIns }: Definitions): Promise<StoredXids> {
   const found: Record<keyof StoredXids, string[]> = {
     idTables: [],
+    guessedTables: [],
     snapshotTables: [],
     defaultTables: [],
     functions: [],
@@ -46,7 +45,8 @@ export async function findStoredXids({ relations, functions, builtIns }: Definit
     const { kind, name, columns, onRead } = relation;
     if (kind === 'v') candidates.push({ list: found.views, name, words: [], source: '', query: asTokens(onRead) });
     if (columns.some((column) => isSnapshot(column) && column.expression !== undefined)) found.defaultTables.push(name);
-    const list = columns.some(isSnapshot) ? found.snapshotTables : found.idTables;
+    const withIds = columns.some(isId) ? found.idTables : found.guessedTables;
+    const list = columns.some(isSnapshot) ? found.snapshotTables : withIds;
     if (storesXids(relation) && !list.includes(name)) list.push(name);
   });
   for (const { name, words, source, body, isInSystemSchema, isCompiled } of functions.values())

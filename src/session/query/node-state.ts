@@ -3,10 +3,11 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { GrammarFailure } from '../../sql/text/grammar.ts';
 import { mayCall } from '../../sql/kinds.ts';
+import { MAX_HANDOVERS, readsAnyPosition } from '../../sql/sequences/handover-limits.ts';
 import { withClusterPositions } from '../../sql/sequences/last-value.ts';
 import { charsetOf, readable } from '../../sql/text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../../sql/repeated-words.ts';
-import { findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
+import { findOwnIdSearch, findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
 import { Words } from '../../sql/text/words.ts';
 import type { ClassifyState } from './classify-state.ts';
 
@@ -14,6 +15,7 @@ import type { ClassifyState } from './classify-state.ts';
 const MAX_REWRITTEN = 64 * 1024;
 /** Of a longer statement, these bytes are searched for names, and these for the words in `TELLTALE`. */
 const [HEAD, MAX_SEARCHED] = [4096, 1024 * 1024];
+const XID_HINT = 'See docs/how-to/outbox.md. The setting session.stored_transaction_ids controls this check.';
 const TELLTALE = /last_value|_snapshot/i;
 const READS_POSITION = /^SELECT last_value, is_called FROM (?:[\w.]|"[^"]*")+$/i;
 
@@ -28,8 +30,12 @@ export const watchedIn = ({ classifier }: ClassifyState, statements: readonly St
   statements.filter(
     (one) =>
       (mayCall(one.kind) || one.kind.type === 'locking' || one.kind.type === 'lock') &&
-      classifier.namesWatched(examinedPart(text, one)),
+      (classifier.namesWatched(examinedPart(text, one)) || isLoopOverSequences(text, one)),
   );
+
+const isLoopOverSequences = (text: Buffer, statement: Statement): boolean =>
+  /^do\b/i.test(text.toString('latin1', statement.start, statement.start + 3)) &&
+  readsAnyPosition(examinedPart(text, statement).toString('latin1'));
 
 /** Rewrites a SELECT that reads a sequence's position. `followsDdl` means that its names may have a new meaning. */
 export function withPositions(
@@ -79,7 +85,9 @@ export function localPositions(
   const names = state.classifier.sequenceNames ?? '';
   const isSequence = (name: string): boolean =>
     name === 'pg_sequences' || (names.includes(`.${name}\0`) && state.backend.temporary?.names.has(name) !== true);
+  const hasTooMany = (): boolean => names.split('\0').filter((name) => name.indexOf('.') > 0).length > MAX_HANDOVERS;
   for (const statement of unchanged) {
+    if (isLoopOverSequences(text, statement) && hasTooMany()) return localPosition('a sequence in this DO block');
     const tokens = tokensIn(examinedPart(text, statement));
     // Other statements get a handover first.
     if (!statement.query && !['prepare', 'declare', 'copy'].includes(tokens[0])) continue;
@@ -87,26 +95,39 @@ export function localPositions(
       continue;
     const read = relationsAfter(tokens).find(([, name]) => isSequence(name));
     if (read === undefined || tokens.includes('multimaster')) continue;
-    return new PgError('01000', `last_value of "${read[1]}" is the position of only this node`, {
-      severity: 'WARNING',
-      hint: 'Call multimaster.pg_sequence_last_value(), or read multimaster.pg_sequences.',
-    });
+    return localPosition(`"${read[1]}"`);
   }
   return undefined;
 }
+
+const localPosition = (sequence: string): PgError =>
+  new PgError('01000', `last_value of ${sequence} is the position of only this node`, {
+    severity: 'WARNING',
+    hint: 'Call multimaster.pg_sequence_last_value(), or read multimaster.pg_sequences.',
+  });
 
 /** Returns the error or warning for a statement that stores a snapshot, or compares stored IDs with one. */
 export function xidProblem(state: ClassifyState, statements: readonly Statement[], text: Buffer): PgError | undefined {
   const { classifier, storedXids: policy = 'allow' } = state;
   if (policy === 'allow') return undefined;
-  const object = statements
-    .map((one) => findXidUse(tokensIn(examinedPart(text, one)), classifier.storedXids))
-    .find((found) => found !== undefined);
-  if (object === undefined) return undefined;
+  const tokens = statements.map((one) => tokensIn(examinedPart(text, one)));
+  const search = (find: typeof findXidUse): string | undefined =>
+    tokens.map((some) => find(some, classifier.storedXids)).find((found) => found !== undefined);
+  const object = search(findXidUse);
+  if (object === undefined) return ownIdWarning(search(findOwnIdSearch));
   const message = `the transaction IDs or snapshots of ${object} are valid on only one node`;
   return new PgError(policy === 'refuse' ? '0A000' : '01000', message, {
     severity: policy === 'refuse' ? 'ERROR' : 'WARNING',
     detail: XID_RISK,
-    hint: 'See docs/how-to/outbox.md. The setting session.stored_transaction_ids controls this check.',
+    hint: XID_HINT,
+  });
+}
+
+function ownIdWarning(table: string | undefined): PgError | undefined {
+  if (table === undefined) return undefined;
+  return new PgError('01000', `the transaction IDs in table "${table}" are not unique in the cluster`, {
+    severity: 'WARNING',
+    detail: "Each node counts its own transaction IDs, so the search can find the rows of another node's transaction.",
+    hint: XID_HINT,
   });
 }

@@ -1,3 +1,4 @@
+import { MAX_HANDOVERS } from '../sequences/handover-limits.ts';
 import { lruCache } from '../../runtime/lru.ts';
 import { WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Scope } from '../core/scopes.ts';
@@ -41,7 +42,6 @@ const MAX_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
 /** Up to this many sequences are handed over without asking which of them the search path selects. */
 const FEW_SEQUENCES = 3;
-const MAX_SEQUENCES = 32;
 /** The bytes that are searched for names at the start of a statement that cannot be analyzed. */
 const GUESSED_BYTES = 4096;
 
@@ -123,7 +123,7 @@ export class ScopeAnalyzer {
     const names = new Set(all.map(({ name }) => name.slice(name.indexOf('.'))));
     const path = all.length > FEW_SEQUENCES && names.size < all.length ? paths?.get() : undefined;
     const found = path === undefined ? all : this.#sequencesUnder(path, source, reading);
-    return found.length > MAX_SEQUENCES ? [] : found;
+    return found.length > MAX_HANDOVERS ? [] : found;
   }
 
   #sequencesUnder(
@@ -137,7 +137,9 @@ export class ScopeAnalyzer {
       if (shape !== undefined && plan !== undefined && plan.reason !== 'too_complex') {
         if (plan.sequences.isEmpty) return [];
         const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
-        return plan.sequences.with(new Values(shape, parameters, reading, this.#database.kinds), path);
+        const named = plan.sequences.with(new Values(shape, parameters, reading, this.#database.kinds), path);
+        const others = plan.sequences.unnamed.filter(({ oid }) => !named.some((one) => one.oid === oid));
+        return named.length + others.length > MAX_HANDOVERS ? named : [...named, ...others];
       }
     } catch (error) {
       if (!(error instanceof GrammarFailure || error instanceof RangeError)) throw error;

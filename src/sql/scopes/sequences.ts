@@ -1,5 +1,6 @@
 // Finds the sequences from which a statement may take values. A missed or wrong one affects only the order of values.
 import type { FuncCall, Node } from '@pgsql/types';
+import { readsAnyPosition } from '../sequences/handover-limits.ts';
 import { stringOf, tagged } from '../text/tree.ts';
 import type { Database, Manner } from './database.ts';
 import type { Uses } from './schema.ts';
@@ -45,6 +46,8 @@ function nameIn(argument: Node | undefined): Node | undefined {
 export class SequenceUses {
   /** Counts the places at which the analysis could not follow the statement. */
   unknowns = 0;
+  /** True if a routine or DO block reads the positions of sequences that it chooses as it runs. */
+  #readsAnyPosition = false;
   /** The OIDs, each with whether its use is deferred. */
   #found = new Map<number, boolean>();
   /** The names that each execution supplies. */
@@ -58,7 +61,15 @@ export class SequenceUses {
   }
 
   get isEmpty(): boolean {
-    return this.#found.size + this.#terms.length + this.#searched === 0;
+    return this.#found.size + this.#terms.length + this.#searched === 0 && !this.#readsAnyPosition;
+  }
+
+  /** The sequences whose positions the statement may read, although it does not name them. */
+  get unnamed(): UsedSequence[] {
+    if (!this.#readsAnyPosition) return [];
+    return [...this.#database.tables.relations]
+      .filter(({ isSequence }) => isSequence)
+      .map(({ oid, schema, name }) => ({ oid, name: `${schema}.${name}`, isDeferred: false }));
   }
 
   add(sequences: Uses['sequences'], manner: Manner): void {
@@ -82,6 +93,7 @@ export class SequenceUses {
   inBody(text: string, manner: Manner, analyze: () => void): void {
     const { unknowns } = this;
     analyze();
+    this.#readsAnyPosition ||= readsAnyPosition(text);
     if (this.unknowns > unknowns) this.guess(text, manner);
   }
 
