@@ -10,7 +10,7 @@ import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';
-import type { ComparisonStatus } from '../comparison/comparison.ts';
+import type { ComparisonStatus } from '../comparison/types.ts';
 import type { RecloneStatus } from '../reclone/recloner.ts';
 import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';

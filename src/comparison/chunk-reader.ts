@@ -1,7 +1,7 @@
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Reads } from '../ports/reads.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
-import type { Chunk, Range } from './chunk.ts';
+import { DATABASE_ROLES, ROLES, type Chunk, type Range } from './chunk.ts';
 
 export interface ChunkReaderOptions {
   readonly connect: (database: string) => Promise<ControlClient>;
@@ -15,6 +15,12 @@ const READ_TIMEOUT = 2000;
 const BEGIN = `BEGIN; SET LOCAL statement_timeout = ${READ_TIMEOUT}; SET LOCAL lock_timeout = '100ms'`;
 const ROWS = 'SELECT multimaster.digest_rows($4, $1, $2, $3) AS chunk';
 const SCHEMA = 'SELECT multimaster.digest_schema($1, $2, $3) AS chunk';
+const OF_ROLES = 'SELECT multimaster.digest_roles($1) AS chunk';
+
+function queryFor({ table, after, through }: Range, maxRows: number | null): [sql: string, values: unknown[]] {
+  if (table === ROLES || table === DATABASE_ROLES) return [OF_ROLES, [table === ROLES]];
+  return table === null ? [SCHEMA, [after, through, maxRows]] : [ROWS, [after, through, maxRows, table]];
+}
 
 /**
  * Computes digests of this node's data, for the comparison on this node and on its peers. No connection stays open
@@ -38,12 +44,11 @@ export class ChunkReader {
    * Returns the digests of a range. They reflect every commit that any node had made before the call. If `maxRows` is
    * given, the range ends after that many rows.
    */
-  async read({ database, table, after, through }: Range, maxRows: number | null = null): Promise<Chunk | null> {
+  async read(range: Range, maxRows: number | null = null): Promise<Chunk | null> {
     await this.#awaitCommits();
-    const values = [after, through, maxRows, ...(table === null ? [] : [table])];
-    const { rows } = await this.#runSerially(database, async (client) => {
+    const { rows } = await this.#runSerially(range.database, async (client) => {
       await client.ask(BEGIN);
-      return await client.ask<{ chunk: Chunk | null }>(table === null ? SCHEMA : ROWS, values);
+      return await client.ask<{ chunk: Chunk | null }>(...queryFor(range, maxRows));
     });
     return rows[0].chunk;
   }

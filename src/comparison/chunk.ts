@@ -10,6 +10,12 @@ export interface Range {
   readonly through: readonly string[] | null;
 }
 
+/**
+ * Values of `Range.table` for the roles of the server, and for a database's own privileges and settings. No table has
+ * these names, so an older proxy answers that it has nothing to compare.
+ */
+export const [ROLES, DATABASE_ROLES] = ['pg_catalog.roles_1', 'pg_catalog.database_roles_1'];
+
 /** The digest of the rows in each hash bucket. Empty buckets are omitted. */
 export type Digests = Readonly<Partial<Record<string, string>>>;
 

@@ -1,43 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Config } from '../config/schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
-import type { Logger } from '../runtime/log.ts';
-import type { Bookmark, ChunkStart } from './bookmark.ts';
+import type { ChunkStart } from './bookmark.ts';
 import type { Chunk, Range } from './chunk.ts';
-import type { ChunkReader } from './chunk-reader.ts';
 import { compareChunk, type RangeReaders } from './compare-chunk.ts';
-import type { PeerDigests } from './peer-digests.ts';
-
-/** A database object whose rows or definition differ between this node and another node. */
-export interface Difference {
-  readonly database: string;
-  /** The object's type and name, such as `table public.t` or `function public.f()`. */
-  readonly object: string;
-  readonly node: number;
-  /** The first range of primary keys whose rows differ; null for a difference in the schema. */
-  readonly keys: Pick<Range, 'after' | 'through'> | null;
-  readonly at: string;
-}
-
-export interface ComparisonStatus {
-  readonly differences: readonly Difference[];
-  /** The objects that could not be read during the last pass over all databases, with the reasons. */
-  readonly skipped: readonly { readonly database: string; readonly object: string; readonly reason: string }[];
-  /** When the last pass over all databases ended; null before the first. */
-  readonly completedAt: string | null;
-}
-
-export interface ComparisonOptions {
-  readonly settings: () => Config['comparison'];
-  readonly databases: () => readonly string[];
-  readonly nameOf: (database: string) => string;
-  /** Returns the other members. Empty while this node is not a member, or while a proxy is too old to send digests. */
-  readonly peers: () => readonly NodeId[];
-  readonly reader: Pick<ChunkReader, 'tables' | 'read'>;
-  readonly digests: Pick<PeerDigests, 'ask'>;
-  readonly bookmark: Bookmark;
-  readonly log: Logger;
-}
+import { RoleComparison } from './role-comparison.ts';
+import type { ComparisonOptions, ComparisonStatus, Difference } from './types.ts';
 
 /** A read covers up to ROWS rows or DEFINITIONS schema objects. After a failure, that limit is divided by DIVISOR. */
 const [ROWS, DEFINITIONS, DIVISOR] = [5000, 500, 16];
@@ -50,6 +17,7 @@ const MAX_STATUS_ENTRIES = 100;
 export class Comparison {
   readonly #options: ComparisonOptions;
   readonly #readers: RangeReaders;
+  readonly #roles: RoleComparison;
   readonly #stop = new AbortController();
   /** The known differences, by database and table. */
   readonly #found = new Map<string, readonly Difference[]>();
@@ -65,10 +33,12 @@ export class Comparison {
       own: (range) => options.reader.read(range),
       other: (node, range) => options.digests.ask(node, range),
     };
+    this.#roles = new RoleComparison(options, this.#readers, this.#stop.signal);
   }
 
   get status(): ComparisonStatus {
-    return { differences: [...this.#found.values()].flat().slice(0, MAX_STATUS_ENTRIES), ...this.#last };
+    const differences = [...this.#found.values(), this.#roles.differences].flat();
+    return { differences: differences.slice(0, MAX_STATUS_ENTRIES), ...this.#last };
   }
 
   /** Removes a table's differences from the given nodes, if they were found before the table was proven equal. */
@@ -86,7 +56,7 @@ export class Comparison {
   }
 
   start(): void {
-    this.#run().catch((err: unknown) => {
+    Promise.all([this.#run(), this.#roles.run()]).catch((err: unknown) => {
       if (!this.#stop.signal.aborted) this.#options.log.error({ err }, 'the comparison of the nodes has stopped');
     });
   }

@@ -3,7 +3,7 @@ import { faultPoint } from '../runtime/fault-points.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { SharedObject } from '../sql/jobs/jobs.ts';
 import type { Action } from './action.ts';
-import { checkChange, checkCopy, checkDrop } from './database-checks.ts';
+import { checkChange, checkCopy, checkDrop, checkMissedRoles } from './database-checks.ts';
 import { terminateAllSessions, vacate, waitUntilUnused } from './database-sessions.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
@@ -85,9 +85,12 @@ export const dropDatabase: Action = {
       return;
     }
     await checkDrop(session, name, force);
+    await checkMissedRoles(session, name);
     const hint =
       'The view multimaster.activity shows the sessions of all nodes. DROP DATABASE ... WITH (FORCE) terminates them.';
     await waitUntilUnused(session, name, { message: IN_USE(name), force, hint });
+    // The database's last sessions may have changed roles meanwhile.
+    await checkMissedRoles(session, name);
   },
   async finish(session, command, note) {
     const { name } = sharedOf(command);

@@ -40,6 +40,16 @@ export async function checkChange(session: WorkSession, name: string, renames: b
   if (renames && !mayCreate) throw denied('permission denied to rename database');
 }
 
+/** Refuses to drop a database from whose history an absent node has yet to get a change of roles. */
+export async function checkMissedRoles(session: WorkSession, name: string): Promise<void> {
+  const nodes = await session.server.nodesMissingRoles(name);
+  if (nodes.length === 0) return;
+  throw new PgError('55006', `database "${name}" is needed by an absent node`, {
+    detail: `A session in this database has changed roles, and node ${nodes.join(', node ')} may lack that change.`,
+    hint: 'Drop the database when "pgmm status" shows all nodes as members.',
+  });
+}
+
 export async function checkDrop(session: WorkSession, name: string, force: boolean): Promise<void> {
   const { isOwner, isTemplate, subscribes } = await rightsOn(session, name);
   if (!isOwner) throw denied(`must be owner of database ${name}`);

@@ -19,6 +19,8 @@ export interface ServerObjects {
    * because its contents then no longer matter.
    */
   isIncomplete(template: string, key: string): Promise<boolean>;
+  /** Returns the absent data nodes, if the database's history has a change of roles that they may lack. */
+  nodesMissingRoles(name: string): Promise<readonly number[]>;
   /**
    * Starts replicating a database that was just created. This waits for running write transactions, unless `isUnwanted`
    * becomes true. Rejects if the server lacks the resources, such as replication slots or connections.

@@ -1,3 +1,4 @@
+import { fragment } from '../catalog/sql/library.ts';
 import { firstDatabase, isPattern } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
@@ -42,6 +43,8 @@ export interface DatabasesOptions {
   readonly connectedParts: () => readonly ConnectedPart[];
   /** Called after a database has been dropped, so that the rest of the proxy can free its state for that database. */
   readonly dropped: (key: string) => void;
+  /** Returns the data nodes that are not members. Empty if this node is none itself. */
+  readonly absentNodes: () => readonly number[];
   /** Whether another node reports that it has dropped this database. */
   readonly isDroppedElsewhere: (key: string) => Promise<boolean>;
   readonly log: Logger;
@@ -206,6 +209,14 @@ export class Databases implements ServerObjects {
     if (!(await this.#options.isDroppedElsewhere(key))) return true;
     await this.markIncomplete(key);
     return false;
+  }
+
+  async nodesMissingRoles(name: string): Promise<readonly number[]> {
+    const absent = this.#options.absentNodes();
+    if (absent.length === 0 || this.keyOf(name) === undefined) return [];
+    const client = await connect(this.#options.config, name, 'pgmm databases');
+    const found = await client.ask(`SELECT WHERE ${fragment('has_kept_role_change')}`).finally(() => client.end());
+    return found.rowCount === 0 ? [] : absent;
   }
 
   blockClients(names: readonly string[]): void {

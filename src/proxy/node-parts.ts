@@ -102,6 +102,14 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
   return created;
 }
 
+/** Returns the data nodes that were members and are none now, provided that this node is one. */
+export function absentNodes(config: Config, { core: { logState } }: ClusterNode): number[] {
+  if (!logState.members.has(config.node)) return [];
+  return dataNodes(config)
+    .map(({ id }) => id)
+    .filter((id) => !logState.members.has(id) && logState.lastEpoch(id) > 0);
+}
+
 function createCommits(
   config: Config,
   { databases, replica, links, catchUp, awaitRunningReads, overview, cause, log }: NodeParts,

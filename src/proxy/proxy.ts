@@ -42,7 +42,7 @@ import { createJobs, createSubscriptions, victimRegistry } from './job-parts.ts'
 import { MEASURE_EVERY } from './observer.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
-import { createNode, createObserver, createReporter } from './node-parts.ts';
+import { absentNodes, createNode, createObserver, createReporter } from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner, serveStandbys } from './reclone-parts.ts';
 import { serveRepairs } from './repair-parts.ts';
 import { ResourceChecks } from './resource-checks.ts';
@@ -153,6 +153,7 @@ export class Proxy {
       config,
       log,
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
+      absentNodes: () => absentNodes(config, this.#node),
       replica: () => this.#replica,
       clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
       connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences],

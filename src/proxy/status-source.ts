@@ -49,6 +49,7 @@ const LOGGED: readonly FindingCode[] = [
 const UNREPORTED: readonly FindingCode[] = [
   'clock-skew',
   'data-differs',
+  'roles-differ',
   'wrong-secret',
   'writes-refused',
   'node-slow',

@@ -59,8 +59,33 @@ export function diagnoseStoredXids(status: ClusterStatus): Finding[] {
   ];
 }
 
-export function diagnoseDifferences(status: ClusterStatus): Finding[] {
-  const differences = status.comparison?.differences ?? [];
+export const diagnoseDifferences = (status: ClusterStatus): Finding[] => [
+  ...diagnoseData(status),
+  ...diagnoseRoles(status),
+];
+
+function diagnoseRoles(status: ClusterStatus): Finding[] {
+  const differences = status.comparison?.differences.filter(({ concernsRoles }) => concernsRoles) ?? [];
+  if (differences.length === 0) return [];
+  const others = [...new Set(differences.map(({ node }) => node))];
+  const objects = [
+    ...new Set(differences.map(({ object, database }) => object.replace(/(?<=^| )database$/, `$& ${database}`))),
+  ];
+  const more = objects.length > 3 ? ` and ${objects.length - 3} more` : '';
+  return [
+    finding(
+      'roles-differ',
+      [status.node],
+      `The roles of node ${status.node} differ from those of ${named(others)}`,
+      `This concerns ${objects.slice(0, 3).join(', ')}${more}. Compare the definitions, and decide which is right. ` +
+        'Then run ALTER ROLE, GRANT or REVOKE as a superuser directly on each server that has another.',
+      [runHere(status, 'verify')],
+    ),
+  ];
+}
+
+function diagnoseData(status: ClusterStatus): Finding[] {
+  const differences = status.comparison?.differences.filter(({ concernsRoles }) => !concernsRoles) ?? [];
   if (differences.length === 0) return [];
   const others = [...new Set(differences.map(({ node }) => node))];
   const objects = [...new Set(differences.map(({ object, database }) => `${object} of database ${database}`))];

@@ -28,6 +28,7 @@ export const SEVERITIES = {
   bypassed: 'critical',
   'data-differs': 'critical',
   unknown: 'warning',
+  'roles-differ': 'warning',
   'disk-low': 'warning',
   'proxy-connections': 'warning',
   'postgres-connections': 'warning',

@@ -48,21 +48,26 @@ function describe(columns: readonly Column[], comparable: Comparable): string {
   return `concat_ws(' ', ${[...parts, 'NULL'].join(', ')}) AS "${comparable}"`;
 }
 
-function queryOf(catalog: string, { owner, name, where = 'true' }: Rows, columns: readonly Column[]): string {
+/** Returns a query for the descriptions of a catalog's rows that meet `filter`, followed by the columns in `more`. */
+export function queryOf(catalog: string, rows: Rows, columns: readonly Column[], filter = 'true', more = ''): string {
+  const { owner, name = `i.type || ' ' || i.identity`, where = 'true' } = rows;
   const parts = (['always', 'deparsed', 'sameMajor'] as const).map((comparable) => describe(columns, comparable));
-  const select = `SELECT ${name ?? `i.type || ' ' || i.identity`} AS object, ${parts.join(', ')} FROM ${catalog} x`;
-  if (owner === undefined) return `${select} WHERE ${where}`;
+  const select = `SELECT (${name})::text AS object, ${parts.join(', ')}${more} FROM ${catalog} x`;
+  if (owner === undefined) return `${select} WHERE ${where} AND ${filter}`;
   const [classid, oid, column = '0'] = owner;
   return `${select}, pg_identify_object(${classid}, ${oid}, ${column}) i
-    WHERE ${where} AND ${isUsersObject(classid, oid)}`;
+    WHERE ${where} AND ${filter} AND ${isUsersObject(classid, oid)}`;
 }
 
-/** Returns queries for all descriptions of a database. `hasSequenceTable` tells whether multimaster.sequence exists. */
+/** A WITH clause that the queries need. `hasSequenceTable` tells whether multimaster.sequence exists. */
+export const withInterleaved = (hasSequenceTable: boolean): string =>
+  `WITH interleaved (oid) AS (SELECT ${hasSequenceTable ? 'sequence::oid FROM multimaster.sequence' : '0::oid'})`;
+
+/** Returns queries for all descriptions of a database. */
 export function descriptionQueries(hasSequenceTable: boolean): string[] {
-  const interleaved = hasSequenceTable ? 'SELECT sequence::oid FROM multimaster.sequence' : 'SELECT 0::oid';
   return Object.entries(SYSTEM_CATALOGS).flatMap(([name, catalog]) =>
     'rows' in catalog
-      ? catalog.rows.map((rows) => `WITH interleaved (oid) AS (${interleaved}) ${queryOf(name, rows, catalog.columns)}`)
+      ? catalog.rows.map((rows) => `${withInterleaved(hasSequenceTable)} ${queryOf(name, rows, catalog.columns)}`)
       : [],
   );
 }

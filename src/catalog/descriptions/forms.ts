@@ -10,7 +10,7 @@
 export type Comparable = 'always' | 'deparsed' | 'sameMajor';
 
 export type Column = { readonly name: string } & (
-  | { readonly use: 'compared'; readonly comparable: Comparable; readonly sql: string }
+  | { readonly use: 'compared'; readonly comparable: Comparable; readonly sql: string; readonly onlyByVerify?: true }
   /** The column is compared as a part of the row's name, or of another column's form. */
   | { readonly use: 'included' }
   | { readonly use: 'local'; readonly because: string }
@@ -37,6 +37,10 @@ export const computed = (name: string, sql: string, comparable?: Comparable): Co
 
 export const sameMajor = (columns: readonly Column[]): Column[] =>
   columns.map((column) => (column.use === 'compared' ? { ...column, comparable: 'sameMajor' } : column));
+
+/** A difference in these columns must not stop a commit: a job changes them node by node, or a copy loses them. */
+export const onlyByVerify = (...columns: readonly Column[][]): Column[] =>
+  columns.flat().map((column) => (column.use === 'compared' ? { ...column, onlyByVerify: true } : column));
 
 /** Reads a column that only some versions have. The result is text, or null. */
 export const optional = (name: string): string => `(to_jsonb(x) ->> '${name}')`;

@@ -8,6 +8,7 @@ import {
   ITSELF,
   local,
   object,
+  onlyByVerify,
   optional,
   plain,
   privileges,
@@ -60,8 +61,11 @@ export const SHARED_CATALOGS: Readonly<Record<string, Catalog>> = {
     plain('admin_option'),
     added('inherit_option', 'SELECT a.rolinherit FROM pg_authid a WHERE a.oid = x.member'),
     added('set_option', 'true'),
-    // Before PostgreSQL 16 the grantor has no effect, and can be a role that was dropped.
-    sameMajor(computed('grantor', `CASE WHEN ${optional('oid')} IS NOT NULL THEN ${roleName('x.grantor')} END`)),
+    // Before PostgreSQL 16 the grantor has no effect, and can be a role that was dropped. Later versions record the
+    // server's own bootstrap superuser, whose OID is 10, for every superuser.
+    sameMajor(
+      computed('grantor', `CASE WHEN ${optional('oid')} IS NOT NULL THEN ${roleName('nullif(x.grantor, 10)')} END`),
+    ),
   ),
   pg_db_role_setting: compared(
     {
@@ -77,12 +81,15 @@ export const SHARED_CATALOGS: Readonly<Record<string, Catalog>> = {
     included('oid datname daticulocale'),
     role('datdba'),
     privileges('datacl', `'d'`, 'x.datdba'),
-    encoding('encoding'),
-    plain('datlocprovider datcollate datctype datconnlimit'),
-    sameMajor(added('datlocale', optional('daticulocale'))),
-    added('daticurules'),
+    plain('datconnlimit'),
     flag('datistemplate datallowconn'),
-    object('pg_tablespace', 'dattablespace'),
+    onlyByVerify(
+      encoding('encoding'),
+      plain('datlocprovider datcollate datctype'),
+      sameMajor(added('datlocale', optional('daticulocale'))),
+      added('daticurules'),
+      object('pg_tablespace', 'dattablespace'),
+    ),
     local('VACUUM sets it', 'datfrozenxid datminmxid'),
     local('it is a hint that a later login clears', 'dathasloginevt'),
     local("it is the version of the server's library", 'datcollversion'),

@@ -95,6 +95,8 @@ const FILES: readonly string[] = [
   'commit/row-size.sql',
   'commit/locked-types.sql',
   'locks/locked-rows.sql',
+  'ddl/row-descriptions.sql',
+  'roles/missed-changes.sql',
   'ddl/schema-digest.sql',
   'commit/unseen-changes.sql',
   'transactions/unprepared.sql',

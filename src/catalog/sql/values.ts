@@ -24,10 +24,19 @@ import { keptAsNotice } from '../../sql/schema/event-triggers.ts';
 import { ACTIVITY_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
+import { DESCRIPTION_FORMAT } from '../descriptions/catalogs.ts';
+import { DESCRIBED_CATALOGS, describeRows } from '../descriptions/describe-rows.ts';
 import { STREAMING_THRESHOLD } from '../unprepared-message.ts';
 import type { Values } from '../module.ts';
 import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
-import { changedRows, LARGE_OBJECT_ROWS, PROBED_CATALOGS, SCHEMA_CATALOGS, SHARED_ROWS } from './commit/row-counts.ts';
+import {
+  changedRows,
+  LARGE_OBJECT_ROWS,
+  PROBED_CATALOGS,
+  ROLE_AND_DATABASE_ROWS,
+  SCHEMA_CATALOGS,
+  SHARED_ROWS,
+} from './commit/row-counts.ts';
 import {
   COPY_BLOCKED,
   CRON_JOBS,
@@ -103,11 +112,15 @@ export const VALUES: Values = {
 
   ALIAS_CLASS,
   ALIAS_COLUMNS,
+  DESCRIBED_CATALOGS,
+  DESCRIPTION_FORMAT,
+  describeRows,
   IS_UNKNOWN_CODE,
   keptAsNotice,
   changedRows,
   LARGE_OBJECT_ROWS,
   PROBED_CATALOGS,
+  ROLE_AND_DATABASE_ROWS,
   SCHEMA_CATALOGS,
   SHARED_ROWS,
   TRIGGER_NAMES,

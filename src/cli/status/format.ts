@@ -148,7 +148,9 @@ function describeReferee({ server, state, problem }: NonNullable<ClusterStatus['
 
 function describeComparison(comparison: ClusterStatus['comparison']): string[] {
   const { differences = [], skipped = [], completedAt = null } = comparison ?? {};
-  const lines = differences.map(({ database, object, node, keys }) => {
+  const lines = differences.map(({ database, object, node, keys, concernsRoles }) => {
+    if (concernsRoles && !object.endsWith('database')) return `  DIFFERS        from node ${node}: ${object}`;
+    if (concernsRoles) return `  DIFFERS        from node ${node}: ${object} ${database}`;
     const { after = null, through = null } = keys ?? {};
     const bounds = [after && ` above (${after.join(', ')})`, through && ` up to (${through.join(', ')})`].join('');
     return `  DIFFERS        from node ${node}: ${object} of database ${database}${bounds && `, keys${bounds}`}`;

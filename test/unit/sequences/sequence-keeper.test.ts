@@ -44,6 +44,7 @@ describe('new values of a sequence', () => {
       connectedParts: () => [],
       dropped: unused,
       isDroppedElsewhere: unused,
+      absentNodes: () => [],
     });
     const [keeper, tried] = keeperOf(objects);
     objects.blockClients(['shop']);

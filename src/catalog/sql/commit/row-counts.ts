@@ -26,6 +26,9 @@ export const SHARED_ROWS = changedRows(...SHARED);
 /** The changed rows of pg_authid, pg_auth_members and pg_db_role_setting. */
 export const ROLE_ROWS = changedRows(1260, 1261, 2964);
 
+/** Also those of pg_database and pg_parameter_acl, which store privileges. */
+export const ROLE_AND_DATABASE_ROWS = changedRows(1260, 1261, 2964, 1262, 6243);
+
 /** The catalogs that the probe checks for changes in addition to the schema catalogs. 1214 is pg_shdepend. */
 const UNSEEN_CATALOGS = [...LARGE_OBJECT_CATALOGS, ...SHARED, 1214];
 

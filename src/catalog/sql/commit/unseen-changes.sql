@@ -82,7 +82,7 @@ BEGIN
   IF may_change_schema THEN
     IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
     {{send_clustered_indexes}}
-    IF {{all_changed_rows}} <> '0' OR current_setting('track_counts') <> 'on' THEN
+    IF {{all_changed_rows}} <> '0' OR announced > 0 OR current_setting('track_counts') <> 'on' THEN
       PERFORM multimaster.tell_digest(); END IF;
   END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN

@@ -2,7 +2,8 @@
 -- whose catalog rows the transaction has written, through SQL or from C, and sends a digest of each object's
 -- description. A node on which an object is missing or different after the replay votes against the commit.
 --
--- Descriptions contain names but no deparsed SQL, so that different PostgreSQL versions produce the same digest.
+-- The descriptions in this file are the ones that all releases and all PostgreSQL versions can compare, and must not
+-- change. Equal servers also compare every written row (row-descriptions.sql).
 
 -- @install
 
@@ -163,22 +164,31 @@ CREATE OR REPLACE FUNCTION multimaster.tell_digest() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
 {{plan_once}} AS $function$
 DECLARE
+  changes_roles boolean := {{ROLE_AND_DATABASE_ROWS}} > 0 OR current_setting('track_counts') <> 'on';
   objects json;
+  written json;
 BEGIN
   PERFORM multimaster.share_added_labels();
   -- Flush the statistics after this transaction, so that its counts of changed rows do not carry over to the next.
   PERFORM pg_stat_force_next_flush();
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
   -- Send no digests after a change of an extension. Each node runs its own copy of the script, whose version may
   -- differ.
-  IF {{changedRows('pg_extension'::regclass)}} > 0 OR NOT multimaster.is_active() THEN RETURN; END IF;
-  SELECT json_agg(json_build_array(o.kind, o.name)) INTO objects FROM multimaster.changed_objects() o;
-  IF objects IS NULL THEN RETURN; END IF;
-  objects := multimaster.ask_latest(format($query$
-    SELECT json_agg(json_build_array(o ->> 0, o ->> 1, md5(multimaster.describe_object(o ->> 0, o ->> 1))))
-    FROM json_array_elements(%L) o$query$, objects));
+  IF {{changedRows('pg_extension'::regclass)}} = 0 THEN
+    SELECT json_agg(json_build_array(o.kind, o.name)) INTO objects FROM multimaster.changed_objects() o;
+    written := multimaster.digest_written_rows(objects);
+  END IF;
+  IF objects IS NULL AND written IS NULL AND NOT changes_roles THEN RETURN; END IF;
+  IF objects IS NOT NULL THEN
+    objects := multimaster.ask_latest(format($query$
+      SELECT json_agg(json_build_array(o ->> 0, o ->> 1, md5(multimaster.describe_object(o ->> 0, o ->> 1))))
+      FROM json_array_elements(%L) o$query$, objects));
+  END IF;
+  IF changes_roles THEN PERFORM multimaster.record_role_change(); END IF;
   {{mark_message}};
-  PERFORM pg_logical_emit_message(true, '{{DIGEST_PREFIX}}',
-    multimaster.to_utf8(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text));
+  PERFORM pg_logical_emit_message(true, '{{DIGEST_PREFIX}}', multimaster.to_utf8(json_build_object(
+    'version', current_setting('server_version_num'), 'objects', coalesce(objects, '[]'),
+    'format', {{DESCRIPTION_FORMAT}}, 'rows', written, 'changesRoles', changes_roles)::text));
 END
 $function$;
 
@@ -206,6 +216,8 @@ BEGIN
       HINT = 'Either a function has changed the system catalogs without a schema statement, or a name meant a '
         'temporary object, or the nodes were different before. "pgmm verify" compares them.';
   END LOOP;
+  PERFORM multimaster.compare_written_rows(digest);
+  IF digest ->> 'changesRoles' = 'true' THEN PERFORM multimaster.record_role_change(); END IF;
 END
 $function$;
 

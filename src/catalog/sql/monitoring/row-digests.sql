@@ -99,6 +99,20 @@ BEGIN
 END
 $function$;
 
+-- Returns a digest of each role, membership and list of settings, in the format of digest_schema(). Those of the whole
+-- server are included only if `with_server` is true.
+CREATE OR REPLACE FUNCTION multimaster.digest_roles(with_server boolean) RETURNS json
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT json_build_object('through', NULL, 'buckets', coalesce(json_object_agg(o.name, o.digests), '{}')) FROM (
+    -- From PostgreSQL 16 on, a membership has a row for each grantor.
+    SELECT r.row_name,
+      ARRAY[md5(string_agg(DISTINCT r.in_any_version COLLATE "C", ', ')), string_agg(r.writer::text, ' ')]
+    FROM multimaster.describe_rows('{pg_database,pg_db_role_setting}'::text[]
+      || CASE WHEN with_server THEN '{pg_authid,pg_auth_members}'::text[] END, NULL, NULL, false) r
+    WHERE with_server OR r.row_name ~ '(^| )database$' GROUP BY 1
+  ) o (name, digests)
+$function$;
+
 -- @define is_user_schema
 n.nspname !~ '^(pg_|multimaster$|information_schema$)'
 
