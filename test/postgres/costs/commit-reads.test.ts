@@ -87,6 +87,13 @@ const isForTransaction = ({ application }: Scan): boolean =>
   application === APPLICATION || /^pgmm (apply|committer|lock survey)/.test(application);
 
 /**
+ * Whether a scan belongs to the search for tables without the guard (catalog/guard.ts). A timer starts it if pg_class
+ * has changed, so on a slow machine it falls into every measurement of a schema change. No commit waits for it.
+ */
+const isGuardSearch = ({ application, query }: Scan): boolean =>
+  application === 'pgmm history keeper' && query.includes('SELECT c.oid::regclass FROM pg_class c WHERE c.relkind');
+
+/**
  * Whether the schema model needs a scan after the given schema change (docs/internals/schema-model.md). The commit
  * waits for none of these statements.
  */
@@ -206,7 +213,7 @@ describe.each([
     beforeAll(() => throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']), 120_000);
 
     it.each(changes)('%s', (name, ...statements) =>
-      expectNoGrowth(name, statements, (scan) => isNeededByModel(scan, statements.join())),
+      expectNoGrowth(name, statements, (scan) => isGuardSearch(scan) || isNeededByModel(scan, statements.join())),
     );
   });
 });
