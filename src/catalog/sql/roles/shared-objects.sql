@@ -51,21 +51,19 @@ DECLARE
   told jsonb := coalesce(nullif(multimaster.get_sealed('told_roles', transaction_timestamp()), ''), '{}')::jsonb;
   role pg_authid;
   before text;
-  gone record;
+  gone text;
   holder oid;
 BEGIN
   -- Dropped roles are found in pg_locks, because DROP ROLE holds a lock on the role until the transaction ends. Drops
-  -- and renames are sent first, because a new role may reuse the old name.
-  FOR gone IN
+  -- and renames are sent first, because a new role may reuse the old name. The order of the drops is unknown, but it
+  -- does not matter within one statement.
+  SELECT string_agg(quote_ident(d.name), ', ') INTO gone FROM (
     SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass
       AND l.mode = 'AccessExclusiveLock'
       AND known IS NOT NULL AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
-  LOOP
-    IF gone.name IS NOT NULL THEN
-      PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name));
-    END IF;
-  END LOOP;
+  ) d;
+  IF gone IS NOT NULL THEN PERFORM multimaster.run_on_others('DROP ROLE IF EXISTS ' || gone); END IF;
   FOR role IN
     SELECT a.* FROM pg_authid a WHERE {{is_own_row(a)}}
     ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
