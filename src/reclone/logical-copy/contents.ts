@@ -5,7 +5,15 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
 import { InvalidText } from './invalid-text.ts';
-import { grantStatements, type Acl, type CopiedRole, type Membership, type RoleSetting } from './roles.ts';
+import { GRANTS, PARAMETER_ACLS } from './found-roles.ts';
+import {
+  type ParameterAcl,
+  grantStatements,
+  type Acl,
+  type CopiedRole,
+  type Membership,
+  type RoleSetting,
+} from './roles.ts';
 import type { SchemaDump } from './schema-dump.ts';
 
 /**
@@ -342,7 +350,7 @@ export function databaseOptions(row: Row): [name: string, value: string][] {
 export async function readGlobals(
   connection: ServerConnection,
   databases: readonly string[],
-): Promise<Pick<CopyHeader, 'roles' | 'memberships' | 'settings'>> {
+): Promise<Pick<CopyHeader, 'roles' | 'memberships' | 'grants' | 'parameters' | 'settings'>> {
   const word = (column: string, name: string) => `CASE WHEN ${column} THEN '${name}' ELSE 'NO${name}' END`;
   const roles = await ask<CopiedRole>(
     connection,
@@ -376,7 +384,9 @@ export async function readGlobals(
      WHERE (s.setdatabase = 0 OR d.datname IN (${databases.map(literal).join(', ')}))
        AND (s.setrole = 0 OR r.rolname IS NOT NULL)`,
   );
-  return { roles, memberships, settings };
+  const parameters = await ask<ParameterAcl>(connection, PARAMETER_ACLS);
+  const hasGrantors = memberships.some(({ set }) => set !== null);
+  return { roles, memberships, settings, parameters, ...(hasGrantors && { grants: await ask(connection, GRANTS) }) };
 }
 
 export async function readExtensions(connection: ServerConnection): Promise<CopyHeader['extensions'][number][]> {

@@ -1,6 +1,6 @@
 import type { UserType } from '../../catalog/user-types.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
-import type { Acl, CopiedRole, Membership, RoleSetting } from './roles.ts';
+import type { Acl, CopiedRole, Membership, ParameterAcl, RoleSetting } from './roles.ts';
 
 /**
  * A logical copy is a stream of frames, `[u32 length][u8 kind][payload]`. The payload is JSON or a piece of COPY data.
@@ -40,6 +40,9 @@ export interface CopyHeader {
   readonly extensions: readonly { readonly name: string; readonly version: string }[];
   readonly roles: readonly CopiedRole[];
   readonly memberships: readonly Membership[];
+  /** The same with a row for each grantor, from PostgreSQL 16 on. Older proxies neither send nor read these fields. */
+  readonly grants?: readonly Membership[];
+  readonly parameters?: readonly ParameterAcl[];
   readonly settings: readonly RoleSetting[];
 }
 

@@ -1,4 +1,5 @@
 import { matchesVerifier } from '../../postgres/verifier.ts';
+import { Multimap } from '../../runtime/multimap.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 
 /** A role of the donor. `password` is the stored hash, never the plain text. */
@@ -19,6 +20,14 @@ export interface Membership {
   readonly admin: boolean;
   readonly inherit: boolean | null;
   readonly set: boolean | null;
+  /** Null for the bootstrap superuser. Absent before PostgreSQL 16, where the grantor has no effect. */
+  readonly grantor?: string | null;
+}
+
+/** The privileges on a configuration parameter. */
+export interface ParameterAcl {
+  readonly name: string;
+  readonly acl: Acl;
 }
 
 /** One setting from pg_db_role_setting. A null `role` means all roles, and a null `database` means all databases. */
@@ -32,7 +41,7 @@ export interface RoleSetting {
 /** The roles that exist on the receiving server. */
 export interface FoundRoles {
   readonly roles: readonly { readonly name: string; readonly isBootstrap: boolean }[];
-  readonly memberships: readonly { readonly role: string; readonly member: string }[];
+  readonly memberships: readonly Pick<Membership, 'role' | 'member' | 'grantor'>[];
   readonly major: number;
   /** The role that the proxy connects as. `alignRoles` changes neither its attributes nor an existing password. */
   readonly own: string;
@@ -134,13 +143,45 @@ function alterRole({ name, attributes, password, validUntil, comment }: CopiedRo
 }
 
 function alignMemberships(wanted: readonly Membership[], found: FoundRoles): string[] {
-  const key = ({ role, member }: { role: string; member: string }) => `${quote(role)} ${quote(member)}`;
+  const key = ({ role, member, grantor }: FoundRoles['memberships'][number]) => JSON.stringify([role, member, grantor]);
   const kept = new Set(wanted.map(key));
   return [
     ...found.memberships
       .filter((one) => !kept.has(key(one)))
-      .map(({ role, member }) => `REVOKE ${quote(role)} FROM ${quote(member)}`),
-    ...wanted.map((one) => grant(one, found.major)),
+      .map(({ role, member, grantor }) => {
+        const words = `REVOKE ${quote(role)} FROM ${quote(member)}`;
+        return grantor === undefined ? words : `${words}${grantedBy(grantor)} CASCADE`;
+      }),
+    ...inOrderOfGrantors(wanted).map((one) => grant(one, found.major) + grantedBy(one.grantor)),
+  ];
+}
+
+const grantedBy = (grantor: Membership['grantor']): string =>
+  typeof grantor === 'string' ? ` GRANTED BY ${quote(grantor)}` : '';
+
+/** Puts each membership after one that gives its grantor the ADMIN option. One without such a grantor loses it. */
+function inOrderOfGrantors(memberships: readonly Membership[]): Membership[] {
+  const byGrantor = new Multimap<string, Membership>();
+  const ordered = new Set(memberships.filter(({ grantor }) => typeof grantor !== 'string'));
+  for (const one of memberships) byGrantor.add(JSON.stringify([one.role, one.grantor]), one);
+  for (const { role, member, admin } of ordered)
+    if (admin) for (const next of byGrantor.get(JSON.stringify([role, member]))) ordered.add(next);
+  return [...ordered, ...memberships.filter((one) => !ordered.has(one)).map((one) => ({ ...one, grantor: null }))];
+}
+
+/** Returns statements that replace the privileges on parameters. Their owner is always the bootstrap superuser. */
+export function alignParameters(wanted: readonly ParameterAcl[], found: readonly ParameterAcl[]): string[] {
+  const each = (parameters: readonly ParameterAcl[]) =>
+    parameters.flatMap(({ name, acl }) =>
+      (acl ?? []).map(({ privilege, grantee, grantable }) => ({
+        what: `${privilege} ON PARAMETER ${name.split('.').map(quote).join('.')}`,
+        whom: grantee === null ? 'PUBLIC' : quote(grantee),
+        option: grantable ? ' WITH GRANT OPTION' : '',
+      })),
+    );
+  return [
+    ...each(found).map(({ what, whom }) => `REVOKE ${what} FROM ${whom} CASCADE`),
+    ...each(wanted).map(({ what, whom, option }) => `GRANT ${what} TO ${whom}${option}`),
   ];
 }
 

@@ -8,10 +8,10 @@ import { persistCommitted, readCommitPositions } from '../../replication/commit/
 import { ControlClient } from '../../postgres/control-client.ts';
 import { findDatabases, forgetKey, markFormer, recordKey } from '../../replication/databases/known-databases.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
-import { findRoles } from './found-roles.ts';
+import { findRoles, PARAMETER_ACLS } from './found-roles.ts';
 import type { CopyHeader } from './frames.ts';
 import { copyName, oldName } from './names.ts';
-import { alignOwnPassword, alignRoles, surplusRoles, UNFINISHED } from './roles.ts';
+import { alignOwnPassword, alignParameters, alignRoles, surplusRoles, UNFINISHED, type ParameterAcl } from './roles.ts';
 import type { TargetServer } from './target-server.ts';
 
 /** The timeout and the polling interval, in milliseconds, for terminating the sessions of a database. */
@@ -110,8 +110,12 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
     await dropObsoleteOrigins(client);
     for (const name of former) await markFormer(client, name);
     await client.ask('BEGIN');
-    for (const statement of alignRoles(roles, memberships, settings, await findRoles(client)))
+    for (const statement of alignRoles(roles, header.grants ?? memberships, settings, await findRoles(client)))
       await client.ask(statement);
+    if (header.parameters !== undefined) {
+      const { rows: found } = await client.ask<ParameterAcl>(PARAMETER_ACLS);
+      for (const statement of alignParameters(header.parameters, found)) await client.ask(statement);
+    }
     const { user, passwords } = server.server;
     for (const statement of await alignOwnPassword(roles, user, passwords?.refresh())) await client.ask(statement);
     await client.ask('COMMIT');
