@@ -45,6 +45,21 @@ describe('a commit compares each catalog row that it has written', () => {
     await c.expectSame();
   });
 
+  it('and accepts an expression in the form that a dump gives it', async () => {
+    const check = (sql: string): string => `ALTER TABLE s.p DROP CONSTRAINT IF EXISTS c, ADD CONSTRAINT c ${sql}`;
+    await c.on(
+      1,
+      'CREATE TABLE s.p (state varchar, n int) PARTITION BY LIST (n)',
+      check(`CHECK (n BETWEEN 1 AND 9 AND state IN ('a', 'b'))`),
+    );
+    const printed = `SELECT pg_get_constraintdef(oid) AS sql FROM pg_constraint WHERE conrelid = 's.p'::regclass`;
+    const [{ sql }] = (await c.on(1, printed)).rows;
+    await changeOnNode3(check(String(sql)));
+    expect((await c.on(3, printed)).rows).not.toEqual([{ sql }]);
+    await c.on(1, 'CREATE TABLE s.p1 PARTITION OF s.p FOR VALUES IN (1)');
+    await c.expectSame();
+  });
+
   it("whatever the session's settings print", async () => {
     await c.on(
       2,

@@ -62,7 +62,18 @@ export const roleName = (oid: string): string => `CASE ${oid} WHEN 0 THEN 'publi
 export const plain = form((value) => value);
 /** A Boolean that is printed only if it is true. */
 export const flag = form((value) => `nullif(${value}, false)`);
-export const role = form(roleName);
+
+/** Whether the row belongs to an extension, and to a superuser. A logical copy installs it as another superuser. */
+const isInstalledBySuperuser = (owner: string): string => `(
+  EXISTS (SELECT FROM pg_authid u WHERE u.oid = ${owner} AND u.rolsuper) AND EXISTS (
+    SELECT FROM pg_depend m WHERE m.classid = x.tableoid AND m.deptype = 'e' AND m.objid = coalesce((
+      SELECT n.indrelid FROM pg_index n WHERE n.indexrelid = x.oid AND x.tableoid = 'pg_class'::regclass LIMIT 1
+    ), x.oid)))`;
+
+/** The owner of an object. */
+export const role = form(
+  (value) => `CASE WHEN ${isInstalledBySuperuser(value)} THEN 'a superuser' ELSE ${roleName(value)} END`,
+);
 export const sorted = form((value) => list(value, 'e', true));
 
 /** The OID of a row of `catalog`, or 0. */
@@ -82,8 +93,15 @@ export const columnsOf = (relation: string, names: string): Column[] =>
     ),
   )(names);
 
+/**
+ * SQL that PostgreSQL prints. A dump and restore regroups AND and OR, and moves the cast of an array to its elements,
+ * as in `varchar_column IN (...)`. So `print` must omit needless parentheses, and the usual such casts are removed.
+ */
+export const deparsed = (print: (value: string) => string): Form =>
+  form((value) => `regexp_replace(${print(value)}, '::(text|inet)(\\[\\])?(?![[:alnum:]_])', '', 'g')`, 'deparsed');
+
 export const expression = (relation: string, names: string): Column[] =>
-  form((value) => `pg_get_expr(${value}, ${relation})`, 'deparsed')(names);
+  deparsed((value) => `pg_get_expr(${value}, ${relation}, true)`)(names);
 
 /**
  * An ACL. Its order only shows when the privileges were granted, and a null means the default for `kind` and `owner`.
@@ -93,10 +111,16 @@ export function privileges(name: string, kind?: string, owner?: string): Column[
   const acl = kind === undefined ? `x.${name}` : `coalesce(x.${name}, acldefault((${kind})::"char", ${owner}))`;
   const letters = (pattern: string): string => `regexp_replace(e::text, '${pattern}', '=\\1\\2/')`;
   const others = `nullif(${letters('=([a-ln-zA-Z*]*)(?:m[*]?)?()/')}, ${letters('=()()[a-zA-Z*]*/')})`;
+  const print = (item: string): string => {
+    if (owner === undefined) return list(acl, item, true);
+    const isOwners = `EXISTS (SELECT FROM aclexplode(ARRAY[e]) a WHERE a.grantee = ${owner})`;
+    const withoutOwner = list(acl, `CASE WHEN NOT ${isOwners} THEN regexp_replace(${item}, '/[^/]*$', '') END`, true);
+    return `CASE WHEN ${isInstalledBySuperuser(owner)} THEN ${withoutOwner} ELSE ${list(acl, item, true)} END`;
+  };
   return [
-    ...computed(name, list(acl, others, true)),
+    ...computed(name, print(others)),
     ...(name === 'relacl' || name === 'defaclacl'
-      ? computed(name, list(acl, `CASE WHEN e::text ~ '=[a-zA-Z*]*m[*]?/' THEN e END`, true), 'sameMajor')
+      ? computed(name, print(`CASE WHEN e::text ~ '=[a-zA-Z*]*m[*]?/' THEN e::text END`), 'sameMajor')
       : []),
   ];
 }

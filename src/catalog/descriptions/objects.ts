@@ -4,6 +4,7 @@ import {
   columnsOf,
   compared,
   computed,
+  deparsed,
   expression,
   flag,
   form,
@@ -56,7 +57,8 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     flag('prosecdef proleakproof proisstrict proretset'),
     sorted('proconfig'),
     expression('0', 'proargdefaults'),
-    computed('prosqlbody', 'pg_get_function_sqlbody(x.oid)', 'deparsed'),
+    // This function has no form without needless parentheses.
+    deparsed(() => `translate(pg_get_function_sqlbody(x.oid), '()', '')`)('prosqlbody'),
   ),
   pg_aggregate: compared(
     partOf('pg_proc', 'aggfnoid'),

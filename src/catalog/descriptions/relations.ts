@@ -4,6 +4,7 @@ import {
   columnsOf,
   compared,
   computed,
+  deparsed,
   expression,
   flag,
   form,
@@ -190,7 +191,7 @@ export const RELATION_CATALOGS: Readonly<Record<string, Catalog>> = {
     included('oid rulename ev_class ev_qual'),
     plain('ev_type ev_enabled'),
     flag('is_instead'),
-    computed('ev_action', 'pg_get_ruledef(x.oid)', 'deparsed'),
+    deparsed(() => 'pg_get_ruledef(x.oid, true)')('ev_action'),
   ),
   pg_trigger: compared(
     // The names of the triggers of a constraint contain OIDs.
@@ -203,7 +204,7 @@ export const RELATION_CATALOGS: Readonly<Record<string, Catalog>> = {
     object('pg_class', 'tgconstrrelid tgconstrindid'),
     columnsOf('x.tgrelid', 'tgattr'),
     computed('tgargs', `encode(x.tgargs, 'escape')`),
-    computed('tgqual', 'CASE WHEN x.tgqual IS NOT NULL THEN pg_get_triggerdef(x.oid) END', 'deparsed'),
+    deparsed((value) => `CASE WHEN ${value} IS NOT NULL THEN pg_get_triggerdef(x.oid, true) END`)('tgqual'),
   ),
   pg_statistic_ext: compared(
     { ...partOf('pg_class', 'stxrelid'), name: `'statistics object ' || ${identityOf('pg_statistic_ext', 'x.oid')}` },

@@ -8,7 +8,7 @@ import { useCluster } from '../../support/fixture.ts';
 import { startPostgres } from '../../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../../support/programs.ts';
 
-/** No statement is harmful alone. Release 0.9.0 leaves the nodes different if they are merged or put into a DO block. */
+/** In release 0.9.0, these statements leave the nodes different if they are merged and put into a DO block. */
 const MIGRATIONS = `
 CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);
 CREATE MATERIALIZED VIEW m AS SELECT * FROM t; CREATE ROLE owners; CREATE ROLE migrator;

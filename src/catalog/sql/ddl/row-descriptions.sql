@@ -36,7 +36,9 @@ BEGIN
       WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
         AND l.mode IN ('ShareUpdateExclusiveLock', 'ExclusiveLock'));
   END IF;
-  RETURN QUERY SELECT r.row_name, r.in_catalog, left(md5(d.text), 16), left(md5(d.text || r.as_deparsed), 16)
+  -- A logical copy can move casts and parentheses, and a new partition inherits such an expression.
+  RETURN QUERY SELECT r.row_name, r.in_catalog, left(md5(d.text), 16),
+    left(md5(d.text || regexp_replace(r.as_deparsed, '::[a-z0-9_.]+(\[\])?|[()]', '', 'g')), 16)
   FROM multimaster.describe_rows(catalogs, named, locked, only_written) r,
     concat_ws(' ', r.row_name, r.in_any_version, r.in_same_major) d (text);
 END
