@@ -128,7 +128,7 @@ export class ReshapedRun {
     this.#settings.push(sql);
     for (const { session } of this.#nodes.values()) {
       const error = await errorOf(session, [sql]);
-      if (error !== undefined) return this.#options.report({ kind: 'refused', lines: [error], sql: [sql] });
+      if (error !== undefined) this.#options.report({ kind: 'refused', lines: [error], sql: [sql] });
     }
   }
 
