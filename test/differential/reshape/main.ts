@@ -44,7 +44,7 @@ try {
         ...common,
         sizes: [1, 2, 3, 4, 5, 6, 7, 8],
         database: `reshaped_${at}`,
-        random: new Prng(Number(values.seed)),
+        random: new Prng(Number(values.seed) + at),
         hasAbsence,
       },
       statementsOf(readFileSync(file, 'utf8')),
