@@ -37,7 +37,7 @@ const isUsersObject = (catalog: string, oid: string): string => `
   AND i.identity !~ '(^| on )(multimaster|pg_temp(_[0-9]+)?)[.]'
   AND NOT EXISTS (
     SELECT FROM pg_statistic_ext s JOIN pg_class c ON c.oid = s.stxrelid
-    WHERE s.tableoid = ${catalog} AND s.oid = ${oid} AND c.relpersistence = 't')`;
+    WHERE s.tableoid = ${catalog} AND s.oid = ${oid} AND c.relpersistence = 't' OFFSET 0)`;
 
 function describe(columns: readonly Column[], comparable: Comparable): string {
   const parts = columns.flatMap((column) =>
@@ -61,7 +61,8 @@ export function queryOf(catalog: string, rows: Rows, columns: readonly Column[],
 
 /** A WITH clause that the queries need. `hasSequenceTable` tells whether multimaster.sequence exists. */
 export const withInterleaved = (hasSequenceTable: boolean): string =>
-  `WITH interleaved (oid) AS (SELECT ${hasSequenceTable ? 'sequence::oid FROM multimaster.sequence' : '0::oid'})`;
+  `WITH interleaved (oid) AS NOT MATERIALIZED (
+    SELECT ${hasSequenceTable ? 'sequence::oid FROM multimaster.sequence' : '0::oid'})`;
 
 /** Returns queries for all descriptions of a database. */
 export function descriptionQueries(hasSequenceTable: boolean): string[] {

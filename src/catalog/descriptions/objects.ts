@@ -74,7 +74,7 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     {
       ...ITSELF,
       // An array type follows from its element type, and the row type of a table has no properties but privileges.
-      where: `NOT EXISTS (SELECT FROM pg_type e WHERE e.oid = x.typelem AND e.typarray = x.oid)
+      where: `NOT EXISTS (SELECT FROM pg_type e WHERE e.oid = x.typelem AND e.typarray = x.oid OFFSET 0)
         AND (x.typrelid = 0 OR x.typacl IS NOT NULL)`,
     },
     included('oid typname typnamespace typtypmod'),
@@ -283,7 +283,7 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
       owner: ['x.classid', 'x.objid'],
       where: `(x.deptype IN ('e', 'x') AND x.classid <> 'pg_type'::regclass
         OR x.deptype IN ('a', 'i') AND x.classid = 'pg_class'::regclass AND x.refclassid = x.classid
-          AND x.objid IN (SELECT s.seqrelid FROM pg_sequence s))`,
+          AND EXISTS (SELECT FROM pg_sequence s WHERE s.seqrelid = x.objid OFFSET 0))`,
     },
     included('classid objid objsubid refclassid refobjsubid'),
     plain('deptype'),

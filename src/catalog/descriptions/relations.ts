@@ -39,11 +39,13 @@ const columnName = (name: string): string => `'column ' || i.identity || '.' || 
 
 /** pg_constraint has NOT NULL only in newer versions, and versions name the children of a foreign key differently. */
 const IS_DECLARED = `x.contype <> 'n'
-  AND NOT EXISTS (SELECT FROM pg_constraint p WHERE p.oid = x.conparentid AND p.conrelid = x.conrelid)`;
+  AND NOT EXISTS (SELECT FROM pg_constraint p WHERE p.oid = x.conparentid AND p.conrelid = x.conrelid OFFSET 0)`;
+
+const IS_INTERLEAVED = 'EXISTS (SELECT FROM interleaved k WHERE k.oid = x.seqrelid OFFSET 0)';
 
 /** Older releases gave each node its own increment, start and, with CYCLE, bounds. They list such sequences. */
 const unlessInterleaved = (condition: string) =>
-  form((value) => `CASE WHEN NOT (${condition} AND x.seqrelid IN (SELECT oid FROM interleaved)) THEN ${value} END`);
+  form((value) => `CASE WHEN NOT (${condition} AND ${IS_INTERLEAVED}) THEN ${value} END`);
 
 export const RELATION_CATALOGS: Readonly<Record<string, Catalog>> = {
   pg_class: compared(
