@@ -29,7 +29,7 @@ const IS_USERS_COMMENT = `x.description NOT IN
 
 /**
  * The comments or labels of roles, and that of the database. The database's OID does not tell whether initdb created
- * it, because a logical copy creates every database anew.
+ * it, because a logical copy creates every database again.
  */
 const about = (kind: string, isUsers = 'true'): Rows[] => [
   {

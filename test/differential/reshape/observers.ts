@@ -31,18 +31,20 @@ export async function differingLines(bin: string, uris: readonly string[]): Prom
 }
 
 const NAMED = `c.oid >= 16384 AND c.relname = ANY ($1) AND c.relpersistence = 'p'`;
-const INDEXES = `SELECT x.oid::regclass::text AS name
+const INDEXES = `SELECT x.oid::regclass::text AS name, concat(i.indexprs, i.indpred) <> '' AS "hasExpression"
   FROM pg_class c JOIN pg_index i ON i.indrelid = c.oid JOIN pg_class x ON x.oid = i.indexrelid
   WHERE ${NAMED} AND x.relkind = 'i' AND i.indisvalid AND x.relam = (SELECT oid FROM pg_am WHERE amname = 'btree')`;
 
 /** Returns amcheck's complaints about the B-trees of the tables whose names are among `words`. */
 export async function corruptIndexes(server: pg.Client, words: readonly string[]): Promise<string[]> {
   const complaints: string[] = [];
-  for (const { name } of (await server.query<{ name: string }>(INDEXES, [words])).rows)
+  const { rows } = await server.query<{ name: string; hasExpression: boolean }>(INDEXES, [words]);
+  for (const { name, hasExpression } of rows)
     await server.query('SELECT amcheck.bt_index_check($1, true)', [name]).catch((error: unknown) => {
       if (!(error instanceof pg.DatabaseError)) throw error;
-      // Other errors come from the functions of an index expression.
-      if (error.code?.startsWith('XX00') === true) complaints.push(`${name}: ${error.message}`);
+      // The function of an index expression may fail, as it may have been replaced since the index was built.
+      const isOfExpression = hasExpression && error.where !== undefined && error.code?.startsWith('XX00') !== true;
+      if (!isOfExpression) complaints.push(`${name}: ${error.message}`);
     });
   return complaints;
 }

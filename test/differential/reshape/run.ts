@@ -224,13 +224,18 @@ export class ReshapedRun {
   }
 
   async #connect(id: number): Promise<void> {
-    const { cluster, database } = this.#options;
+    const { cluster, database, plainUri, report } = this.#options;
     const { uri, postgresUri } = cluster.node(id);
     const open = (to: string): Promise<pg.Client> => openClient(inDatabase(to, database));
     const node = { session: await open(uri), server: await open(postgresUri), oldSnapshot: await open(postgresUri) };
     this.#nodes.set(id, node);
-    // A setting may name a role that has been dropped since. A later RESET has then undone it.
-    for (const sql of this.#settings) await errorOf(node.session, [sql]);
+    // A setting may name a role that has been dropped since. It then fails on the plain server too.
+    const plain = await open(plainUri);
+    for (const sql of this.#settings) {
+      const [expected, error] = [await errorOf(plain, [sql]), await errorOf(node.session, [sql])];
+      if (error !== undefined && expected === undefined) report({ kind: 'refused', lines: [error], sql: [sql] });
+    }
+    await plain.end();
   }
 
   async #disconnect(id: number): Promise<void> {
