@@ -63,6 +63,22 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
     await c.run('DROP TABLE boxes');
   });
 
+  it.each(['ADD other box2d', 'ALTER spare TYPE box2d USING NULL'])(
+    'so is one under a snapshot from before %s',
+    async (change) => {
+      await c.run('CREATE TABLE boxes (b box2d, spare int)');
+      const old = await c.connect(2);
+      const insert = `INSERT INTO boxes (${change.split(' ')[1]}) VALUES (Box2D(ST_MakePoint(1 / 3.0::float8, 1)))`;
+      await old.query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT');
+      await c.run(`ALTER TABLE boxes ${change}`);
+      await expect(old.query(insert)).rejects.toMatchObject({ code: '40001' });
+      await old.query('ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ');
+      await expect(old.query(insert)).rejects.toMatchObject({ code: '0A000' });
+      await old.end();
+      await c.run('DROP TABLE boxes');
+    },
+  );
+
   it('pg_partman maintains partitions and moves rows by its procedures', async () => {
     await c.run('CREATE SCHEMA partman', 'CREATE EXTENSION pg_partman SCHEMA partman');
     await c.run('CREATE TABLE event (at timestamptz NOT NULL) PARTITION BY RANGE (at)');

@@ -10,6 +10,15 @@ DECLARE
   one record;
   differs boolean;
 BEGIN
+  -- The query below would miss a column that was added or converted after the snapshot.
+  IF {{keeps_snapshot}} AND NOT EXISTS (
+    SELECT FROM pg_class c WHERE c.oid = tg_relid AND c.relfilenode = pg_relation_filenode(c.oid)
+      AND pg_describe_object(c.tableoid, c.oid, c.relnatts + 1) IS NULL)
+  THEN
+    RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent schema change',
+      DETAIL = format('Table "%s" was altered after the transaction took its snapshot.', tg_table_name),
+      HINT = 'The transaction might succeed if retried.';
+  END IF;
   FOR one IN
     SELECT a.attname, a.atttypid::regtype AS type, {{binary_form(a.atttypid, format('($1).%I', a.attname))}} AS stored,
       {{binary_form(a.atttypid, format('%s::text::%s', format('($1).%I', a.attname), a.atttypid::regtype))}} AS sent
