@@ -114,14 +114,25 @@ describe('a schema change beside an open transaction', () => {
     expect([waits, await outcome(open, `${INSERT}; COMMIT`), await end]).toEqual([true, 'done', 'done']);
   });
 
-  it.each([1, 2])('fails the writer of a regclass value whose name node %i gives to another table', async (node) => {
-    await c.on(1, 'CREATE TABLE types.names (relation regclass)');
-    const insert = `INSERT INTO types.names VALUES ('live.t')`;
+  it.each([
+    [1, 'regclass', 'live.t', SWAP],
+    [2, 'regclass', 'live.t', SWAP],
+    [2, 'regclass', 'live.t', 'DROP TABLE live.t; CREATE TABLE live.t ()'],
+    [1, 'regproc', 'types.one', nested('\nDROP FUNCTION types.one; CREATE FUNCTION types.one() RETURNS int RETURN 2')],
+    [2, 'types.relation', 'live.t', SWAP],
+    [1, 'types.relations', '{live.t}', SWAP],
+  ])('on node %i fails the writer of a %s whose name it gives to another object', async (node, type, value, change) => {
+    await c.on(
+      1,
+      `CREATE DOMAIN types.relation AS regclass; CREATE DOMAIN types.relations AS regclass[];
+      CREATE TABLE types.names (object ${type})`,
+    );
+    const insert = `INSERT INTO types.names VALUES ('${value}')`;
     const open = await session(1, 'BEGIN', insert);
-    await c.on(node, SWAP);
+    await c.on(node, change);
     expect(await outcome(open, 'COMMIT')).toBe('40001');
     await open.query(`BEGIN; ${insert}`);
-    await c.on(node, CREATE);
+    await c.on(node, `${CREATE}; ALTER TABLE live.later DROP COLUMN a`);
     expect(await outcome(open, 'COMMIT')).toBe('done');
   });
 

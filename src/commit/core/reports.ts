@@ -38,7 +38,7 @@ export const uncheckedSchemaChange = (): ErrorReport => ({
 /** The error for a transaction whose values of a type such as regclass may denote other objects by now. */
 export const concurrentRename = (): ErrorReport => ({
   ...SCHEMA_CONFLICT,
-  detail: 'The transaction has written a table that stores names of objects, and another has renamed an object.',
+  detail: 'The transaction has written a table that stores names of objects, and another has renamed or dropped one.',
 });
 
 /** The error for a deadlock in which each transaction of `cycle` waits for the next. */

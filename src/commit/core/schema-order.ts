@@ -8,7 +8,7 @@ export type SchemaUse =
   | 'statement'
   /** A schema statement inside a function, whose time the session does not know. */
   | 'nested statement'
-  /** A schema statement that may change the qualified name of an object. */
+  /** A schema statement that may rename, move or drop an object. */
   | 'rename'
   /** A row with a value that is sent as the name of an object, such as a regclass. */
   | 'stored name';

@@ -1,4 +1,4 @@
-import type { Relation } from '../pgoutput/messages.ts';
+import type { DataType, Relation } from '../pgoutput/messages.ts';
 
 /** The OIDs of the object identifier types such as regclass, of aclitem, and of their arrays. */
 const NAMING_TYPES: ReadonlySet<number> = new Set([
@@ -6,11 +6,22 @@ const NAMING_TYPES: ReadonlySet<number> = new Set([
   ...[1008, 1034, 2207, 2208, 2209, 2210, 2211, 3735, 3770, 4090, 4097, 4192],
 ]);
 
+/** Whether a TYPE message describes a domain over one of those types. It has the name of the domain's base type. */
+export const isNamingDomain = ({ schema, name }: DataType): boolean =>
+  schema === 'pg_catalog' && /^_?(?:reg|aclitem$)/.test(name);
+
 /** Whether a table has a column whose values are sent as the names of objects. */
-export const storesNames = ({ columns }: Relation): boolean => columns.some(({ typeOid }) => NAMING_TYPES.has(typeOid));
+export const storesNames = ({ columns }: Relation, domains: ReadonlySet<number>): boolean =>
+  columns.some(({ typeOid }) => NAMING_TYPES.has(typeOid) || domains.has(typeOid));
 
 /** Matches RENAME TO and SET SCHEMA in JSON text, where a line break is escaped. A comment may hide the second word. */
 const RENAMES = /(?:rename|set)(?:\s|\\[nrtf])*(?:to\b|schema\b|\/\*|--)/i;
 
-/** Whether the statement in a DDL message may change the qualified name of an object. */
-export const mayRename = (message: Buffer): boolean => RENAMES.test(message.toString('latin1'));
+/** Matches DROP, except where ALTER TABLE removes something that no such value can denote. */
+const DROPS = /(?:\b|\\[nrtf])drop\b(?!(?:\s|\\[nrtf])+(?:column|constraint|default|expression|not)\b)/i;
+
+/** Whether the statement in a DDL message may take a qualified name from its object, so that another can get it. */
+export function mayRename(message: Buffer): boolean {
+  const text = message.toString('latin1');
+  return RENAMES.test(text) || DROPS.test(text);
+}

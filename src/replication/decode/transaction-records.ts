@@ -6,12 +6,13 @@ import {
   readRelation,
   readRelationId,
   readTruncate,
+  readType,
   Message,
 } from '../pgoutput/messages.ts';
 import { Copier } from '../../runtime/bytes.ts';
 import { isLarge } from '../../wire/large-message.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
-import { mayRename, storesNames } from './object-names.ts';
+import { isNamingDomain, mayRename, storesNames } from './object-names.ts';
 import { mayChangeRoles } from './role-statements.ts';
 
 /** The schema of the proxy's own tables. With the exceptions below, their rows are not replicated. */
@@ -98,6 +99,8 @@ export class TransactionRecords {
   #isSentStatement = false;
   #mayRename = false;
   #storesNames = false;
+  /** From the TYPE messages that precede a RELATION message. */
+  readonly #namingDomains = new Set<number>();
   #changesLargeObjects = false;
   #changesFiring = false;
   #namesRoles = false;
@@ -243,9 +246,14 @@ export class TransactionRecords {
     return this.#changed;
   }
 
-  /** Adds a RELATION, INSERT, UPDATE, DELETE, TRUNCATE or transactional MESSAGE. Other message types are ignored. */
+  /** Adds a RELATION, INSERT, UPDATE, DELETE, TRUNCATE or transactional MESSAGE. Other messages are not recorded. */
   add(bytes: Buffer, at: number, end: number): void {
     switch (bytes[at]) {
+      case Message.type: {
+        const type = readType(bytes.subarray(at, end));
+        if (isNamingDomain(type)) this.#namingDomains.add(type.oid);
+        return;
+      }
       case Message.relation:
         // Copy with Buffer.alloc, which bypasses Node.js's buffer pool. The copy is long-lived, and a pooled copy would
         // keep a whole 8 kB pool buffer from being freed.
@@ -288,7 +296,7 @@ export class TransactionRecords {
     this.#relations.set(id, {
       bytes,
       name: `${schema}.${name}`,
-      storesNames: storesNames(relation),
+      storesNames: storesNames(relation, this.#namingDomains),
       own,
       serial: ++descriptions,
     });

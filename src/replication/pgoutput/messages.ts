@@ -144,6 +144,18 @@ export function readRelation(bytes: Buffer): Relation {
   };
 }
 
+/** A type that is not built in. For a domain, the schema and the name are those of its base type. */
+export interface DataType {
+  readonly oid: number;
+  readonly schema: string;
+  readonly name: string;
+}
+
+export function readType(bytes: Buffer): DataType {
+  const schema = cstring(bytes, 5);
+  return { oid: bytes.readUInt32BE(1), schema: schema.text || 'pg_catalog', name: cstring(bytes, schema.next).text };
+}
+
 export interface Truncate {
   readonly relations: readonly number[];
   readonly cascade: boolean;
