@@ -135,6 +135,27 @@ describe('the settings and calls of an ordinary role', () => {
       ],
     ])('converted non-ASCII name: %s', (_name, messages, reply) => check([...messages, query('END')], reply, '0'));
 
+    const TRUNCATE = 'TRUNCATE written';
+    it.each<[string, Buffer[]]>([
+      ['another statement', [parse(TRUNCATE, 'Ã©'), parse('SELECT 1', 'é'), sync(), LATIN1, execute('é')]],
+      [
+        'a later statement with the same bytes',
+        [parse(TRUNCATE, 'é'), LATIN1, parse('SELECT 1', 'é'), send.run('RESET client_encoding'), execute('é')],
+      ],
+      [
+        'another portal',
+        [
+          ...[parse(TRUNCATE), send.bind([], '', 'Ã©'), parse('SELECT 1'), send.bind([], '', 'é')],
+          ...[LATIN1, send.execute('é'), sync()],
+        ],
+      ],
+    ])('nor TRUNCATE behind the name of %s', (_name, messages) =>
+      check([WRITE, query('COMMIT'), ...messages], '0A000 the proxy could not identify', '1'),
+    );
+
+    it('and let TRUNCATE run under one such name', () =>
+      check([WRITE, query('COMMIT'), parse(TRUNCATE, 'é'), execute('é')], 'C TRUNCATE', '0'));
+
     async function check(messages: readonly Buffer[], reply: string, count: string): Promise<void> {
       const raw = await RawClient.connect(Number(new URL(c.cluster.node(1).uri).port), {
         database: c.cluster.database,

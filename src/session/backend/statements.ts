@@ -101,6 +101,26 @@ const POSSIBLE_ALIAS: Prepared = {
   ),
 };
 
+/** The non-ASCII names of the statements or portals that the proxy must intercept. */
+class InterceptedNames {
+  readonly #keys = new Set<string>();
+
+  add(name: string, { kind }: Prepared): void {
+    // Two names are enough to make every name ambiguous.
+    if (!isPlain(kind) && mayHaveAlias(name) && this.#keys.size < 2) this.#keys.add(keyOf(name));
+  }
+
+  /** Returns `prepared`, unless the bytes of its name could denote one of the others in another encoding. */
+  resolve(name: string, prepared: Prepared): Prepared {
+    if (this.#keys.size === 0 || !mayHaveAlias(name)) return prepared;
+    return this.#keys.size === 1 && this.#keys.has(keyOf(name)) && !isPlain(prepared.kind) ? prepared : POSSIBLE_ALIAS;
+  }
+
+  clear(): void {
+    if (this.#keys.size > 0) this.#keys.clear();
+  }
+}
+
 /**
  * A backend's prepared statements and portals, by name.
  *
@@ -119,10 +139,11 @@ export class Statements {
 
   /** Each unacknowledged Parse that reuses the name of a statement that the proxy must intercept, such as COMMIT. */
   readonly #shadowing = new Set<Prepared>();
-  /** True once a statement that the proxy must intercept, or its portal, has had a non-ASCII name. */
+  /** True once a statement that the proxy must intercept has had a non-ASCII name. */
   #hasAliases = false;
-  /** True if this transaction has bound COMMIT or PREPARE TRANSACTION to a portal with a non-ASCII name. */
-  #hasCommitAliases = false;
+  /** This omits COMMIT and PREPARE TRANSACTION, which the server knows as ROLLBACK (query/parse-message.ts). */
+  readonly #interceptedStatements = new InterceptedNames();
+  readonly #interceptedPortals = new InterceptedNames();
 
   /**
    * True if an unacknowledged Parse reuses the name of a statement that the proxy must intercept, such as COMMIT. The
@@ -135,6 +156,7 @@ export class Statements {
   addPending(prepared: Prepared): void {
     if (!isPlain(this.find(prepared.name).kind)) this.#shadowing.add(prepared);
     if (!isPlain(prepared.kind) && mayHaveAlias(prepared.name)) this.#hasAliases = true;
+    if (!isCommitOrPrepare(prepared.kind)) this.#interceptedStatements.add(prepared.name, prepared);
     this.#pending.set(keyOf(prepared.name), prepared);
   }
 
@@ -166,7 +188,8 @@ export class Statements {
    */
   find(name: string): Prepared {
     const key = keyOf(name);
-    return this.#pending.get(key) ?? this.#confirmed.get(key) ?? this.#unknown(name);
+    const prepared = this.#pending.get(key) ?? this.#confirmed.get(key) ?? this.#unknown(name);
+    return this.#interceptedStatements.resolve(name, prepared);
   }
 
   #unknown(name: string): Prepared {
@@ -175,10 +198,7 @@ export class Statements {
 
   /** Records a portal. The Bind message is kept only if the statement may write, take locks or call a procedure. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
-    if (portal !== '' && !isPlain(prepared.kind) && mayHaveAlias(portal)) {
-      this.#hasAliases = true;
-      this.#hasCommitAliases ||= isCommitOrPrepare(prepared.kind);
-    }
+    if (portal !== '') this.#interceptedPortals.add(portal, prepared);
     const switches = prepared.checks === 'by parameter' && namesReplicationRole(bytes, start, end);
     this.#portals.set(keyOf(portal), switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(keyOf(portal), Buffer.from(bytes.subarray(start, end)));
@@ -196,15 +216,12 @@ export class Statements {
   }
 
   portal(name: string): Prepared {
-    const prepared = this.#portals.get(keyOf(name)) ?? this.#unknown(name);
-    // In another encoding, even the bytes of a known name can refer to the portal of the COMMIT.
-    const mayHideCommit = this.#hasCommitAliases && mayHaveAlias(name) && !isCommitOrPrepare(prepared.kind);
-    return mayHideCommit ? POSSIBLE_ALIAS : prepared;
+    return this.#interceptedPortals.resolve(name, this.#portals.get(keyOf(name)) ?? UNKNOWN);
   }
 
   /** Portals end with their transaction. */
   endTransaction(): void {
-    this.#hasCommitAliases = false;
+    this.#interceptedPortals.clear();
     if (this.#portals.size > 0) this.#portals.clear();
     if (this.#binds.size > 0) this.#binds.clear();
   }
