@@ -43,6 +43,16 @@ export const WITH_OTHER_EFFECTS: readonly (readonly [string, string, string])[] 
   [GRANT_ALL, TABLE, GRANTS_X],
   [`SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; ${GRANT_ALL}`, TABLE, GRANTS_X],
   [`DO $$ BEGIN ${GRANT_ALL}; END $$`, TABLE, GRANTS_X],
+  [`CREATE PROCEDURE #.p() LANGUAGE sql AS '${GRANT_ALL}'; CALL #.p()`, TABLE, GRANTS_X],
+  [`DO $$ BEGIN EXECUTE '${GRANT_ALL}; SELECT ' || repeat(' ', 20000); END $$`, TABLE, GRANTS_X],
+  ['GRANT SELECT ON ALL TABLES IN SCHEMA U&"#" TO #m', TABLE, GRANTS_X],
+  [
+    'ALTER ROLE #a SUPERUSER; SET LOCAL ROLE #a; DROP OWNED BY CURRENT_USER',
+    `${TABLE}; GRANT SELECT ON #.x TO #a`,
+    GRANTS_X,
+  ],
+  ['DROP OWNED BY U&"#a"', `${TABLE}; GRANT SELECT ON #.x TO #a`, GRANTS_X],
+  ['REVOKE U&"#a", #b FROM #m', 'GRANT #a TO #m', 'also drop membership of #m in #a'],
   [
     'SET LOCAL search_path = #x, #; GRANT SELECT (id) ON t TO #m',
     'CREATE SCHEMA #x CREATE TABLE t (id int)',

@@ -109,6 +109,8 @@ CREATE OR REPLACE FUNCTION multimaster.track_effects(event text, tag text) RETUR
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' {{plan_once}} AS $function$
 DECLARE
   called text;
+  source text;
+  is_long boolean;
   depth text;
   so_far jsonb;
   own jsonb;
@@ -131,11 +133,16 @@ BEGIN
   so_far := coalesce(nullif(multimaster.get_sealed('effects_so_far', statement_timestamp()), ''), '{}');
   own := coalesce(so_far -> depth, '{}');
   IF event = 'ddl_command_start' THEN
-    own := multimaster.take_facts(CASE tag WHEN 'DROP OWNED' THEN 'ownership' ELSE 'privileges' END,
-      multimaster.possible_names(CASE WHEN NOT {{is_nested}} THEN current_query()
-        -- The stack lacks the text of an SQL function. A long script would be searched for each of its statements.
-        WHEN called ~ '^[^\n]*\nSQL statement "' AND (length(called) < 20000 OR NOT {{is_client}}
-          AND current_query() !~* '(create|alter)\s+extension') THEN called END));
+    -- The stack lacks the text of an SQL function.
+    source := CASE WHEN NOT {{is_nested}} THEN current_query()
+      WHEN called ~ '^[^\n]*\nSQL statement "' THEN called END;
+    is_long := {{is_nested}} AND length(source) >= 20000
+      AND ({{is_client}} OR current_query() ~* '(create|alter)\s+extension');
+    -- A long script would be searched for each of its statements. That is needless if GRANT names all its objects,
+    -- because COMMIT compares the rows that it has written.
+    own := multimaster.take_facts(CASE WHEN tag = 'DROP OWNED' THEN 'ownership'
+        WHEN is_long IS NOT TRUE OR source ~* '\min(\s*(/\*|--)|\s+schema\M)' THEN 'privileges' END,
+      multimaster.possible_names(CASE WHEN NOT is_long THEN source END));
   ELSIF event = 'sql_drop' THEN
     own := own || jsonb_build_object('dropped', multimaster.dropped_effects(tag));
   ELSE

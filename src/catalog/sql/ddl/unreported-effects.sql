@@ -6,7 +6,7 @@
 -- - roles (GRANT and REVOKE of a role, ALTER GROUP, DROP ROLE): roles and their memberships
 --
 -- To avoid scanning the catalogs, each word of the statement counts as a possible name. A word that is no name adds the
--- same facts to both lists.
+-- same facts to both lists. If the names are not known, they are null, and the catalogs are scanned.
 
 -- @install
 
@@ -30,14 +30,22 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   in_schemas oid[] := '{}';
 BEGIN
+  IF names IS NULL THEN
+    RETURN (
+      SELECT {{privilege_facts_of(r)}} FROM (
+        {{all_rows(pg_class)}} UNION ALL {{all_rows(pg_proc)}}
+        UNION ALL {{all_rows(pg_type)}} UNION ALL {{all_rows(pg_namespace)}}
+        UNION ALL SELECT 'pg_class'::regclass::oid, a.attrelid, a.tableoid, a.ctid, a.xmin FROM pg_attribute a
+        WHERE a.attacl IS NOT NULL OFFSET 0
+      ) r (catalog) WHERE {{is_own_row(r)}});
+  END IF;
   IF names @> '{all,in,schema}' THEN
     in_schemas := ARRAY(
       SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_namespace'::regclass
         AND d.refobjid = ANY (ARRAY(SELECT n.oid FROM pg_namespace n WHERE n.nspname = ANY (names))));
   END IF;
   RETURN (
-    SELECT coalesce(jsonb_agg(jsonb_build_array('set privileges on', r.catalog, r.oid, r.tableoid, r.ctid)), '[]')
-    FROM (
+    SELECT {{privilege_facts_of(r)}} FROM (
       {{rows_among(pg_class, relname, names)}} UNION ALL {{rows_among(pg_class, oid, in_schemas)}}
       UNION ALL {{rows_among(pg_proc, proname, names)}} UNION ALL {{rows_among(pg_proc, oid, in_schemas)}}
       UNION ALL {{rows_among(pg_type, typname, names)}}
@@ -51,16 +59,28 @@ BEGIN
 END
 $function$;
 
+-- Returns the given roles, or all if the names are not known.
+CREATE OR REPLACE FUNCTION multimaster.roles_among(names name[]) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF names IS NULL OR names && '{current_user,current_role,session_user}' THEN
+    RETURN ARRAY(SELECT r.oid FROM pg_authid r);
+  END IF;
+  RETURN ARRAY(SELECT r.oid FROM pg_authid r WHERE r.rolname = ANY (names));
+END
+$function$;
+
 -- Shared objects are omitted, because a server can have databases that the others lack.
 CREATE OR REPLACE FUNCTION multimaster.ownership_facts(names name[]) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  roles oid[] := multimaster.roles_among(names);
 BEGIN
-  IF names && '{current_user,current_role,session_user}' THEN RETURN NULL; END IF;
   RETURN (
     SELECT coalesce(jsonb_agg(jsonb_build_array(
       CASE d.deptype WHEN 'o' THEN 'reassign' ELSE 'set privileges on' END, d.classid, d.objid, d.refobjid)), '[]')
     FROM pg_shdepend d WHERE d.refclassid = 'pg_authid'::regclass AND d.deptype IN ('o', 'a', 'r')
-      AND d.refobjid = ANY (ARRAY(SELECT r.oid FROM pg_authid r WHERE r.rolname = ANY (names)))
+      AND d.refobjid = ANY (roles)
       AND d.dbid::bigint = (SELECT b.oid::bigint FROM pg_database b WHERE b.datname = current_database()));
 END
 $function$;
@@ -70,7 +90,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.role_facts(names name[]) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  roles oid[] := ARRAY(SELECT r.oid FROM pg_authid r WHERE r.rolname = ANY (names));
+  roles oid[] := multimaster.roles_among(names);
 BEGIN
   RETURN (
     SELECT coalesce(jsonb_agg(f.fact), '[]') FROM (
@@ -95,8 +115,9 @@ $function$;
 
 -- Returns the facts before a statement, as the argument for unreported_effects().
 CREATE OR REPLACE FUNCTION multimaster.take_facts(subject text, names name[]) RETURNS jsonb
-LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  IF subject IS NULL THEN RETURN NULL; END IF;
   RETURN jsonb_strip_nulls(jsonb_build_object('subject', subject, 'names', names::text, 'facts',
     multimaster.ask_latest(format('SELECT multimaster.list_facts(%L, %L)', subject, names))::jsonb));
 END
@@ -140,5 +161,12 @@ BEGIN
 END
 $function$;
 
+-- @define privilege_facts_of(row)
+coalesce(jsonb_agg(
+  jsonb_build_array('set privileges on', {{row}}.catalog, {{row}}.oid, {{row}}.tableoid, {{row}}.ctid)), '[]')
+
+-- @define all_rows(catalog)
+SELECT x.tableoid, x.oid, x.tableoid, x.ctid, x.xmin FROM {{catalog}} x
+
 -- @define rows_among(catalog, column, values)
-SELECT x.tableoid, x.oid, x.tableoid, x.ctid, x.xmin FROM {{catalog}} x WHERE x.{{column}} = ANY ({{values}})
+{{all_rows({{catalog}})}} WHERE x.{{column}} = ANY ({{values}})
