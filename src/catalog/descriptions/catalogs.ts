@@ -5,7 +5,7 @@ import { RELATION_CATALOGS } from './relations.ts';
 import { SHARED_CATALOGS } from './shared.ts';
 
 /** Raise this number with each change of the descriptions. Nodes compare them only if their numbers are equal. */
-export const DESCRIPTION_FORMAT = 1;
+export const DESCRIPTION_FORMAT = 2;
 
 const STATISTICS = { localBecause: 'ANALYZE runs on each server separately' };
 const LARGE_OBJECTS = { localBecause: 'large objects are compared like the rows of a table' };

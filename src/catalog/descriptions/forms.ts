@@ -70,6 +70,10 @@ const isInstalledBySuperuser = (owner: string): string => `(
       SELECT n.indrelid FROM pg_index n WHERE n.indexrelid = x.oid AND x.tableoid = 'pg_class'::regclass LIMIT 1
     ), x.oid)))`;
 
+/** The name of a role, or null for a superuser. */
+export const ordinaryRole = (oid: string): string =>
+  `(SELECT quote_ident(u.rolname) FROM pg_authid u WHERE u.oid = ${oid} AND NOT u.rolsuper)`;
+
 /** The owner of an object. */
 export const role = form(
   (value) => `CASE WHEN ${isInstalledBySuperuser(value)} THEN 'a superuser' ELSE ${roleName(value)} END`,

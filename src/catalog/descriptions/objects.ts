@@ -15,6 +15,7 @@ import {
   local,
   object,
   objects,
+  ordinaryRole,
   optional,
   options,
   partOf,
@@ -247,7 +248,7 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     included('oid extname'),
     object('pg_namespace', 'extnamespace'),
     sameMajor([...plain('extversion extcondition'), ...flag('extrelocatable'), ...objects('pg_class', 'extconfig')]),
-    local('a dump does not keep it', 'extowner'),
+    computed('extowner', `coalesce(${ordinaryRole('x.extowner')}, 'a superuser')`),
   ),
   pg_default_acl: compared(
     ITSELF,

@@ -26,6 +26,7 @@ import {
   type CutDatabase,
   type CutOptions,
 } from './cut.ts';
+import { extensionOwners } from './extensions.ts';
 import { withoutKeyChecks } from './foreign-keys.ts';
 import { COPY_FORMAT, encodeData, encodeFrame } from './frames.ts';
 import { queriedRows } from './queried-rows.ts';
@@ -163,9 +164,10 @@ export class LogicalCopy implements CopySource {
     const dump = await dumpSchema(this.#tools, environment, { database, snapshot, signal }, reader);
     const invalid = await invalidIndexes(reader);
     const generated = await sentGeneratedColumns(reader);
+    const owners = await extensionOwners(reader);
     return {
       before: [dump.before, invalid.before, generated.before].join('\n'),
-      after: [generated.after, await withoutKeyChecks(reader, dump.after), invalid.after].join('\n'),
+      after: [generated.after, await withoutKeyChecks(reader, dump.after), invalid.after, owners].join('\n'),
     };
   }
 

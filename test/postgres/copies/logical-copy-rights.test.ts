@@ -77,6 +77,21 @@ describe.skipIf(installedBin === undefined)('rights in a logical copy', () => {
     await expectSame(acl);
   });
 
+  it('keeps the owners of extensions and their objects', async () => {
+    const { loader, copied, expectSame } = await load(
+      'extended',
+      `SET ROLE owner; CREATE EXTENSION hstore; RESET ROLE;
+       ALTER FUNCTION akeys OWNER TO "an ""agent"; ALTER TYPE hstore OWNER TO reader;
+       ALTER OPERATOR CLASS gin_hstore_ops USING gin OWNER TO reader; CREATE EXTENSION dblink;
+       ALTER TYPE dblink_pkey_results OWNER TO reader`,
+    );
+    await loader.finish();
+    await expectSame('SELECT extname, extowner::regrole::text FROM pg_extension ORDER BY 1');
+    await expectSame(`SELECT pg_describe_object(classid, objid, 0), refobjid::regrole::text FROM pg_shdepend
+      JOIN pg_database b ON b.oid = dbid WHERE datname = current_database() AND deptype = 'o' ORDER BY 1`);
+    await copied.query('SET session_replication_role = replica; SET ROLE owner; DROP EXTENSION hstore');
+  });
+
   it.runIf(has('postgresql-15-postgis-3'))(
     'copies postgis_topology, and keeps no search_path of its script',
     async () => {
