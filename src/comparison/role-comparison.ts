@@ -52,7 +52,7 @@ export class RoleComparison {
         found.push(...(await this.#compare(range)));
       } catch (err) {
         this.#signal.throwIfAborted();
-        log.info({ err, database: nameOf(database) }, 'could not compare the roles with those of the other members');
+        log.warn({ err, database: nameOf(database) }, 'could not compare the roles with those of the other members');
         found.push(...this.#differences.filter((known) => known.database === nameOf(database)));
         isComplete = false;
       }

@@ -23,10 +23,11 @@ beforeAll(async () => {
 async function behindNode2(first: string, sql: string, inBlock: boolean): Promise<unknown[]> {
   const [holder, waiter] = [await c.connect(2), await c.connect(1)];
   await holder.query(`BEGIN; ${first}`);
+  const [{ pid }] = (await waiter.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
   if (inBlock) await waiter.query('BEGIN');
   const result = waiter.query(sql);
-  const waits = `SELECT FROM multimaster.table_waits WHERE blocking_node = 2
-    UNION ALL SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`;
+  const waits = `SELECT FROM multimaster.table_waits WHERE pid = ${pid} AND blocking_node = 2
+    UNION ALL SELECT FROM pg_stat_activity WHERE pid = ${pid} AND wait_event_type = 'Lock'`;
   const isWaiting = waitFor('the statement waits', async () => (await c.on(1, waits)).rowCount! > 0);
   expect(await Promise.race([result.then(() => 'has not waited'), isWaiting])).toBe(true);
   await holder.query('COMMIT');

@@ -52,6 +52,21 @@ describe("a table with an ordinary role's functions", () => {
     expect(there).toEqual(here);
   });
 
+  it('is described at COMMIT without a call of them', async () => {
+    await run(`
+      CREATE TYPE pair AS (a checked, b checked[]);
+      CREATE TABLE described (a int DEFAULT witness(1) CHECK (a > witness(1)), p pair DEFAULT '(1,{1})', c checked)
+        PARTITION BY LIST (c);
+      CREATE TABLE part PARTITION OF described FOR VALUES IN (1);
+      CREATE INDEX ON part ((a + witness(1))) WHERE a > witness(1); CREATE STATISTICS ON (a + witness(1)) FROM part;
+      CREATE POLICY p ON described USING (a > witness(1)); CREATE VIEW seen AS SELECT witness(1), '{1}'::checked[];
+      CREATE TRIGGER t BEFORE UPDATE ON part FOR EACH ROW WHEN (new.a > witness(1))
+        EXECUTE FUNCTION suppress_redundant_updates_trigger();
+      CREATE FUNCTION defaulted(n checked[] DEFAULT '{1}') RETURNS int RETURN witness(1)`);
+    expect((await second.query('TABLE seen')).rows).toHaveLength(1);
+    await expect(c.on(2, 'TABLE seen')).rejects.toThrow('the witness ran as');
+  });
+
   it('is sent, refreshed and locked when replay may call its functions', async () => {
     await run(
       'CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1',

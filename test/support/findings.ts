@@ -4,6 +4,10 @@ import { askStatus } from '../../src/cli/status/ask.ts';
 import type { RunningCluster } from './running-cluster.ts';
 import { waitFor } from './wait-for.ts';
 
+export async function findingCodes(cluster: RunningCluster, node: number): Promise<FindingCode[]> {
+  return ((await askStatus(cluster.node(node).metrics)) as StatusAnswer).findings.map(({ code }) => code);
+}
+
 export function waitForFinding(cluster: RunningCluster, node: number, code: FindingCode): Promise<Finding> {
   let findings: readonly Finding[] = [];
   return waitFor(

@@ -1,8 +1,10 @@
-import { beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { Prng } from '../../../src/consensus/core/random.ts';
+import { corruptIndexes } from '../../differential/reshape/observers.ts';
 import { ReshapedRun, type Finding, type Reshaping } from '../../differential/reshape/run.ts';
 import { SHAPES } from '../../differential/reshape/shapes.ts';
 import { statementsOf } from '../../differential/reshape/statements.ts';
+import { openClient } from '../../support/clients.ts';
 import { cleanUpLater } from '../../support/cleanup.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { startPostgres } from '../../support/postgres.ts';
@@ -51,6 +53,20 @@ describe.runIf(has('postgresql-15'))('reshaped SQL', () => {
 
   it('leaves the nodes equal', async () => {
     expect(await findingsOf(MIGRATIONS, ['merged statements in a DO block'])).toEqual([]);
+  });
+
+  it('shows an index that lacks a row, and a check that could not run', async () => {
+    const server = await openClient(plainUri);
+    onTestFinished(() => server.end());
+    const key = (sql: string): string =>
+      `CREATE OR REPLACE FUNCTION key(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN ${sql}; END'`;
+    await server.query(`${key('n')}; CREATE TABLE keyed AS SELECT 1 AS n; CREATE INDEX i ON keyed (key(n))`);
+    expect(await corruptIndexes(server, ['keyed'])).toEqual(['i: schema "amcheck" does not exist']);
+    await server.query('CREATE SCHEMA amcheck; CREATE EXTENSION amcheck SCHEMA amcheck');
+    expect(await corruptIndexes(server, ['keyed'])).toEqual([]);
+    await server.query(key('n + 1'));
+    expect(await corruptIndexes(server, ['keyed'])).toEqual([expect.stringContaining('lacks matching index tuple')]);
+    await server.query('DROP TABLE keyed');
   });
 
   it('shows a difference between the dumps', async () => {

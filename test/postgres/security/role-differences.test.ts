@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, it } from 'vitest';
-import { waitForFinding } from '../../support/findings.ts';
+import { findingCodes, waitForFinding } from '../../support/findings.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { inDatabase, queryOnce } from '../../support/query-once.ts';
 import { waitFor } from '../../support/wait-for.ts';
@@ -70,5 +70,8 @@ describe('the roles of the nodes', () => {
     expect(await on(3, `SELECT pg_has_role('clerk', 'admin', 'MEMBER') AS is`)).toEqual([{ is: false }]);
     const { explanation } = await waitForFinding(c.cluster, 3, 'roles-differ');
     expect(explanation).toContain('This concerns membership of clerk in pg_read_all_data.');
+
+    await (await c.direct(3)).query('REVOKE pg_read_all_data FROM clerk');
+    await expect.poll(() => findingCodes(c.cluster, 3), { interval: 500 }).not.toContain('roles-differ');
   });
 });
