@@ -75,16 +75,18 @@ describe('a commit compares each catalog row that it has written', () => {
 });
 
 describe('a function drops an event trigger', () => {
-  it.each(['DROP FUNCTION s.fired()', 'DROP FUNCTION s.fired() CASCADE', 'ALTER FUNCTION s.fired() COST 1'])(
-    'and then runs %s',
-    async (next) => {
-      for (const name of ['fired', 'kept'])
-        await c.each(
-          `CREATE FUNCTION s.${name}() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'`,
-          `CREATE EVENT TRIGGER ${name} ON table_rewrite EXECUTE FUNCTION s.${name}()`,
-        );
-      await c.on(1, `DO 'BEGIN DROP EVENT TRIGGER fired; ${next}; END'`);
-      expect(await c.rows(`SELECT evtname FROM pg_event_trigger WHERE evtname !~ 'multimaster'`)).toEqual([['kept']]);
-    },
-  );
+  it.each([
+    '@; DROP FUNCTION s.fired()',
+    '@; DROP FUNCTION s.fired() CASCADE',
+    '@; ALTER FUNCTION s.fired() COST 1',
+    'CREATE TYPE s.c AS (a int); CREATE TABLE s.u OF s.c; ALTER TYPE s.c ALTER ATTRIBUTE a TYPE text CASCADE; @',
+  ])('at the @ of: %s', async (body) => {
+    for (const name of ['fired', 'kept'])
+      await c.each(
+        `CREATE FUNCTION s.${name}() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'`,
+        `CREATE EVENT TRIGGER ${name} ON table_rewrite EXECUTE FUNCTION s.${name}()`,
+      );
+    await c.on(1, `DO 'BEGIN ${body.replace('@', 'DROP EVENT TRIGGER fired')}; END'`);
+    expect(await c.rows(`SELECT evtname FROM pg_event_trigger WHERE evtname !~ 'multimaster'`)).toEqual([['kept']]);
+  });
 });

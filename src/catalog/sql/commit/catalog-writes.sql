@@ -114,11 +114,13 @@ BEGIN
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
-        -- Renumbering a type locks catalogs that CLUSTER, DISCARD TEMP and CREATE EVENT TRIGGER then change without
-        -- firing an event trigger. It locks no index, so a direct UPDATE or DELETE is still recognized.
-        AND (current_setting('multimaster.repeated_writes', true) <> '' AND NOT EXISTS (
+        -- Renumbering a type or rewriting a table locks catalogs that CLUSTER, DISCARD TEMP and statements about event
+        -- triggers then change without firing an event trigger. Neither locks an index, so a direct UPDATE or DELETE is
+        -- still recognized.
+        AND (NOT EXISTS (
             SELECT FROM pg_index i WHERE i.indrelid = l.catalog AND {{explained_locks}} ? i.indexrelid::text)
-          AND ({{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
+          AND (current_setting('multimaster.repeated_writes', true) <> ''
+            AND {{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
             OR l.catalog = 'pg_depend'::regclass AND multimaster.changed_event_triggers() IS NOT NULL)) IS NOT TRUE
         -- Ignore changes of pg_description after lo_unlink(), which deletes the comment of the large object there.
         AND (l.catalog <> 'pg_description'::regclass
