@@ -385,6 +385,10 @@ export class DatabaseReplica {
     this.#options.closed(error);
   }
 
+  isDecoding(gid: Gid): boolean {
+    return this.#reader.decoder?.currentGid === gid;
+  }
+
   /** The LSN up to which the decoder has read the WAL. All future writes come after it. */
   get received(): Lsn {
     return this.#reader.received;

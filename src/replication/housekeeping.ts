@@ -5,7 +5,7 @@ import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 import { Sweeper, type SweeperOptions } from './commit/sweeper.ts';
-import { decoderDeadlock } from './decode/decoder-blockers.ts';
+import { decoderDeadlock, OWN_ROW_TYPE } from './decode/decoder-blockers.ts';
 
 export interface HousekeepingOptions {
   /** Returns the databases by key, beginning with the first database; undefined while PostgreSQL is unavailable. */
@@ -127,12 +127,14 @@ export class Housekeeping {
 
   async #unblockDecoders(): Promise<void> {
     const { databases, abortBackend, abortUndecoded, log } = this.#options;
-    const first = [...(databases()?.values() ?? [])].at(0);
-    if (first === undefined) return;
+    const replicas = [...(databases()?.values() ?? [])];
+    if (replicas.length === 0) return;
     try {
-      for (const blocker of await first.lockQueries.decoderBlockers()) {
-        if (blocker.pid !== 0) await abortBackend(blocker.pid, decoderDeadlock(blocker));
-        else if (blocker.gid !== null) abortUndecoded(blocker.gid, decoderDeadlock(blocker));
+      for (const blocker of await replicas[0].lockQueries.decoderBlockers()) {
+        const { pid, gid } = blocker;
+        if (pid !== 0) await abortBackend(pid, decoderDeadlock(blocker));
+        else if (gid !== null)
+          abortUndecoded(gid, replicas.some((one) => one.isDecoding(gid)) ? OWN_ROW_TYPE : decoderDeadlock(blocker));
       }
     } catch (error) {
       log.warn({ err: error }, 'could not query the locks that decoders wait for');

@@ -47,3 +47,11 @@ export const decoderDeadlock = ({ pid, relation, database }: DecoderBlocker): Er
     `blocked by ${pid === 0 ? 'this transaction' : `process ${pid}`}.`,
   hint: 'Retry the transaction.',
 });
+
+/** The error for a transaction that blocks the decoding of its own rows, so that a retry would fail too. */
+export const OWN_ROW_TYPE: ErrorReport = {
+  sqlstate: '0A000',
+  message: 'values of a row type cannot be written in a transaction that locks the type in a coordinated database',
+  detail: 'Logical decoding would wait for that lock, which CREATE, ALTER, DROP or LOCK has taken.',
+  hint: 'Write the rows in a transaction of their own.',
+};

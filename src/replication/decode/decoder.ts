@@ -230,6 +230,11 @@ export class Decoder {
     return this.#streamed.large;
   }
 
+  /** The prepared transaction whose changes are arriving, unless they are streamed. */
+  get currentGid(): Gid | undefined {
+    return this.#gid;
+  }
+
   /**
    * Passes a transaction from the express reader to the handlers, unless this decoder has reached it first. All of it
    * is passed within this call, so the handlers never get parts of one transaction from two streams.

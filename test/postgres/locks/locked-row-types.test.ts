@@ -20,8 +20,17 @@ describe.each(BOTH_VERSIONS)('$name', ({ postgresBin }) => {
     const name = `type_${++number}`;
     const insert = `INSERT INTO ${name}_values VALUES (ROW(1))`;
     await c.on(2, `${create.replace('@', name)}; CREATE TABLE ${name}_values (v ${name})`);
-    expect(await c.refusal(1, lock.replace('@', name), insert)).toMatchObject({ code: '40P01' });
+    expect(await c.refusal(1, lock.replace('@', name), insert)).toMatchObject({ code: '0A000' });
     await c.on(1, insert);
     expect((await c.on(2, `TABLE ${name}_values`)).rowCount).toBe(1);
+  });
+
+  it("aborts a transaction whose lock blocks the decoding of another's rows", async () => {
+    await c.on(2, 'CREATE TABLE shape (a int); CREATE TABLE shapes (v shape)');
+    const [writer, locker] = [await c.connect(1), await c.connect(1)];
+    await writer.query('BEGIN; INSERT INTO shapes VALUES (ROW(1))');
+    await locker.query('BEGIN; DO $$ BEGIN LOCK TABLE shape; END $$');
+    await writer.query('COMMIT');
+    await expect(locker.query('COMMIT')).rejects.toMatchObject({ code: '40P01' });
   });
 });
