@@ -6,7 +6,7 @@ import { PgError } from '../runtime/errors.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { PendingRequests } from '../runtime/pending-requests.ts';
-import { perform, type ProxyWaits } from './local-activity.ts';
+import { backendOf, perform, type ProxyWaits } from './local-activity.ts';
 import type { SharedConnection } from './shared-connection.ts';
 
 const ANSWER_TIMEOUT = 5000;
@@ -46,9 +46,16 @@ export class ClusterActivity {
   readonly #requests = new PendingRequests<ActivityAnswer>();
   /** The backends whose request is in progress, each with its next notice. A backend waits only for its latest. */
   readonly #next = new Map<number, string | undefined>();
+  /** For each backend whose session a router has moved here, the process ID that its client got at login. */
+  readonly #formerPids = new Map<number, number>();
 
   constructor(options: Options) {
     this.#options = options;
+  }
+
+  setFormerPid(pid: number, formerPid: number | undefined): void {
+    if (formerPid === undefined) this.#formerPids.delete(pid);
+    else this.#formerPids.set(pid, formerPid);
   }
 
   async answer(database: string, backend: number, notice: string): Promise<void> {
@@ -122,7 +129,9 @@ export class ClusterActivity {
     return await connection.run(request.database, async (client) => {
       // A late signal could hit a later statement.
       if (performance.now() > expiry) throw new Error(`node ${self} did not answer in time`);
-      return { rows: await perform(client, request, waits) };
+      const moved = [...this.#formerPids].flatMap(([pid, former]) => (former === request.pid ? pid : []));
+      const pid = await backendOf(client, request.pid, moved);
+      return { rows: await perform(client, { ...request, pid }, waits) };
     });
   }
 }

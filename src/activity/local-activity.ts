@@ -45,6 +45,15 @@ async function blockers(client: ControlClient, { self, tables, advisory, behindS
 }
 
 /**
+ * Returns the backend that a process ID means. `moved` lists the backends whose clients got that ID at login. Any
+ * client can claim so, so it counts only if no process has the ID, and no other client claims it.
+ */
+export async function backendOf(client: ControlClient, pid: number, moved: readonly number[]): Promise<number> {
+  if (moved.length !== 1) return pid;
+  return (await client.ask('SELECT FROM pg_stat_get_activity($1)', [pid])).rowCount === 0 ? moved[0] : pid;
+}
+
+/**
  * Performs a request on this node's server, and returns a JSON array of rows. The request's role is the current user,
  * so that PostgreSQL applies its own rules. Only built-in functions may run here, because they cannot reset the role.
  */

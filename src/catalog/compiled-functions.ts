@@ -15,6 +15,16 @@ const KNOWN_LIBRARIES: readonly string[] = [
 export const IS_UNKNOWN_CODE = `(p.probin !~ '^([$]libdir/)?(${KNOWN_LIBRARIES.join('|')})(-[0-9.]+)?$'
   OR p.prosrc ~* '^RASTER_.*mapalgebra' AND p.probin IS NOT NULL)`;
 
+/** Further libraries whose functions only compute or inspect. */
+const INSPECTING_LIBRARIES: readonly string[] = [
+  ...['amcheck', 'pageinspect', 'pg_freespacemap', 'pgrowlocks', 'pgstattuple', 'pg_walinspect', 'sslinfo'],
+  ...['address_standardizer', 'tablefunc'],
+];
+
+/** Whether the function leaves no state in its session. catalog/model/session-effects.ts has the exceptions. */
+export const KEEPS_NO_STATE = `(NOT ${IS_UNKNOWN_CODE}
+  OR p.probin ~ '^([$]libdir/)?(${INSPECTING_LIBRARIES.join('|')})(-[0-9.]+)?$')`;
+
 /** Whether the function is volatile. A C function that returns void counts too: it is called for its side effect. */
 export const IS_VOLATILE = `(p.provolatile = 'v'
   OR l.lanname IN ('c', 'internal') AND p.prorettype = 'pg_catalog.void'::pg_catalog.regtype)`;

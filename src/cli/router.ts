@@ -43,7 +43,7 @@ export function routerCommand(): Command {
     .argument('<host...>', 'nodes as HOST or HOST:PORT; the router finds the others', addSeed)
     .addOption(withDefault('--listen <address>', 'PORT or HOST:PORT for clients', ownAddress, `${LOOPBACK}:5432`))
     .option('--socket-directory <dir>', 'also listen on a Unix-domain socket in this directory')
-    .option('--metrics <address>', 'PORT or HOST:PORT for /metrics, /healthz and /readyz', ownAddress)
+    .option('--metrics <address>', 'PORT or HOST:PORT for /metrics, /sessions, /healthz and /readyz', ownAddress)
     .addOption(new Option('--policy <policy>', 'where sessions run').choices(POLICIES).default('one'))
     .option('--no-repeat', 'fail an interrupted transaction with 40001 instead of running it again')
     .addOption(withDefault('--repeat-buffer <size>', 'largest transaction to run again', bufferSize, '1MB'))

@@ -4,4 +4,6 @@ export interface OtherSessions {
   cancel(pid: number, key: Buffer): Promise<boolean>;
   /** Answers the request that a backend has sent in a notice. The client may have forged it. */
   answer(database: string, pid: number, notice: string): void;
+  /** Lets a signal for `formerPid` reach a backend, whose session a router has moved here. Undefined ends that. */
+  setFormerPid(pid: number, formerPid: number | undefined): void;
 }

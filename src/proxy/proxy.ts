@@ -415,6 +415,7 @@ export class Proxy {
       otherSessions: {
         cancel: (pid, key) => this.#sessions.cancels.forward(pid, key),
         answer: (database, pid, notice) => void this.#sessions.activity.answer(database, pid, notice),
+        setFormerPid: (pid, formerPid) => this.#sessions.activity.setFormerPid(pid, formerPid),
       },
       knownSafety: (database) => this.#replica.lastKnown(database)?.safety,
     });

@@ -97,6 +97,7 @@ class Worker {
       otherSessions: {
         cancel: (pid, key) => core.request('routeCancel', pid, key),
         answer: (database, pid, notice) => core.notify('answerBackend', database, pid, notice),
+        setFormerPid: (pid, formerPid) => core.notify('setFormerPid', pid, formerPid),
       },
       safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,
       get limits() {

@@ -6,7 +6,7 @@ import { fatal } from '../session/frontend/startup.ts';
 import { readBoolean } from '../sql/transactions.ts';
 import { message } from '../wire/backend-messages.ts';
 import { Backend, Frontend, lengthAt } from '../wire/codes.ts';
-import type { SessionState } from '../wire/router-messages.ts';
+import type { Description } from '../wire/router-messages.ts';
 import type { StartupPacket } from '../wire/startup-packet.ts';
 import { findNode, type NoNode } from './attempts.ts';
 import type { Endpoint, Members } from './core/members.ts';
@@ -21,8 +21,7 @@ export interface Admitted {
   readonly credentials: Credentials;
   readonly upstream: Upstream;
   /** Undefined if the proxy is too old to report it. */
-  readonly state: SessionState | undefined;
-  readonly types: readonly string[];
+  readonly description: Description | undefined;
 }
 
 export function int32(value: number): Buffer {
@@ -50,9 +49,9 @@ export async function admit(
       readOnly.add(upstream.endpoint);
       throw new Error('it does not accept writes');
     }
-    const { state, types = [] } = upstream.connection.cooperates ? await describe(upstream.connection) : {};
+    const description = upstream.connection.cooperates ? await describe(upstream.connection) : undefined;
     const kept = (): Promise<Buffer> => password ?? Promise.reject(fatal('28P01', 'it now requires a password'));
-    return { credentials: { ...credentials, password: kept }, upstream, state, types };
+    return { credentials: { ...credentials, password: kept }, upstream, description };
   };
   const { members } = router;
   // A node that is not ready may still serve the session, at least its reads.

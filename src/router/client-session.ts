@@ -12,7 +12,7 @@ import { NoNode } from './attempts.ts';
 import { Conversation } from './core/conversation.ts';
 import type { Endpoint } from './core/members.ts';
 import { isTransient, type Upstream } from './login.ts';
-import type { MoveResult } from './metrics.ts';
+import type { HeldSession, MoveResult } from './metrics.ts';
 import { Mover, type Destination, type Shared } from './move.ts';
 import { MAX_WHOLE_MESSAGE, NodeConnection } from './node-connection.ts';
 
@@ -23,9 +23,7 @@ const [RETRY_SOON, RETRY_LATE] = [5000, 60_000];
 const CANCEL_TIMEOUT = 5000;
 const SHUTDOWN = errorResponse(fatal('57P01', 'terminating connection because the router is shutting down'));
 
-function take(parts: Buffer[]): Buffer {
-  return parts.length === 1 ? parts.pop()! : Buffer.concat(parts.splice(0));
-}
+const joined = (parts: readonly Buffer[]): Buffer => (parts.length === 1 ? parts[0] : Buffer.concat(parts));
 
 /** Connects a `Conversation` to the sockets of a client and of its current node, and replaces the latter. */
 export class ClientSession {
@@ -35,6 +33,7 @@ export class ClientSession {
   readonly #splitter = new MessageSplitter(MAX_WHOLE_MESSAGE);
   readonly #conversation: Conversation;
   readonly #mover: Mover;
+  readonly #parameters: ReadonlyMap<string, string>;
   #upstream: Upstream;
   #phase: 'connected' | 'moving' | 'closed' = 'connected';
   /** The move that has yet to be counted. A repetition counts only when its results have been compared. */
@@ -44,14 +43,14 @@ export class ClientSession {
 
   /** `signal` is aborted when the client's socket closes. */
   constructor(shared: Shared, socket: Socket, admitted: Admitted, signal: AbortSignal) {
-    const { members, repeats, repeatBytes } = shared;
+    const { upstream, description, credentials } = admitted;
     this.#shared = shared;
     this.#socket = socket;
     this.#direct = new DirectSocket(socket);
-    this.#upstream = admitted.upstream;
-    const hasOtherNode = (): boolean => members.ready.some((one) => one !== this.endpoint);
-    const { parameters } = admitted.upstream.connection;
-    this.#conversation = new Conversation({ repeats, repeatBytes, hasOtherNode }, parameters, admitted.state);
+    this.#upstream = upstream;
+    this.#parameters = credentials.parameters;
+    const connection = { parameters: upstream.connection.parameters, version: description?.version ?? 1 };
+    this.#conversation = new Conversation(shared, connection, description?.state);
     this.#mover = new Mover(shared, this.#conversation, admitted, signal);
   }
 
@@ -59,8 +58,16 @@ export class ClientSession {
     return this.#upstream.endpoint;
   }
 
-  get isMovable(): boolean {
-    return this.#conversation.plan.type !== 'end';
+  /** Describes the session if its present state would end it with its node. */
+  get held(): HeldSession | undefined {
+    const { plan } = this.#conversation;
+    if (plan.type !== 'end') return undefined;
+    const [user, database = user, application] = ['user', 'database', 'application_name'].map((name) => {
+      const value = this.#parameters.get(name);
+      return value && Buffer.from(value, 'latin1').toString();
+    });
+    const { endpoint, key } = this.#upstream;
+    return { address: endpoint.name, pid: key.pid, user, database, application, reason: plan.error.detail };
   }
 
   start(): void {
@@ -72,14 +79,12 @@ export class ClientSession {
   /** Called periodically. Gives up a lost node, and returns true if the session will leave its node as requested. */
   check(shouldLeave: boolean): boolean {
     if (this.#phase !== 'connected') return false;
-    const leaves = this.#isStopping || (shouldLeave && performance.now() >= this.#staysUntil && this.isMovable);
-    const isLost = !this.endpoint.isReady && this.#isLost();
-    if (isLost || leaves !== this.#conversation.isLeaving)
-      this.#handle(() => {
-        if (isLost) this.#conversation.interruption ??= { type: 'lost' };
-        this.#conversation.isLeaving = leaves;
-        this.#conversation.advance();
-      });
+    const conversation = this.#conversation;
+    const mayLeave = shouldLeave && performance.now() >= this.#staysUntil && conversation.obstacle === undefined;
+    const leaves = this.#isStopping || mayLeave;
+    if (!this.endpoint.isReady && this.#isLost()) this.#handle(() => conversation.lose());
+    else if (leaves) this.#handle(() => conversation.leave());
+    else if (conversation.departure.isRequested) this.#handle(() => conversation.stay());
     return leaves;
   }
 
@@ -103,14 +108,17 @@ export class ClientSession {
     await once(connection.socket, 'close');
   }
 
-  /** Whether to give up the node. That needs more evidence if the client would notice it. */
+  /**
+   * Whether to give up the node. An excluded node has lost the session's locks, and gets no commits or notifications.
+   * Silence alone must last longer if the client would notice the move.
+   */
   #isLost(): boolean {
     const { members, timeout } = this.#shared;
+    if (members.isExcluded(this.endpoint)) return true;
+    if (!members.isSilent(this.endpoint)) return false;
     const { plan, commitInDoubt, isIdle } = this.#conversation;
-    const [isSilent, isExcluded] = [members.isSilent(this.endpoint), members.isExcluded(this.endpoint)];
-    if (isSilent && (isExcluded || this.endpoint.silence > timeout)) return true;
-    if (isIdle || !(plan.type === 'repeat' || (plan.type === 'fail' && commitInDoubt !== undefined))) return false;
-    return isExcluded || (isSilent && members.ready.length > 0);
+    const isUnnoticed = plan.type === 'repeat' || (plan.type === 'fail' && commitInDoubt !== undefined);
+    return this.endpoint.silence > timeout || (!isIdle && isUnnoticed && members.ready.length > 0);
   }
 
   #listen(): void {
@@ -118,7 +126,7 @@ export class ClientSession {
     connection.socket.on('drain', () => this.#regulate());
     connection.handOver({
       data: (pieces) => this.#handle(() => this.#conversation.fromNode(pieces)),
-      close: () => this.#handle(() => (this.#conversation.interruption ??= { type: 'lost' })),
+      close: () => this.#handle(() => this.#conversation.lose()),
     });
   }
 
@@ -130,20 +138,19 @@ export class ClientSession {
     } catch (error) {
       return this.#fail(error);
     }
-    const { toClient, toNode, interruption } = conversation;
-    if (toNode.length > 0 && interruption === undefined) this.#upstream.connection.write(take(toNode));
+    const [toNode, toClient] = [conversation.takeForNode(), conversation.takeForClient()];
+    if (toNode.length > 0) this.#upstream.connection.write(joined(toNode));
     if (toClient.length > 0) {
-      const bytes = take(toClient);
+      const bytes = joined(toClient);
       this.#direct.write(bytes, 0, bytes.length);
     }
     if (conversation.isOver) return this.#end(Buffer.alloc(0));
     this.#regulate();
     if (this.#phase !== 'connected') return;
-    if (interruption !== undefined) return this.#run(this.#recover());
+    if (conversation.interruption !== undefined) return this.#run(this.#recover());
     if (this.#move !== undefined && !conversation.isRepeating) this.#count(this.#move.result);
-    if (!conversation.isLeaving || !conversation.isIdle) return;
-    if (this.#isStopping) this.#end(SHUTDOWN);
-    else this.#run(this.#leave());
+    if (this.#isStopping && conversation.isIdle) this.#end(SHUTDOWN);
+    else if (conversation.departure.isReady) this.#run(this.#leave());
   }
 
   #regulate(): void {
@@ -184,7 +191,7 @@ export class ClientSession {
       if (plan.type !== 'end') {
         const next = await this.#mover.leave(this.endpoint, plan);
         // If the node has terminated the session meanwhile, `#recover` must decide whether it may continue.
-        if ((conversation.interruption?.type ?? 'lost') === 'lost' && this.isMovable) {
+        if ((conversation.interruption?.type ?? 'lost') === 'lost' && conversation.obstacle === undefined) {
           this.#move = { began, result: 'planned' };
           this.#continueOn(next);
           return;
@@ -199,17 +206,16 @@ export class ClientSession {
     }
     this.#handle(() => {
       this.#phase = 'connected';
-      conversation.isLeaving = false;
-      conversation.advance();
+      conversation.stay();
     });
   }
 
-  #continueOn({ upstream, plan }: Destination): void {
+  #continueOn({ upstream, plan, connection }: Destination): void {
     if (this.#phase === 'closed') return upstream.connection.close();
     this.#upstream.connection.close();
     this.#upstream = upstream;
     this.#phase = 'connected';
-    this.#conversation.attach(plan, upstream.connection.parameters);
+    this.#conversation.attach(plan, connection);
     this.#listen();
   }
 
@@ -231,7 +237,7 @@ export class ClientSession {
     if (this.#phase === 'closed') return;
     this.#close();
     this.#conversation.end(error);
-    refuseClient(this.#socket, take(this.#conversation.toClient));
+    refuseClient(this.#socket, joined(this.#conversation.takeForClient()));
   }
 
   #close(): void {

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-import { createRequire } from 'node:module';
 import { TLSSocket } from 'node:tls';
 import { serialize } from 'pg-protocol';
 import { PgError } from '../runtime/errors.ts';
@@ -8,25 +7,15 @@ import { isLoopback } from '../session/access/balancers.ts';
 import { fatal } from '../session/frontend/startup.ts';
 import { message, readBackendKey } from '../wire/backend-messages.ts';
 import { Backend, Frontend, ProtocolViolation } from '../wire/codes.ts';
-import { ROUTED_SESSION, ROUTER_PARAMETER, routerMessage, type ToRouter } from '../wire/router-messages.ts';
+import { ROUTED_SESSION, ROUTER_PARAMETER, ROUTER_VERSION, routerMessage } from '../wire/router-messages.ts';
+import type { Description, FromRouter } from '../wire/router-messages.ts';
 import { startupMessage } from '../wire/startup-packet.ts';
 import type { Endpoint } from './core/members.ts';
 import { NodeConnection, PROTOCOL_3_0, type NodeTls } from './node-connection.ts';
+import { SCRAM, ScramLogin } from './scram.ts';
 
 /** The codes of Authentication messages. */
 export const Authentication = { ok: 0, cleartext: 3, md5: 5, sasl: 10, saslContinue: 11, saslFinal: 12 } as const;
-
-interface ScramSession {
-  readonly mechanism: string;
-  readonly response: string;
-}
-
-/** The package `pg` exports this module without types. */
-const scram = createRequire(import.meta.url)('pg/lib/crypto/sasl') as {
-  startSession(mechanisms: string[]): ScramSession;
-  continueSession(session: ScramSession, password: string, challenge: string): Promise<void>;
-  finalizeSession(session: ScramSession, signature: string): void;
-};
 
 /** What a client has presented. The router has no credentials of its own. */
 export interface Credentials {
@@ -78,8 +67,11 @@ export async function logIn(
 }
 
 /** Asks a proxy that cooperates for the state of the session. */
-export async function describe(connection: NodeConnection): Promise<Extract<ToRouter, { t: 'described' }>> {
-  connection.write(routerMessage({ t: 'describe' }));
+export async function describe(
+  connection: NodeConnection,
+  request: FromRouter = { t: 'describe', version: ROUTER_VERSION },
+): Promise<Description> {
+  connection.write(routerMessage(request));
   for (;;) {
     const next = await connection.read();
     if (!Buffer.isBuffer(next) && next.t === 'described') return next;
@@ -98,13 +90,12 @@ async function authenticate(connection: NodeConnection, credentials: Credentials
   const send = (password: Buffer): boolean =>
     connection.write(message(Frontend.password, Buffer.concat([password, Buffer.alloc(1)])));
   if (code === Authentication.sasl) {
-    const password = (await credentials.password()).toString();
-    const session = scram.startSession(data.toString().split('\0'));
-    connection.write(serialize.sendSASLInitialResponseMessage(session.mechanism, session.response));
-    const challenge = await readRequest(connection, Authentication.saslContinue);
-    await scram.continueSession(session, password, challenge.data.toString());
-    connection.write(serialize.sendSCRAMClientFinalMessage(session.response));
-    scram.finalizeSession(session, (await readRequest(connection, Authentication.saslFinal)).data.toString());
+    const password = await credentials.password();
+    const scram = new ScramLogin();
+    connection.write(serialize.sendSASLInitialResponseMessage(SCRAM, scram.firstMessage));
+    const challenge = (await readRequest(connection, Authentication.saslContinue)).data.toString();
+    connection.write(serialize.sendSCRAMClientFinalMessage(await scram.finalMessage(password, challenge)));
+    scram.verify((await readRequest(connection, Authentication.saslFinal)).data.toString());
   } else if (code === Authentication.md5) {
     const user = Buffer.from(credentials.parameters.get('user') ?? '', 'latin1');
     send(Buffer.from(`md5${md5(md5(await credentials.password(), user), data)}`));

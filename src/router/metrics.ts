@@ -8,6 +8,16 @@ const MOVES = ['planned', 'idle', 'repeated', 'failed', 'ended'] as const;
 const OUTCOMES = ['committed', 'aborted', 'unknown'] as const;
 export type MoveResult = (typeof MOVES)[number];
 
+/** A session that would end with its node, as /sessions lists it. */
+export interface HeldSession {
+  readonly address: string;
+  readonly pid: number;
+  readonly user: string | undefined;
+  readonly database: string | undefined;
+  readonly application: string | undefined;
+  readonly reason: string | undefined;
+}
+
 /** The metrics of a router; docs/reference/router.md explains them. */
 export class RouterMetrics {
   readonly registry = new Registry();
@@ -35,16 +45,17 @@ export class RouterMetrics {
     this.#outcomes.inc({ outcome });
   }
 
-  /** Returns a server for /metrics, /healthz and /readyz. */
-  createServer(countImmovable: () => number): Server {
+  /** Returns a server for /metrics, /sessions, /healthz and /readyz. */
+  createServer(held: () => readonly HeldSession[]): Server {
     const server = createServer({ requestTimeout: 10_000 }, ({ url = '' }, response) => {
-      const send = (status: number, body: string): void =>
-        void response.writeHead(status, { 'content-type': this.registry.contentType }).end(body);
+      const send = (status: number, body: string, type: string = this.registry.contentType): void =>
+        void response.writeHead(status, { 'content-type': type }).end(body);
       const [path] = url.split('?');
-      if (path === '/metrics') void this.#render(countImmovable()).then((text) => send(200, text));
+      if (path === '/metrics') void this.#render(held().length).then((text) => send(200, text));
+      else if (path === '/sessions') send(200, `${JSON.stringify(held(), undefined, 2)}\n`, 'application/json');
       else if (path === '/readyz' && this.#members.ready.length === 0) send(503, 'no node is ready\n');
       else if (path === '/readyz' || path === '/healthz') send(200, 'ok\n');
-      else send(404, 'not found: the paths are /metrics, /healthz and /readyz\n');
+      else send(404, 'not found: the paths are /metrics, /sessions, /healthz and /readyz\n');
     });
     server.maxConnections = 100;
     return server;

@@ -2,15 +2,19 @@
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
+import type { Description } from '../wire/router-messages.ts';
 import type { Admitted } from './admission.ts';
 import { findNode, NoNode, type Search } from './attempts.ts';
-import type { Conversation } from './core/conversation.ts';
+import type { Connection, Conversation } from './core/conversation.ts';
+import type { Interruption } from './core/failures.ts';
+import { formerDefaults } from './core/login-settings.ts';
 import type { Endpoint, Members } from './core/members.ts';
 import type { Plan } from './core/plan.ts';
-import { acceptsWrites, isTransient, type Upstream } from './login.ts';
+import { acceptsWrites, describe, isTransient, type Upstream } from './login.ts';
 import type { RouterMetrics } from './metrics.ts';
 import type { NodeTls } from './node-connection.ts';
-import { catchUp, hasCommitted, openFailedBlock, restoreSettings, restoreStatements } from './restore.ts';
+import { catchUp, hasCommitted, movableState, openFailedBlock } from './restore.ts';
+import { restoreSettings, restoreStatements, unsuitable } from './restore.ts';
 
 /** The milliseconds for which a planned move may delay a session. */
 const PLANNED_TIMEOUT = 5000;
@@ -30,33 +34,51 @@ export interface Shared {
 export interface Destination {
   readonly upstream: Upstream;
   readonly plan: Exclude<Plan, { type: 'end' }>;
+  readonly connection: Connection;
 }
+
+/** The router has added startup parameters, and must log in again. */
+class OtherDefaults extends Error {
+  constructor() {
+    super('the defaults of the role or the database have changed');
+  }
+}
+
+/** The proxy's refusals during maintenance and copies have a DETAIL. */
+const showsServerDown = (error: unknown): boolean =>
+  error instanceof PgError && /^57P0[123]$/.test(error.sqlstate) && error.detail === undefined;
 
 export class Mover {
   readonly #shared: Shared;
   readonly #conversation: Conversation;
   readonly #login: Pick<Search<unknown>, 'credentials' | 'signal'>;
-  readonly #types: readonly string[];
+  /** The client's startup parameters, and those that keep the defaults of its first login. */
+  readonly #parameters: Map<string, string>;
+  readonly #first: Pick<Description, 'types' | 'login'>;
+  readonly #pid: number;
   /** A cluster with another name, as after a restore, may lack commits that the session has seen. */
   readonly #cluster: string | undefined;
 
   constructor(shared: Shared, conversation: Conversation, admitted: Admitted, signal: AbortSignal) {
     this.#shared = shared;
     this.#conversation = conversation;
-    this.#login = { credentials: admitted.credentials, signal };
-    this.#types = admitted.types;
+    this.#parameters = new Map(admitted.credentials.parameters);
+    this.#login = { credentials: { ...admitted.credentials, parameters: this.#parameters }, signal };
+    this.#first = { types: admitted.description?.types ?? [], login: admitted.description?.login };
+    this.#pid = admitted.upstream.key.pid;
     this.#cluster = admitted.upstream.endpoint.status?.cluster;
   }
 
   /** Prepares a better node for an idle session that still has its connection. Throws NoNode. */
   leave(from: Endpoint, plan: Destination['plan']): Promise<Destination> {
     const candidates = this.#candidates();
+    const { sequenceValues } = this.#conversation.departure;
     return findNode(this.#shared, {
       ...this.#login,
       candidates: () => (candidates.includes(from) ? candidates.slice(0, candidates.indexOf(from)) : candidates),
       deadline: performance.now() + PLANNED_TIMEOUT,
-      persists: () => false,
-      prepare: (upstream) => this.#restore(upstream, plan),
+      persists: (error) => error instanceof OtherDefaults,
+      prepare: (upstream) => this.#restore(upstream, plan, sequenceValues),
     });
   }
 
@@ -65,11 +87,10 @@ export class Mover {
     const conversation = this.#conversation;
     const { interruption } = conversation;
     const deadline = performance.now() + this.#shared.timeout;
-    const isFinal =
-      interruption?.type === 'ended' || (interruption?.type === 'terminated' && (await this.#isUp(from, deadline)));
+    const finalError = interruption && (await this.#finalError(interruption, from, deadline));
     const nextPlan = (): Destination['plan'] | Buffer => {
       const { plan } = conversation;
-      if (isFinal) return interruption.error;
+      if (finalError !== undefined) return finalError;
       return plan.type === 'end' ? errorResponse(plan.error) : plan;
     };
     const prepare = async (upstream: Upstream): Promise<Destination | Buffer> => {
@@ -97,17 +118,26 @@ export class Mover {
     return this.#shared.members.choose().filter(isUsable);
   }
 
-  /** A shutdown and pg_terminate_backend() give the same error. Only after the latter does the node accept logins. */
-  async #isUp(endpoint: Endpoint, deadline: number): Promise<boolean> {
+  /**
+   * Returns the node's error if it must end the session. A shutdown and pg_terminate_backend() give the same error, so
+   * the session continues only if a login then shows that PostgreSQL is down. After the proxy's own error, it is enough
+   * that the node takes no session that writes.
+   */
+  async #finalError(interruption: Interruption, endpoint: Endpoint, deadline: number): Promise<Buffer | undefined> {
+    if (!('error' in interruption)) return undefined;
+    const { type, error } = interruption;
+    if (type === 'ended') return error;
     const prepare = (upstream: Upstream): Promise<boolean> => {
       upstream.connection.close();
-      return Promise.resolve(acceptsWrites(upstream));
+      return Promise.resolve(type === 'closed' && !acceptsWrites(upstream));
     };
     const search = { ...this.#login, candidates: () => [endpoint], deadline, prepare, persists: () => false };
-    return await findNode(this.#shared, search).catch((error: unknown) => {
-      const { cause } = error as NoNode;
-      return !isTransient(cause) || (cause instanceof PgError && cause.sqlstate === '53300');
+    const isDown = await findNode(this.#shared, search).catch((failure: unknown) => {
+      const { cause } = failure as NoNode;
+      if (type === 'terminated') return showsServerDown(cause);
+      return isTransient(cause) && !(cause instanceof PgError && cause.sqlstate === '53300');
     });
+    return isDown ? undefined : error;
   }
 
   async #resolveCommit({ connection }: Upstream): Promise<void> {
@@ -118,16 +148,39 @@ export class Mover {
     this.#conversation.resolve(isCommitted);
   }
 
-  async #restore(upstream: Upstream, plan: Destination['plan']): Promise<Destination> {
+  async #restore(upstream: Upstream, plan: Destination['plan'], sequenceValues?: string): Promise<Destination> {
     const { connection } = upstream;
     if (!connection.cooperates) throw new Error('its proxy is too old');
     if (!acceptsWrites(upstream)) throw new Error('it does not accept writes');
     await catchUp(connection);
-    await restoreSettings(connection, plan.state, this.#types);
-    const omitted = await restoreStatements(connection, plan.state.commands, this.#conversation.statementsFor(plan));
-    for (const detail of omitted) this.#shared.log.info({ detail }, 'a prepared statement is no longer valid');
+    const found = await describe(connection);
+    const { version = 1 } = found;
+    this.#requireSameLogin(found);
+    const assumed = 'assumed' in plan.state ? plan.state.assumed : undefined;
+    if (version >= 2) {
+      const { state } = await describe(connection, {
+        t: 'resume',
+        pid: this.#pid,
+        sequenceValues,
+        // The node must know its schema before it predicts the effects of a request that runs again.
+        assumed: assumed ?? (this.#conversation.isIdle ? undefined : { effects: [], settings: [] }),
+      });
+      if (state.obstacle !== undefined) throw unsuitable(state.obstacle.slice(0, -1));
+    } else if (assumed !== undefined) throw unsuitable('its proxy is too old to check a recent schema change');
+    await restoreSettings(connection, plan.state, movableState(found));
+    const deferred = await restoreStatements(connection, plan.state.commands, this.#conversation.statementsFor(plan));
     if (plan.type === 'fail' && plan.isInBlock)
       await openFailedBlock(connection, this.#conversation.knowsOfFailure(plan));
-    return { upstream, plan };
+    return { upstream, plan, connection: { parameters: connection.parameters, version, deferred } };
+  }
+
+  /** The client's driver may have cached the OIDs of the types. */
+  #requireSameLogin({ types, login }: Description): void {
+    const known = new Set(this.#first.types);
+    if (!types.every((type) => known.has(type))) throw unsuitable('its types have other OIDs; see pgmm verify');
+    if (login === undefined || this.#first.login === undefined) return;
+    const missing = formerDefaults(this.#first.login, login).filter(([name]) => !this.#parameters.has(name));
+    for (const [name, value] of missing) this.#parameters.set(name, value);
+    if (missing.length > 0) throw new OtherDefaults();
   }
 }

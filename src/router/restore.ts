@@ -2,12 +2,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
-import { closeStatement, queryMessage, SYNC } from '../session/backend/injected.ts';
-import { message, readError } from '../wire/backend-messages.ts';
-import { Backend, Frontend } from '../wire/codes.ts';
+import { queryMessage, SYNC } from '../session/backend/injected.ts';
+import { readError } from '../wire/backend-messages.ts';
+import { Backend } from '../wire/codes.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
-import { routerMessage, type MovableState } from '../wire/router-messages.ts';
-import { readingOf } from './core/conversation.ts';
+import { routerMessage, type Description, type MovableState } from '../wire/router-messages.ts';
+import { readingOf } from './core/client-output.ts';
+import { describeStatement, OWN_NAME, placeholderFor } from './core/exchanges.ts';
 import { columnsOf } from './core/replies.ts';
 import type { Statement } from './core/statements.ts';
 import { describe } from './login.ts';
@@ -20,7 +21,7 @@ const ROLES = ['session_authorization', 'role'];
 const OUTCOME_POLL = 50;
 
 /** The session cannot continue on this node, but perhaps on another. */
-const unsuitable = (reason: string): PgError => new PgError('55000', reason);
+export const unsuitable = (reason: string): PgError => new PgError('55000', reason);
 
 /** Waits for the outcome of a transaction, and returns whether it has committed. */
 export async function hasCommitted(connection: NodeConnection, gid: string): Promise<boolean> {
@@ -37,26 +38,28 @@ export async function catchUp(connection: NodeConnection): Promise<void> {
   await connection.query(`${BEGIN} READ ONLY; SET LOCAL multimaster.read_level = strict; SELECT; ROLLBACK`);
 }
 
-/** Restores and verifies the settings. `types` are those of the session's first node, which its driver may cache. */
+/** Returns a new connection's state, or throws its obstacle. */
+export function movableState({ state }: Description): MovableState {
+  if (state.obstacle === undefined) return state;
+  // The router's own statements call nothing that a schema change could affect.
+  if (state.provisional !== undefined) return state.provisional;
+  throw unsuitable(state.obstacle.slice(0, -1));
+}
+
+/** Restores and verifies the settings. `present` is the state of the new connection. */
 export async function restoreSettings(
   connection: NodeConnection,
   { settings }: MovableState,
-  types: readonly string[],
+  present: MovableState,
 ): Promise<void> {
-  const known = new Set(types);
-  const findDiffering = async (): Promise<string[]> => {
-    const found = await describe(connection);
-    const { state } = found;
-    if (state.obstacle !== undefined) throw unsuitable(state.obstacle.slice(0, -1));
-    if (!found.types.every((type) => known.has(type))) throw unsuitable('its types have other OIDs; see pgmm verify');
-    return Object.keys(settings).filter((name) => state.settings[name] !== settings[name]);
-  };
-  const names = await findDiffering();
+  const differing = (state: MovableState): string[] =>
+    Object.keys(settings).filter((name) => state.settings[name] !== settings[name]);
+  const names = differing(present);
   if (names.length === 0) return;
   const roles = ROLES.filter((name) => names.includes(name) || names.includes(ROLES[0]));
   const assignments = [...names.filter((name) => !ROLES.includes(name)), ...roles];
   await connection.query(assignments.map((name) => assignment(name, settings[name])).join('; '));
-  const failed = (await findDiffering()).at(0);
+  const failed = differing(movableState(await describe(connection))).at(0);
   if (failed !== undefined) throw unsuitable(`parameter "${failed}" has another value`);
 }
 
@@ -69,35 +72,38 @@ function assignment(name: string, hex: string): string {
 }
 
 /**
- * Prepares the statements, and returns the reason for each that was left out: it is no longer valid, or has other
- * types than the client expects. Its use would also have failed on the old node, and now fails with 26000.
+ * Prepares the statements, and returns those that must wait for their next use: they are not valid under the session's
+ * own role and search_path, or have other types there. The router would not see the use of a statement from PREPARE.
  */
 export async function restoreStatements(
   connection: NodeConnection,
   commands: readonly string[],
   statements: readonly Statement[],
-): Promise<string[]> {
-  const omitted: string[] = [];
+): Promise<Statement[]> {
+  const reading = readingOf(connection.parameters);
+  if (statements.some((one) => one.name !== '' && !readsTheSame(one, reading)))
+    throw unsuitable('a statement was prepared under another client_encoding or standard_conforming_strings');
+  const readable = statements.filter((one) => readsTheSame(one, reading));
   for (const command of commands) connection.write(queryMessage(Buffer.from(command, 'latin1')));
-  for (const { name, parse } of statements)
-    connection.write(Buffer.concat([parse, message(Frontend.describe, Buffer.from(`S${name}\0`, 'latin1')), SYNC]));
+  for (const { name, parse } of readable) connection.write(Buffer.concat([parse, describeStatement(name), SYNC]));
   for (let left = commands.length; left > 0; left--) {
     const reason = whyInvalid(await connection.readReply());
-    if (reason !== undefined) omitted.push(reason);
+    if (reason !== undefined) throw unsuitable(`a statement from PREPARE is not valid there: ${reason}`);
   }
-  const closes: Buffer[] = [];
-  for (const statement of statements) {
+  const deferred: Statement[] = [];
+  for (const statement of readable) {
     const reply = await connection.readReply();
-    const reason = whyInvalid(reply);
-    if (reason === undefined && isUnchanged(statement, reply, readingOf(connection.parameters))) continue;
-    omitted.push(`"${statement.name}": ${reason ?? 'its types or the interpretation of its text have changed'}`);
-    closes.push(closeStatement(statement.name));
+    if (whyInvalid(reply) !== undefined || !hasSameTypes(statement, reply)) deferred.push(statement);
   }
-  if (closes.length === 0) return omitted;
-  connection.write(Buffer.concat([...closes, SYNC]));
-  await connection.readReply();
-  return omitted;
+  if (deferred.length === 0) return deferred;
+  connection.write(Buffer.concat([...deferred.map(({ name }) => placeholderFor(name)), SYNC]));
+  const failure = (await connection.readReply()).find(([type]) => type === Backend.error);
+  if (failure !== undefined) throw readError(failure);
+  return deferred;
 }
+
+const readsTheSame = ({ parse, reading }: Statement, present: string): boolean =>
+  reading === present || !/[\\\x80-\xff]/.test(parse.toString('latin1', 5));
 
 /** Returns the server's message if it has refused a statement for its text or the schema. Throws any other error. */
 function whyInvalid(reply: readonly Buffer[]): string | undefined {
@@ -107,12 +113,7 @@ function whyInvalid(reply: readonly Buffer[]): string | undefined {
   return error?.message;
 }
 
-function isUnchanged(
-  { parse, parameters, columns, ...statement }: Statement,
-  reply: Buffer[],
-  reading: string,
-): boolean {
-  if (statement.reading !== reading && /[\\\x80-\xff]/.test(parse.toString('latin1', 5))) return false;
+function hasSameTypes({ parameters, columns }: Statement, reply: readonly Buffer[]): boolean {
   return reply.every((one) => {
     if (one[0] === Backend.parameterDescription) return parameters?.equals(one) !== false;
     const hasColumns = one[0] === Backend.rowDescription || one[0] === Backend.noData;
@@ -126,9 +127,8 @@ function isUnchanged(
  */
 export async function openFailedBlock(connection: NodeConnection, isReported: boolean): Promise<void> {
   const run = async (sql: string): Promise<boolean> => {
-    const name = '_pgmm_router';
-    const writer = new FrontendWriter().parse(name, sql).bindPortal('', name).execute().sync();
-    connection.write(writer.closeStatement(name).sync().take());
+    const writer = new FrontendWriter().parse(OWN_NAME, sql).bindPortal('', OWN_NAME).execute().sync();
+    connection.write(writer.closeStatement(OWN_NAME).sync().take());
     const reply = [...(await connection.readReply()), ...(await connection.readReply())];
     return reply.every(([type]) => type !== Backend.error);
   };

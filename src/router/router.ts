@@ -60,8 +60,8 @@ export class Router {
     await sleep(2 * STATUS_INTERVAL);
     const port = await this.#port.open(listen);
     if (metricsAddress === undefined) return port;
-    this.#http = this.#shared.metrics.createServer(
-      () => [...this.#sessions.values()].filter((one) => !one.isMovable).length,
+    this.#http = this.#shared.metrics.createServer(() =>
+      [...this.#sessions.values()].flatMap(({ held }) => held ?? []),
     );
     await once(this.#http.listen(metricsAddress), 'listening');
     return port;

@@ -47,8 +47,11 @@ const HIGH_WATER = 64 * 1024;
  * authentication messages of up to 64 kB.
  */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
-/** The bytes of pipelined input that may be buffered in order to reach a router's acknowledgment behind them. */
-const ACKNOWLEDGMENT_DISTANCE = 64 * 1024 * 1024;
+/**
+ * The bytes of input that may be buffered in order to reach a router's acknowledgment behind them: its window, and the
+ * longest message.
+ */
+const ACKNOWLEDGMENT_DISTANCE = (1024 + 64) * 1024 * 1024;
 /**
  * A transaction that locks whole tables is protected from being aborted by younger transactions. After this many
  * milliseconds of idleness, it loses the protection until its next statement.
@@ -79,6 +82,8 @@ export interface EngineOptions {
   /** Called during startup, when `backend.key` has been set. */
   readonly onKey: (key: CancelKey) => void;
   readonly onActivityRequest?: (notice: string) => void;
+  /** Called if a router has moved the session here, with the process ID that its client got at login. */
+  readonly onMoved?: (formerPid: number) => void;
   /** Runs `step` and then flushes the output to both sockets. Used for events from timers and from the cluster. */
   readonly run: (step: () => void) => void;
   /** Without a time slice, the engine handles all of its input at once. */
@@ -154,7 +159,8 @@ export class Engine implements ConflictVictim {
       fail: (error) => this.#abort(error),
     });
     if (options.serializable === true) this.#context.modes.serializableRequested();
-    if (options.isRouted === true) this.#context.router = this.#routed = new RoutedSession(this.#context);
+    if (options.isRouted === true)
+      this.#context.router = this.#routed = new RoutedSession(this.#context, options.onMoved);
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
     const startup = new PassSegment(false);
     startup.closed = true;
@@ -167,17 +173,22 @@ export class Engine implements ConflictVictim {
 
   /** True if so much input is buffered that the client's socket should be paused. */
   get congested(): boolean {
-    const channel = this.#routed?.channel;
-    const backlog = channel?.backlog ?? 0;
-    const buffered = this.#stream.buffered + backlog;
-    if (this.#context.activity.state === 'authenticating') return buffered > AUTHENTICATION_BYTES;
-    if (channel?.awaitsAcknowledgment === true) return buffered > ACKNOWLEDGMENT_DISTANCE;
-    if (backlog > HIGH_WATER) return true;
+    if (this.#context.activity.state === 'authenticating') return this.#buffered > AUTHENTICATION_BYTES;
+    if (this.#routed?.channel.awaitsAcknowledgment !== true) return this.#hasEnoughInput;
+    return this.#exceedsMaxInput || this.#buffered > ACKNOWLEDGMENT_DISTANCE;
+  }
+
+  get #hasEnoughInput(): boolean {
+    if ((this.#routed?.channel.backlog ?? 0) > HIGH_WATER) return true;
     return this.#stream.buffered > HIGH_WATER && (this.#exceedsMaxInput || this.#stream.peek() !== undefined);
   }
 
+  get #buffered(): number {
+    return this.#stream.buffered + (this.#routed?.channel.backlog ?? 0);
+  }
+
   get #exceedsMaxInput(): boolean {
-    return this.#stream.buffered > (this.#options.maxInput ?? Infinity);
+    return this.#buffered > (this.#options.maxInput ?? Infinity);
   }
 
   /** True if no transaction is open and no reply is outstanding. */
@@ -354,6 +365,7 @@ export class Engine implements ConflictVictim {
     try {
       while (this.toClient.finalError === undefined && this.#step());
       if (this.#stream.buffered === 0) this.#context.slice?.restart();
+      if (this.#routed !== undefined && !this.#hasEnoughInput) this.#routed.channel.sendCredit();
     } finally {
       this.#pumping = false;
     }

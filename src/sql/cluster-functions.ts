@@ -14,7 +14,12 @@ const MAY_CALL = new RegExp(CLUSTER_FUNCTIONS.join('|'), 'i');
  * (catalog/sql/monitoring/activity.sql, catalog/sql/sequences/last-value.sql). Returns undefined if there is none.
  */
 export function withClusterFunctions(query: string): Rewrite | undefined {
-  if (!MAY_CALL.test(query)) return undefined;
+  const sql = MAY_CALL.test(query) ? redirectCalls(query, CLUSTER_FUNCTIONS) : undefined;
+  return sql === undefined ? undefined : { sql };
+}
+
+/** Moves the calls of built-in functions to schema multimaster. Returns undefined if there is none. */
+export function redirectCalls(query: string, functions: readonly string[]): string | undefined {
   const bytes = Buffer.from(query);
   const tokens: { readonly word: string; readonly start: number }[] = [];
   for (const words = new Words(bytes, 0, bytes.length); words.next();) {
@@ -23,11 +28,11 @@ export function withClusterFunctions(query: string): Rewrite | undefined {
   }
   let [sql, copied] = ['', 0];
   for (const [at, { word, start }] of tokens.entries()) {
-    if (!CLUSTER_FUNCTIONS.includes(word) || tokens.at(at + 1)?.word !== '(') continue;
+    if (!functions.includes(word) || tokens.at(at + 1)?.word !== '(') continue;
     const before = tokens[at - 1].word;
     if (before === 'as' || before === 'with' || (before === '.' && tokens[at - 2].word !== 'pg_catalog')) continue;
     sql += `${bytes.toString('utf8', copied, before === '.' ? tokens[at - 2].start : start)} multimaster.`;
     copied = start;
   }
-  return copied === 0 ? undefined : { sql: sql + bytes.toString('utf8', copied) };
+  return copied === 0 ? undefined : sql + bytes.toString('utf8', copied);
 }

@@ -12,6 +12,8 @@ export const Effect = {
   lock: 4,
   lasting: 8,
   external: 16,
+  /** LOCK, or a locking clause such as FOR UPDATE. It is the same hazard as `lock`, but ends with the transaction. */
+  explicitLock: 32,
 } as const;
 
 export const HIDDEN_STATE = Effect.state | Effect.hidden | Effect.lasting;
@@ -36,6 +38,8 @@ export interface TextEffects {
 export interface SchemaEffects {
   /** The keys come from `nameKey` and `writeKey`. The empty key applies to every statement. */
   readonly byName: ReadonlyMap<string, number>;
+  /** For each key with the effect `hidden`, an object that causes it, as in `function "audit"`. */
+  readonly unknownCode: ReadonlyMap<string, string>;
   readonly settings: readonly string[];
 }
 
@@ -87,6 +91,7 @@ const COMMANDS: ReadonlyMap<string, number> = new Map([
   ...['drop', 'listen', 'unlisten'].map((command) => [command, Effect.state] as const),
   ...['prepare', 'deallocate', 'discard'].map((command) => [command, LASTING_STATE] as const),
   ['load', HIDDEN_STATE],
+  ['lock', Effect.explicitLock],
   ['checkpoint', Effect.external],
 ]);
 const WRITING: ReadonlySet<string> = new Set(['insert', 'update', 'delete', 'merge', 'truncate', 'copy']);
@@ -120,6 +125,8 @@ class Scan {
   #command = '';
   /** Whether the strings of the current statement are code. */
   #runsStrings = false;
+  /** The results of `#holdsCommands`. */
+  readonly #variables = new Map<string, boolean>();
 
   constructor(found: TextEffects, sql: Uint8Array, depth: number) {
     this.#found = found;
@@ -173,8 +180,15 @@ class Scan {
       this.#found.effects |= Effect.external;
     // The schema model never has a function that is temporary, or that its transaction drops again.
     if (!this.#runsStrings && !(this.#command === 'create' && previous === 'as')) return;
+    this.#code(token, previous);
+  }
+
+  #code(token: string, previous: string): void {
+    const continuesUpdate =
+      previous === '|' && /^'\s+set\s/.test(token) && this.#tokens.some((one) => /^'\s*(?:update|merge)\s/.test(one));
+    const code = Buffer.from(`${continuesUpdate ? 'update' : ''}${token.slice(1)}`, 'latin1');
     if (this.#depth === MAX_DEPTH) this.#found.effects |= UNKNOWN_CODE;
-    else new Scan(this.#found, Buffer.from(token.slice(1), 'latin1'), this.#depth + 1).run();
+    else new Scan(this.#found, code, this.#depth + 1).run();
   }
 
   #word(word: string, previous: string, at: number): void {
@@ -202,6 +216,8 @@ class Scan {
         found.effects |= Effect.state;
         return;
       default:
+        if ((word === 'update' || word === 'share') && (previous === 'for' || previous === 'key'))
+          found.effects |= Effect.explicitLock;
         found.writes ||= WRITING.has(word);
         if (next === '(' || previous === '.') found.effects |= builtInEffects(word);
     }
@@ -238,9 +254,61 @@ class Scan {
 
   /** Analyzes the EXECUTE of PL/pgSQL. The command must be visible, and the constant parts are then treated as code. */
   #dynamicSql(from: number): void {
-    let at = from;
-    while (['pg_catalog', '.', 'format', '('].includes(this.#at(at))) at++;
-    this.#found.effects |= /^'\s*(?!do\b|execute\b)[a-z]+\s/.test(this.#at(at)) ? Effect.state : UNKNOWN_CODE;
+    const isVisible = this.#beginsCommand(from) || this.#holdsCommands(this.#at(from), this.#at(from + 1));
+    this.#found.effects |= isVisible ? Effect.state : UNKNOWN_CODE;
     this.#runsStrings = true;
   }
+
+  /** Whether the value of an expression begins with a visible command, or with that in `variable`. */
+  #beginsCommand(from: number, variable?: string): boolean {
+    let at = from;
+    while (['pg_catalog', '.', 'format', 'concat', '('].includes(this.#at(at))) at++;
+    return this.#at(at) === variable || /^'\s*(?!do\b|execute\b)[a-z]+\s/.test(this.#at(at));
+  }
+
+  /** Whether a variable of PL/pgSQL gets only visible commands. Analyzes their constant parts. */
+  #holdsCommands(variable: string, next: string): boolean {
+    if (!isName(variable) || ['(', '.', '['].includes(next)) return false;
+    const known = this.#variables.get(variable);
+    if (known !== undefined) return known;
+    const assignments = assignmentsOf(this.#tokens, variable);
+    const isVisible = assignments?.every((at) => this.#beginsCommand(at, variable)) === true;
+    this.#variables.set(variable, isVisible);
+    for (let at of isVisible ? assignments : [])
+      for (; at < this.#tokens.length && this.#at(at) !== ';'; at++)
+        if (isString(this.#at(at))) this.#code(this.#at(at), this.#at(at - 1));
+    return isVisible;
+  }
+}
+
+/**
+ * Returns where the expressions begin that a body assigns to a variable. Returns undefined if the variable is not
+ * declared in the body, or if a query or a procedure may assign it.
+ */
+function assignmentsOf(tokens: readonly string[], variable: string): number[] | undefined {
+  const expressions: number[] = [];
+  let isDeclared = false;
+  /** Whether a name at this place would get a value other than by an assignment. */
+  let isTarget = false;
+  let isCall = false;
+  for (const [at, token] of tokens.entries()) {
+    const previous = tokens[at - 1] ?? ';';
+    if (previous === ';') isCall = false;
+    isCall ||= token === 'call' || token === 'diagnostics';
+    isTarget =
+      ['into', 'strict', 'for', 'foreach'].includes(previous) || (isTarget && (token === ',' || previous === ','));
+    if (token !== variable) continue;
+    if (isTarget || isCall || previous === '.') return undefined;
+    if (previous !== ';' && previous !== 'declare' && !BEFORE_STATEMENT.has(previous)) continue;
+    const start = tokens.slice(at + 1, at + 8).join(' ');
+    const match = /^((?:constant )?(?:text|varchar|character varying) (?:not null )?)?(: =|=|default|;)(?: |$)/.exec(
+      start,
+    );
+    if (match === null) continue;
+    isDeclared ||= match.at(1) !== undefined;
+    const expression = at + 1 + match[0].trim().split(' ').length;
+    if (match[2] !== ';' && !/^(?:'|null) ;/.test(tokens.slice(expression, expression + 2).join(' ')))
+      expressions.push(expression);
+  }
+  return isDeclared && expressions.length > 0 ? expressions : undefined;
 }

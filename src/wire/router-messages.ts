@@ -9,6 +9,18 @@ export const ROUTER_PARAMETER = 'multimaster.router';
 /** The values of that parameter, with the version of these messages. */
 export const [ROUTED_SESSION, STATUS_STREAM] = ['session 1', 'status 1'];
 
+/**
+ * The version of the messages. Both sides name theirs in `describe` and its answer, and then use the lower one.
+ * Version 2 has added `credit`, `leave`, `sequences`, `resume`, and the fields `login` and `provisional`.
+ */
+export const ROUTER_VERSION = 2;
+
+/**
+ * The bytes that a router may send beyond those for which it has credit, apart from the rest of one message. This
+ * limits what a proxy must buffer to reach an acknowledgment.
+ */
+export const INPUT_WINDOW = 4 * 1024 * 1024;
+
 /** The type byte in both directions: m. The body is JSON. */
 export const ROUTER_MESSAGE = 0x6d;
 
@@ -40,11 +52,51 @@ export interface MovableState {
 }
 
 /** The state of a session between two transactions. `obstacle` is a sentence that says why it cannot move. */
-export type SessionState = MovableState | { readonly obstacle: string };
+export type SessionState = MovableState | { readonly obstacle: string; readonly provisional?: ProvisionalState };
+
+/** A state that is complete if the schema changes that its node had yet to analyze have not affected the session. */
+export interface ProvisionalState extends MovableState {
+  readonly assumed: Assumptions;
+}
+
+export interface Assumptions {
+  /** The names in the recent statements, with the effects that they had before (sql/session-effects.ts). */
+  readonly effects: readonly (readonly [key: string, effects: number])[];
+  /** The custom settings that the schema named. */
+  readonly settings: readonly string[];
+}
+
+/** A setting at login. Its values are hexadecimal, as in `MovableState`. */
+export interface LoginSetting {
+  readonly value: string;
+  /** Defined if ALTER ROLE or ALTER DATABASE has assigned the value: the default that is built in. */
+  readonly builtIn?: string | undefined;
+}
+
+/** The answer to `describe` and `resume`. */
+export interface Description {
+  readonly t: 'described';
+  readonly version?: number;
+  readonly state: SessionState;
+  /** Identifies each type whose OID may differ between the nodes, with that OID. */
+  readonly types: readonly string[];
+  /** The settings that the role may change, and that do not have their built-in default. Only in the first answer. */
+  readonly login?: Readonly<Record<string, LoginSetting>> | undefined;
+}
+
+/** Tells a proxy that the session has come from another node. */
+export interface Resumption {
+  readonly t: 'resume';
+  /** The process ID that the client got at login. */
+  readonly pid: number;
+  readonly sequenceValues?: string | undefined;
+  /** The answer has an obstacle unless these hold for the node's schema. */
+  readonly assumed?: Assumptions | undefined;
+}
 
 /**
  * Limits what a router may do with a transaction after the loss of its node.
- * - `lock`: the client may rely on an uninterrupted lock, so the transaction must not run again.
+ * - `lock`: the client may rely on a lock, so the transaction must not run again, and the client must learn of its end.
  * - `lasting`: a rollback does not undo a change of the session, so only running again restores the session.
  * - `external`: a statement has effects outside its transaction. The proxy waits for an acknowledgment first.
  */
@@ -66,14 +118,18 @@ export type ToRouter =
   | { readonly t: 'state'; readonly state: SessionState }
   /** Replaces a ReadyForQuery with status I, so that the router never has that message without the new state. */
   | { readonly t: 'ready'; readonly state: SessionState }
-  /** Answers `describe`. `types` identifies each type whose OID may differ between the nodes, with that OID. */
-  | { readonly t: 'described'; readonly state: SessionState; readonly types: readonly string[] }
+  | Description
+  /** The proxy has taken this many further bytes of input. */
+  | { readonly t: 'credit'; readonly bytes: number }
+  /** Answers `leave` with the results of currval() and lastval(), if the session has any. */
+  | { readonly t: 'sequences'; readonly values?: string | undefined }
   | { readonly t: 'status'; readonly status: RoutingStatus };
 
 /** `abort` makes the open transaction block fail with 40001, as a lost conflict does. */
-export interface FromRouter {
-  readonly t: 'acknowledge' | 'describe' | 'abort';
-}
+export type FromRouter =
+  | { readonly t: 'acknowledge' | 'abort' | 'leave' }
+  | { readonly t: 'describe'; readonly version?: number }
+  | Resumption;
 
 export const routerMessage = (body: ToRouter | FromRouter): Buffer =>
   message(ROUTER_MESSAGE, Buffer.from(JSON.stringify(body)));

@@ -136,6 +136,7 @@ export interface ClientCalls {
   /** Forwards a cancel request to the worker or node that has the session. Resolves to false if none does. */
   routeCancel(pid: number, key: Buffer): Promise<boolean>;
   answerBackend(database: string, pid: number, notice: string): void;
+  setFormerPid(pid: number, formerPid: number | undefined): void;
 }
 
 export interface CommitCalls

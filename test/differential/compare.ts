@@ -22,7 +22,8 @@ export async function compare([plain, cluster]: readonly Target[], program: Prog
   const [wanted, { lines, errors }] = [expected.answers[at], seen.answers[at]];
   const request = program.flatMap(({ requests }) => requests)[at];
   // After a documented refusal the targets have different data, so the comparison ends.
-  if (errors.some((error) => isListed(request, error, wanted.errors.at(0)))) return undefined;
+  if (errors.some((error) => isListed(request, error, wanted.errors.at(0)) || cluster.faults?.explains(error)))
+    return undefined;
   return {
     kind: `answer ${wanted.errors.at(0)?.slice(0, 5) ?? 'ok'} became ${errors.at(0)?.slice(0, 5) ?? 'ok'}`,
     lines: [

@@ -3,11 +3,13 @@ import { parseArgs } from 'node:util';
 import { startCluster, AUDIT_ALL } from '../support/cluster.ts';
 import { LivedInCluster } from '../support/lived-in/cluster.ts';
 import { startPostgres, testedBin } from '../support/postgres.ts';
+import type { RunningCluster } from '../support/running-cluster.ts';
 import { prepareDatabases, searchSchedules } from './concurrent/search.ts';
 import { searchPairs } from './interleaved/search.ts';
 import { LIVED_IN_ACTIONS, prepareLivedInTargets } from './lived-in.ts';
+import { throughRouter } from './routed.ts';
 import { search, type Search, type SearchResult } from './search.ts';
-import { prepareTargets } from './target.ts';
+import { prepareTargets, type Target } from './target.ts';
 
 const { values } = parseArgs({
   options: {
@@ -21,6 +23,8 @@ const { values } = parseArgs({
     /** The dist/main.js of another build. */
     main: { type: 'string' },
     'lived-in': { type: 'boolean', default: false },
+    /** Sends the programs through a router, and moves or cuts its sessions. */
+    router: { type: 'boolean', default: false },
     /** Runs schedules of concurrent sessions instead of programs. */
     concurrent: { type: 'boolean', default: false },
     /** Runs pairs of overlapping transactions with schema statements instead of programs. */
@@ -34,6 +38,9 @@ const { values } = parseArgs({
 
 if (values.interleaved ? values.concurrent || values['lived-in'] : values.witness)
   throw new Error('--witness requires --interleaved, which cannot be used with --concurrent or --lived-in');
+
+if (values.router && (values.interleaved || values.concurrent))
+  throw new Error('--router cannot be used with --interleaved or --concurrent');
 
 const [workers, databases] = [Number(values.workers), Number(values.databases)];
 let end: number | undefined;
@@ -51,6 +58,16 @@ async function runPairs(): Promise<SearchResult> {
   const result = await searchPairs({ workers, databases, witness: values.witness, main: values.main }, wanted);
   for (const [kind, all] of result.conflicts) console.log(`accepted ${all.length} of ${kind}: seeds ${all.join(', ')}`);
   return result;
+}
+
+async function searchRouted(cluster: RunningCluster, [plain, direct]: readonly Target[]): Promise<SearchResult> {
+  const routed = await throughRouter(cluster, direct);
+  try {
+    return await search([plain, routed], wanted);
+  } finally {
+    console.log(`moves that were planned, idle, repeated, failed and ended: ${(await routed.moves()).join(', ')}`);
+    await routed.stop();
+  }
 }
 
 async function runProgramsOrSchedules(): Promise<SearchResult> {
@@ -72,6 +89,7 @@ async function runProgramsOrSchedules(): Promise<SearchResult> {
       cluster instanceof LivedInCluster
         ? await prepareLivedInTargets(plain, cluster)
         : await prepareTargets(plain, await cluster.ready());
+    if (values.router) return await searchRouted(cluster, targets);
     if (!values.concurrent) return await search(targets, wanted);
     return await searchSchedules(await prepareDatabases(targets, databases), wanted);
   } finally {

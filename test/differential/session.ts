@@ -36,16 +36,20 @@ export class Session {
   readonly #connection = new pg.Connection() as Connection;
   #lines: string[] = [];
   #errors: string[] = [];
+  #isClosed = false;
 
   static async open(uri: string): Promise<Session> {
     const session = new Session();
     const { hostname, port, username, pathname } = new URL(uri);
     const connection = session.#connection;
     connection.on('message', (message: Message) => session.#receive(message));
+    connection.on('error', (error: Error) => session.#errors.push(error.message));
+    connection.once('end', () => (session.#isClosed = true));
     connection.connect(Number(port), hostname);
     await once(connection, 'connect');
     connection.startup({ user: username, database: pathname.slice(1) });
-    await session.#answer();
+    const { errors } = await session.#answer();
+    if (session.#isClosed) throw new Error(`could not connect to ${uri}: ${errors.join()}`);
     return session;
   }
 
@@ -55,6 +59,7 @@ export class Session {
       connection.bind({ statement, values: [...values] }, true);
       connection.execute({}, true);
     };
+    if (this.#isClosed) return this.#answer();
     if ('query' in request) connection.query(request.query);
     else if ('stepwise' in request) this.#sendStepwise(request.stepwise);
     else {
@@ -79,7 +84,8 @@ export class Session {
   }
 
   async close(): Promise<void> {
-    const ended = once(this.#connection, 'end');
+    if (this.#isClosed) return;
+    const ended = new Promise((resolve) => this.#connection.once('end', resolve));
     this.#connection.end();
     await ended;
   }
@@ -102,11 +108,25 @@ export class Session {
     connection.flush();
   }
 
+  /** After the connection has closed, each answer repeats its last errors. */
   async #answer(): Promise<Answer> {
-    await once(this.#connection, 'readyForQuery', { signal: AbortSignal.timeout(PATIENCE) });
+    if (!this.#isClosed) await this.#readyOrClosed();
+    if (this.#isClosed) return { lines: [...this.#lines, 'closed'], errors: this.#errors };
     const answer = { lines: this.#lines, errors: this.#errors };
     [this.#lines, this.#errors] = [[], []];
     return answer;
+  }
+
+  #readyOrClosed(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const timer = setTimeout(() => reject(new Error(`no answer within ${PATIENCE} ms`)), PATIENCE).unref();
+      const done = (): void => {
+        clearTimeout(timer);
+        this.#connection.off('readyForQuery', done).off('end', done);
+        resolve();
+      };
+      this.#connection.on('readyForQuery', done).on('end', done);
+    });
   }
 
   #receive({ name, fields, chunk, text, code, message, status, payload }: Message): void {

@@ -11,6 +11,21 @@ export interface Target {
   readonly servers: readonly string[];
   /** A superuser's URI for changes that all servers must get. */
   readonly superuser: string;
+  readonly faults?: Faults;
+}
+
+/** The faults to which a target exposes the sessions of a program. */
+export interface Faults {
+  /** The URI for a session that they do not reach. */
+  readonly listener: string;
+  readonly disturbanceOf: (program: Program) => Disturbance;
+  /** Whether the manual allows an error after a fault. */
+  readonly explains: (error: string) => boolean;
+}
+
+export interface Disturbance {
+  beforeRequest(): Promise<void>;
+  end(): Promise<void>;
 }
 
 /** The results of a program on one target. */
@@ -81,11 +96,12 @@ SELECT 'large object', oid, lomowner::regrole, lo_get(oid) FROM pg_largeobject_m
 
 const LAST = 'last';
 
-export async function run({ uri, servers }: Target, program: Program): Promise<Observation> {
-  return await inSession(uri(2), async (listener) => {
+export async function run(target: Target, program: Program): Promise<Observation> {
+  const { uri, servers, faults } = target;
+  return await inSession(faults?.listener ?? uri(2), async (listener) => {
     await listener.rows(SCHEMA);
     await listener.rows('LISTEN c');
-    const answers = await answersOf(uri, program);
+    const answers = await answersOf(target, program);
     if ((await listener.rows('SELECT gid FROM pg_prepared_xacts')).includes('p'))
       await listener.rows(`ROLLBACK PREPARED 'p'`);
     // When this NOTIFY returns, every node has committed all of the program's transactions.
@@ -96,7 +112,8 @@ export async function run({ uri, servers }: Target, program: Program): Promise<O
   });
 }
 
-async function answersOf(uri: Target['uri'], program: Program): Promise<Answer[]> {
+async function answersOf({ uri, faults }: Target, program: Program): Promise<Answer[]> {
+  const disturbance = faults?.disturbanceOf(program);
   const sessions = new Map<number, Session>();
   const answers: Answer[] = [];
   let last: Session | undefined;
@@ -107,8 +124,12 @@ async function answersOf(uri: Target['uri'], program: Program): Promise<Answer[]
       // Only one transaction is open at a time, so that no statement waits.
       if (last !== session && last?.status !== 'I') await last?.send({ query: 'ROLLBACK' });
       last = session;
-      for (const request of requests) answers.push(await session.send(request));
+      for (const request of requests) {
+        await disturbance?.beforeRequest();
+        answers.push(await session.send(request));
+      }
     }
+    await disturbance?.end();
     // The next program must not meet the locks of a session that is still ending.
     for (const session of sessions.values())
       for (const query of ['ROLLBACK', 'DISCARD ALL']) await session.send({ query });

@@ -63,10 +63,12 @@ async function start(options: Partial<RouterOptions> = {}) {
 }
 
 const dev = (command: string) => () => cluster.dev(...command.split(' '));
-const maintenance = (wanted: string) => () => {
-  const file = `${new PlaygroundDirectory(cluster.dir).node(1).config}.changed.yaml`;
-  return maintenanceCommand(() => undefined).parseAsync([wanted, '--config', file], { from: 'user' });
-};
+const maintenance =
+  (...words: string[]) =>
+  () => {
+    const file = `${new PlaygroundDirectory(cluster.dir).node(1).config}.changed.yaml`;
+    return maintenanceCommand(() => undefined).parseAsync([...words, '--config', file], { from: 'user' });
+  };
 const shutDown = (what: 'proxy' | 'postgres') => () => {
   process.kill(cluster.node(1).pids[what]!, 'SIGINT');
   return waitFor(`${what} stops`, async () => (await cluster.status()).nodes[0][what] === 'stopped');
@@ -144,6 +146,45 @@ describe('a router', { timeout: 600_000 }, () => {
     expect(results.flatMap(({ forbidden }) => forbidden)).toEqual([]);
     expect(results.filter(({ transactions }) => transactions === 0)).toEqual([]);
     expect((await router.metrics('moves_total{result="repeated"}'))[0]).toBeGreaterThan(0);
+  });
+
+  it('does not run a statement again that was terminated during a drain', async () => {
+    const client = await (await start()).connect();
+    const { postgresUri } = cluster.node(1);
+    const result = client.query(`INSERT INTO ledger SELECT -1, '' FROM pg_sleep(CASE
+      WHEN current_setting('port') = '${cluster.node(1).postgresPort}' THEN 1000 ELSE 0 END)`);
+    const outcome = result.catch((error: unknown) => error);
+    const running = `FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '^INSERT'`;
+    await waitFor('the statement runs', async () => (await queryOnce(postgresUri, `SELECT ${running}`)).length > 0);
+    await maintenance('on', '--no-wait')();
+    await expect.poll(() => queryOnce(cluster.node(1).uri, 'SELECT').catch(String)).toContain('not accepting');
+    await queryOnce(postgresUri, `SELECT pg_terminate_backend(pid) ${running}`);
+    expect(await outcome.finally(maintenance('off'))).toMatchObject({ code: '57P01' });
+  });
+
+  it('ends a listener whose node is excluded', async () => {
+    const router = await start();
+    await router.hasNodes(3);
+    const client = await router.connect();
+    await client.query('LISTEN news');
+    await dev('partition 1 2,3')();
+    expect(await client.ended.finally(dev('heal'))).toMatchObject({
+      detail: expect.stringContaining('listens') as string,
+    });
+  });
+
+  it('lets a write wait while no node is ready', async () => {
+    const router = await start();
+    await router.hasNodes(3);
+    const client = await router.connect();
+    for (const node of [2, 3]) await dev(`pause ${node} proxy`)();
+    await waitFor('node 1 refuses writes', async () => !(await isReady(cluster, 1)));
+    const written = client.query(`INSERT INTO ledger VALUES (-2, '')`);
+    const waits = waitFor('the session has no node', async () => (await router.metrics('sessions'))[0] === 0);
+    await Promise.race([written, waits]).finally(() =>
+      Promise.all([2, 3].map((node) => dev(`resume ${node} proxy`)())),
+    );
+    expect((await written).rowCount).toBe(1);
   });
 
   it('finds the other nodes, and follows the writer', async () => {

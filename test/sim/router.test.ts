@@ -2,15 +2,23 @@
 import assert from 'node:assert/strict';
 import { expect, it } from 'vitest';
 import { Conversation } from '../../src/router/core/conversation.ts';
-import { commandComplete, errorResponse, readyForQuery, textRow } from '../../src/wire/backend-messages.ts';
+import { commandComplete, errorResponse, message, readyForQuery, textRow } from '../../src/wire/backend-messages.ts';
 import { asPiece } from '../../src/wire/message-splitter.ts';
 import { ACKNOWLEDGMENT, NODE_LOST, routerMessage } from '../../src/wire/router-messages.ts';
 import { send } from '../postgres/session/session-raw.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import { Rng } from './rng.ts';
 
-const FAULTS = ['commits without acknowledgment', 'answers aborted too early', 'forgets the failed block'] as const;
+const FAULTS = [
+  'commits without acknowledgment',
+  'answers aborted too early',
+  'forgets the failed block',
+  'loses a cancel request',
+] as const;
 type Fault = (typeof FAULTS)[number];
+
+const NO_SNAPSHOT = [...Buffer.from('312C33')].map((type) => message(type, Buffer.alloc(0))).concat(readyForQuery('T'));
+const CONNECTION = { parameters: new Map<string, string>(), version: 2 };
 
 interface Cluster {
   readonly rng: Rng;
@@ -36,6 +44,11 @@ class Node {
     const { fault, rows, outcomes } = this.#cluster;
     const at = this.input.indexOf(ACKNOWLEDGMENT);
     if (at >= 0) this.input.splice(at, 1);
+    // The router's question about a snapshot begins with a Close.
+    if (this.#commit === undefined && this.input.at(0)?.[0] === 0x43) {
+      this.input.shift();
+      return void this.output.push(...NO_SNAPSHOT);
+    }
     if (this.#commit === undefined) return this.#run(this.input.shift()?.toString('utf8', 5).slice(0, -1));
     if (at < 0 && fault !== 'commits without acknowledgment') return;
     rows.push(...this.#commit.rows);
@@ -89,11 +102,16 @@ function simulate(seed: number, fault?: Fault): string[] {
   const script = Array.from({ length: 12 }, (_, n) =>
     rng.chance(0.5) ? insert(2 * n) : ['BEGIN', insert(2 * n), insert(2 * n + 1), 'COMMIT'],
   ).flat();
-  const options = { repeats: rng.chance(0.8), repeatBytes: rng.pick([5000, 1e6]), hasOtherNode: () => true };
-  const core = new Conversation(options, new Map(), { settings: {}, parsed: [], commands: [] });
+  const options = { repeats: rng.chance(0.8), repeatBytes: rng.pick([5000, 1e6]) };
+  const core = new Conversation(options, CONNECTION, { settings: {}, parsed: [], commands: [] });
   const [depth, plans] = [rng.pick([1, 1, 4]), [] as string[]];
-  const answered = () => core.toClient.filter(([type]) => type === 0x5a).length;
+  const [toClient, toNode]: Buffer[][] = [[], []];
+  const answered = () => {
+    toClient.push(...core.takeForClient());
+    return toClient.filter(([type]) => type === 0x5a).length;
+  };
   const lost: Node[] = [];
+  const cancelled: string[] = [];
   let node: Node | undefined = new Node(cluster);
   for (let steps = 0, sent = 0; answered() < script.length && plans.at(-1) !== 'end'; steps++) {
     assert(steps < 100_000, `seed ${seed} makes no progress`);
@@ -101,10 +119,11 @@ function simulate(seed: number, fault?: Fault): string[] {
     if (lost.length > 0 && rng.chance(0.2)) rng.pick(lost).step();
     if (rng.chance(0.05)) lost.shift()?.die();
     if (node !== undefined) {
-      node.input.push(...core.toNode.splice(0, rng.below(3)));
+      toNode.push(...core.takeForNode());
+      node.input.push(...toNode.splice(0, rng.below(3)));
       if (rng.chance(0.5)) node.step();
       core.fromNode(node.output.splice(0, rng.below(3)).map(asPiece));
-      if (rng.chance(0.02)) core.interruption ??= { type: 'lost' };
+      if (rng.chance(0.02)) core.lose();
       if (core.interruption !== undefined) node = void lost.push(node);
     } else if (core.commitInDoubt !== undefined) {
       const outcome = cluster.outcomes[Number(core.commitInDoubt)];
@@ -116,10 +135,21 @@ function simulate(seed: number, fault?: Fault): string[] {
       core.statementsFor(plan);
       node = new Node(cluster);
       if (plan.type === 'fail' && plan.isInBlock) node.block = fault === 'forgets the failed block' ? [] : 'failed';
-      core.attach(plan, new Map());
+      toNode.length = 0;
+      // A cancel request can arrive while the router logs in.
+      const running = plan.type === 'repeat' && depth === 1 && sent > answered() ? script[sent - 1] : '';
+      if (/^\d+$/.test(running) && rng.chance(0.3)) {
+        cancelled.push(running);
+        if (fault !== 'loses a cancel request') core.cancel();
+      }
+      core.attach(plan, CONNECTION);
     }
   }
-  assert.deepEqual(cluster.rows, acknowledgedIn(core.toClient), `seed ${seed}: other rows were committed`);
+  assert.deepEqual(cluster.rows, acknowledgedIn(toClient), `seed ${seed}: other rows were committed`);
+  assert(
+    !cancelled.some((row) => cluster.rows.includes(row)),
+    `seed ${seed}: other rows were committed, after a cancel`,
+  );
   return plans;
 }
 
@@ -129,6 +159,6 @@ it(`a routed client learns exactly which transactions have committed, from seed 
   expect(new Set(SEEDS.flatMap((seed) => simulate(seed)))).toEqual(new Set(['repeat', 'fail', 'end']));
 }, 120_000);
 
-it.each(FAULTS)('the simulation catches a node that %s', (fault) => {
+it.each(FAULTS)('the simulation catches a node or router that %s', (fault) => {
   expect(() => SEEDS.map((seed) => simulate(seed, fault))).toThrow('other rows were committed');
 });

@@ -1,7 +1,7 @@
 // The kinds of objects in the schema model, other than relations.
 import { wordsOf } from '../../sql/advisory-locks/advisory.ts';
 import type { Role, RoutineParameter } from '../../sql/scopes/schema.ts';
-import { IS_VOLATILE, MAY_WRITE, OPERATOR_AND_CAST_FUNCTIONS } from '../compiled-functions.ts';
+import { IS_VOLATILE, KEEPS_NO_STATE, MAY_WRITE, OPERATOR_AND_CAST_FUNCTIONS } from '../compiled-functions.ts';
 import { NOT_BUILT_IN } from '../sql/fragments.ts';
 import { readExpression, type Expression, type WithTrees } from './expression.ts';
 import { objectKind } from './object-cache.ts';
@@ -68,6 +68,10 @@ export interface FunctionDefinition {
   /** See MAY_WRITE in catalog/compiled-functions.ts. */
   readonly mayWrite: boolean;
   readonly isInHarmlessLibrary: boolean;
+  /** See KEEPS_NO_STATE in catalog/compiled-functions.ts. */
+  readonly isInKnownLibrary: boolean;
+  /** Whether SQL cannot call the function, as for the support functions of an index. */
+  readonly isOnlyInternal: boolean;
   readonly returnsTrigger: boolean;
   readonly takesRow: boolean;
   /** Empty for a variadic or compiled function, and for the proxy's own functions. */
@@ -109,6 +113,8 @@ export const FUNCTIONS = objectKind(
       CASE n.nspname WHEN 'multimaster' THEN '' ELSE p.prosrc END AS source,
       ${IS_VOLATILE} AS "isVolatile", ${MAY_WRITE} AS "mayWrite",
       coalesce(p.probin, '') = ANY ('{${HARMLESS_LIBRARIES}}') AS "isInHarmlessLibrary",
+      coalesce(${KEEPS_NO_STATE}, false) AS "isInKnownLibrary",
+      'pg_catalog.internal'::regtype = ANY (p.proargtypes) AS "isOnlyInternal",
       p.prorettype = 'pg_catalog.trigger'::regtype AS "returnsTrigger",
       coalesce((SELECT typtype IN ('c', 'p') FROM pg_catalog.pg_type t WHERE t.oid = p.proargtypes[0]), false)
         AS "takesRow",

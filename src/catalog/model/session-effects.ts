@@ -12,9 +12,22 @@ const SCHEMA_COMMANDS = ['create', 'alter', 'drop', 'grant', 'revoke', 'comment'
 
 const bodies = new WeakMap<FunctionDefinition, TextEffects>();
 
+/** The functions in known libraries that do affect a session or a server. */
+const EXCEPTIONS: ReadonlyMap<string, number> = new Map([
+  ['set_limit', Effect.state],
+  ['isn_weak', HIDDEN_STATE],
+  ['pg_stat_statements_reset', Effect.external],
+]);
+
+function effectsOfCompiled(routine: FunctionDefinition): number {
+  const { name, isVolatile, isInKnownLibrary, returnsTrigger, isOnlyInternal } = routine;
+  if (!isVolatile || returnsTrigger || isOnlyInternal) return 0;
+  return isInKnownLibrary ? (EXCEPTIONS.get(name) ?? 0) : UNKNOWN_CODE;
+}
+
 function effectsOfBody(routine: FunctionDefinition): TextEffects {
-  const { language, isCompiled, isVolatile, isInHarmlessLibrary, returnsTrigger, source } = routine;
-  if (isCompiled) return withEffects(isVolatile && !isInHarmlessLibrary && !returnsTrigger ? UNKNOWN_CODE : 0);
+  const { language, isCompiled, source } = routine;
+  if (isCompiled) return withEffects(effectsOfCompiled(routine));
   if (language !== 'sql' && language !== 'plpgsql') return withEffects(UNKNOWN_CODE);
   if (!bodies.has(routine)) bodies.set(routine, findEffects(Buffer.from(source), true));
   return bodies.get(routine)!;
@@ -83,6 +96,7 @@ class UseGraph {
   readonly #users = new Multimap<string, string>();
   readonly #own = new Map<string, number>();
   readonly #settings = new Set<string>();
+  readonly #unknownCode = new Map<string, string>();
   readonly #texts: (readonly [user: string, text: TextEffects])[] = [];
 
   constructor(definitions: Definitions) {
@@ -93,13 +107,16 @@ class UseGraph {
     const { functions, types, implicitCalls } = this.#definitions;
     await forEachPaced([...functions.values()].filter(isUsers), (routine) => {
       const key = nameKey(routine.name);
-      this.#addText(key, effectsOfBody(routine));
+      const effects = effectsOfBody(routine);
+      if ((effects.effects & Effect.hidden) !== 0) this.#unknownCode.set(key, `function "${routine.name}"`);
+      this.#addText(key, effects);
       for (const uses of [routine.body, routine.defaults, { functions: routine.support }]) this.#add(key, uses);
     });
     await forEachPaced(relations, (oid) => {
       const relation = this.#definitions.relations.get(oid)!;
       const key = nameKey(relation.name);
       this.#add(key, relation.onRead);
+      if (relation.onRead?.locksRows === true) this.#addText(key, withEffects(Effect.explicitLock));
       if (relation.kind === 'f') this.#addText(writeKey(key), withEffects(Effect.external));
       const triggers = { functions: relation.triggers.map((trigger) => trigger.function) };
       const underlying = { relations: relation.onRead?.relations ?? [], writes: true };
@@ -127,9 +144,16 @@ class UseGraph {
     const byName = new Map<string, number>();
     for (const effect of Object.values(Effect)) {
       const start = [...this.#own].flatMap(([key, effects]) => ((effects & effect) === 0 ? [] : key));
-      for (const key of await closure(start, this.#users)) byName.set(key, (byName.get(key) ?? 0) | effect);
+      for (const key of await closure(start, this.#users))
+        // A client does not know of the locks that a trigger takes.
+        if (effect !== Effect.explicitLock || !key.endsWith(writeKey('')))
+          byName.set(key, (byName.get(key) ?? 0) | effect);
     }
-    return { byName, settings: [...this.#settings].sort() };
+    const unknownCode = new Map(this.#unknownCode);
+    await forEachPaced(unknownCode, ([key, cause]) => {
+      for (const user of this.#users.get(key)) if (!unknownCode.has(user)) unknownCode.set(user, cause);
+    });
+    return { byName, unknownCode, settings: [...this.#settings].sort() };
   }
 
   #relationKey(oid: number): string {

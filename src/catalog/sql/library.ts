@@ -85,6 +85,7 @@ const FILES: readonly string[] = [
   'transactions/gate.sql',
   'monitoring/activity.sql',
   'sequences/last-value.sql',
+  'sequences/session-values.sql',
   'transactions/kept-cursors.sql',
   'triggers/user-event-triggers.sql',
   'transactions/two-phase.sql',

@@ -1,93 +1,135 @@
+import assert from 'node:assert/strict';
 import type { PgError } from '../../runtime/errors.ts';
-import { errorResponse, isFatal, parameterStatus, readErrorFields } from '../../wire/backend-messages.ts';
-import { readParameterStatus, readSqlState, readyForQuery } from '../../wire/backend-messages.ts';
+import { errorResponse, readParameterStatus, readSqlState, readyForQuery } from '../../wire/backend-messages.ts';
 import { Backend, Frontend, ProtocolViolation } from '../../wire/codes.ts';
 import { asPiece, isWhole, type Piece } from '../../wire/message-splitter.ts';
 import { ACKNOWLEDGMENT, FLUSH, splitReply, readRouterMessage, ROUTER_MESSAGE } from '../../wire/router-messages.ts';
-import type { SessionState } from '../../wire/router-messages.ts';
-import { Journal } from './journal.ts';
-import { finalError, planMove, type Plan } from './plan.ts';
+import { routerMessage, type CommitIntent, type Hazard, type SessionState } from '../../wire/router-messages.ts';
 import { isAsynchronous } from '../../wire/server-stream.ts';
+import { ClientOutput } from './client-output.ts';
+import { Departure } from './departure.ts';
+import { checkSnapshot } from './exchanges.ts';
+import { failureIn, type Interruption } from './failures.ts';
+import { Journal, type Request } from './journal.ts';
+import { NodeChannel } from './node-channel.ts';
+import { CANCELLED, finalError, obstacleOf, planMove, type Plan } from './plan.ts';
 import { isSameReply } from './replies.ts';
 import type { Statement } from './statements.ts';
 
-/** The bytes of a reply that are withheld until its ReadyForQuery. PostgreSQL's output buffer has the same size. */
-const MAX_WITHHELD = 8192;
 const CLIENT_MESSAGES: ReadonlySet<number> = new Set(
   Object.values(Frontend).filter((one) => one !== Frontend.password),
 );
-/** The SQLSTATEs by which a node reports its own failure or shutdown. */
-const NODE_FAILURE = /^(?:57P0[123]|0800[67])$/;
+const READY = asPiece(readyForQuery('I'));
+const LEAVE = routerMessage({ t: 'leave' });
 
 export interface ConversationOptions {
   /** The bytes that are kept of a transaction block, and of one request with its reply. */
   readonly repeatBytes: number;
   readonly repeats: boolean;
-  readonly hasOtherNode: () => boolean;
 }
 
-/** Why the connection to the node must be closed. */
-export type Interruption =
-  | { readonly type: 'lost' | 'diverged' }
-  /** The node's FATAL error. 'terminated' is either a shutdown or pg_terminate_backend(), and 'ended' is final. */
-  | { readonly type: 'terminated' | 'ended'; readonly error: Buffer };
+/** A connection on which a session begins or continues. */
+export interface Connection {
+  /** The parameters that the node has reported. */
+  readonly parameters: ReadonlyMap<string, string>;
+  /** The version of the messages that its proxy knows (wire/router-messages.ts). */
+  readonly version: number;
+  /** The statements that are prepared at their next use. */
+  readonly deferred?: readonly Statement[];
+}
+
+/**
+ * ```
+ *                ┌──▶ repeating block ──▶ checking block ──▶ repeating request ──┐
+ * interrupted ───┤                                                               ├──▶ forwarding
+ *      ▲  attach └──▶ skipping request ──────────────────────────────────────────┘
+ *      └── any state, when the node is lost or a repetition gives other replies
+ * ```
+ *
+ * A state without work is left at once.
+ */
+type Phase =
+  | { readonly type: 'forwarding' }
+  /** The node's messages are ignored until `attach`. */
+  | { readonly type: 'interrupted'; readonly cause: Interruption }
+  /**
+   * The answered requests of the open block run again, and then the first outstanding request. `expected` has the
+   * replies that the client has received and the new node has yet to repeat, last first.
+   */
+  | { readonly type: 'repeating block' | 'repeating request'; readonly expected: Buffer[] }
+  /** The new node is asked whether the repeated block keeps a snapshot, which is then not the client's. */
+  | { readonly type: 'checking block' }
+  /** The router has failed the first outstanding request itself, and discards the rest of it. */
+  | { readonly type: 'skipping request' };
+
+const FORWARDING: Phase = { type: 'forwarding' };
 
 /**
  * The protocol logic of one routed session, without sockets or timers. It takes the messages of the client and of the
- * current node, and appends the bytes to send to `toClient` and `toNode`. See docs/internals/router.md.
+ * current node, and collects the bytes to send to both. See docs/internals/router.md.
  */
 export class Conversation {
-  readonly toClient: Buffer[] = [];
-  readonly toNode: Buffer[] = [];
-  /** Once this is set, the node's messages are ignored until `attach`. */
-  interruption: Interruption | undefined;
-  /** If set, no new transaction begins, so that the session can move. */
-  isLeaving = false;
-  /** Whether the client has sent Terminate. */
-  isOver = false;
   readonly #options: ConversationOptions;
   readonly #journal: Journal;
+  readonly #client: ClientOutput;
+  readonly #departure = new Departure();
+  #phase: Phase = FORWARDING;
   #state: SessionState;
-  /** The parameters that the client has received, and those of a new node until the client has them too. */
-  readonly #parameters: Map<string, string>;
+  #node: NodeChannel;
+  #version: number;
+  /** The parameters of a new node, until the client has them too. */
   #newParameters: Map<string, string> | undefined;
-  #reading: string;
+  /** The client's messages that are not in the journal yet. */
   #input: Piece[] = [];
-  #withheld: Piece[] = [];
-  #withheldBytes = 0;
-  /** The replies that the new node must repeat before the session continues, last first. */
-  #expected: Buffer[] = [];
-  /** The work that precedes the client's next message after a move. */
-  #pending: 'resend' | 'skip request' | undefined;
-  #hasDiverged = false;
-  #isSendingMessage = false;
-  #isReceivingMessage = false;
-  /** Whether the rest of a long message is dropped, because its start went to the lost node. */
-  #dropsRest = false;
-  #owedAcknowledgments = 0;
+  /** Whether a cancel request has arrived for the request that begins `#input`. */
+  #isInputCancelled = false;
+  /** What happens to the rest of the client's long message. It is discarded if the node lacks its start. */
+  #rest: 'none' | 'sent' | 'discarded' = 'none';
+  #isOver = false;
 
   /** `state` is undefined if the node's proxy is too old to report it. */
-  constructor(options: ConversationOptions, parameters: ReadonlyMap<string, string>, state: SessionState | undefined) {
+  constructor(options: ConversationOptions, { parameters, version }: Connection, state: SessionState | undefined) {
     this.#options = options;
     this.#journal = new Journal(options.repeatBytes);
-    this.#parameters = new Map(parameters);
-    this.#reading = readingOf(parameters);
+    this.#client = new ClientOutput(this.#journal, parameters);
+    this.#version = version;
+    this.#node = new NodeChannel({ sendsCredit: version >= 2, deferred: [] });
     this.#state = state ?? { obstacle: 'The proxy of the node is too old to report the state of sessions.' };
     if (state === undefined) this.#journal.disable();
   }
 
   get hasBacklog(): boolean {
-    return this.#input.length > 0;
+    return this.#input.length > 0 || this.#node.hasBacklog;
+  }
+
+  /** Whether the client has sent Terminate. */
+  get isOver(): boolean {
+    return this.#isOver;
+  }
+
+  get interruption(): Interruption | undefined {
+    return this.#phase.type === 'interrupted' ? this.#phase.cause : undefined;
   }
 
   get isRepeating(): boolean {
-    return this.#expected.length > 0;
+    const { type } = this.#phase;
+    return type === 'repeating block' || type === 'checking block' || type === 'repeating request';
   }
 
   /** Whether the session is between two transactions. */
   get isIdle(): boolean {
     const { head, status, isDisabled } = this.#journal;
-    return head === undefined && status === 'I' && !isDisabled && !this.#isSendingMessage;
+    return head === undefined && status === 'I' && !isDisabled && this.#rest === 'none';
+  }
+
+  /** Whether a planned move can begin. `sequenceValues` then has what currval() and lastval() return, if anything. */
+  get departure(): Pick<Departure, 'isRequested' | 'isReady' | 'sequenceValues'> {
+    return this.#departure;
+  }
+
+  /** Why the session could not move even between two transactions. */
+  get obstacle(): string | undefined {
+    return obstacleOf(this.#journal, this.#state);
   }
 
   /** The gid whose outcome must be passed to `resolve` before the session can continue. */
@@ -96,12 +138,21 @@ export class Conversation {
   }
 
   get plan(): Plan {
-    if (this.#isReceivingMessage) return { type: 'end', error: this.errorFor('A long row was in transit.') };
-    return planMove(this.#journal, this.#state, this.#options.repeats && !this.#hasDiverged);
+    if (this.#client.isWithinMessage) return { type: 'end', error: this.errorFor('A long row was in transit.') };
+    return planMove(this.#journal, this.#state, this.#options.repeats && this.interruption?.type !== 'diverged');
   }
 
   errorFor(reason: string): PgError {
     return finalError(this.#journal, reason);
+  }
+
+  takeForClient(): Buffer[] {
+    return this.#client.take();
+  }
+
+  takeForNode(): Buffer[] {
+    const output = this.#node.takeOutput();
+    return this.#phase.type === 'interrupted' ? [] : output;
   }
 
   /** Throws ProtocolViolation on an unknown type of message. */
@@ -109,61 +160,57 @@ export class Conversation {
     for (const { type } of pieces)
       if (!CLIENT_MESSAGES.has(type)) throw new ProtocolViolation(`invalid frontend message type ${type}`);
     this.#input = this.#input.length === 0 ? pieces : this.#input.concat(pieces);
-    this.advance();
+    this.#advance();
   }
 
   fromNode(pieces: readonly Piece[]): void {
     for (const piece of pieces) {
-      if (this.interruption !== undefined) return;
+      if (this.#phase.type === 'interrupted') return;
       if (piece.type === ROUTER_MESSAGE) this.#control(piece.bytes);
-      else if (!this.#reportsFailure(piece)) this.#receive(piece);
+      else if (!this.#reportsFailure(piece)) this.#receive(this.#node.receive(piece));
     }
-    this.advance();
+    this.#advance();
   }
 
+  /** Records a cancel request, so that the request in progress never runs again. */
   cancel(): void {
     const { head } = this.#journal;
     if (head !== undefined) head.isCancelled = true;
+    else this.#isInputCancelled = this.#input.length > 0;
   }
 
-  /** Sends the client's waiting messages as far as possible. */
-  advance(): void {
-    if (this.interruption !== undefined || this.isRepeating) return;
-    if (this.#pending === 'resend' && this.#resend()) return;
-    if (this.#newParameters !== undefined) this.#reportParameters(this.#newParameters);
-    const journal = this.#journal;
-    let count = 0;
-    for (const piece of this.#input) {
-      const waits = this.isLeaving && this.isIdle && piece.type !== Frontend.terminate;
-      if (waits || !journal.admits(piece, !this.isLeaving)) break;
-      count++;
-      journal.addSent(piece);
-      this.isOver ||= piece.type === Frontend.terminate;
-      if (piece.type === Frontend.flush) this.#release();
-      if (this.#pending === 'skip request') this.#skipRequest();
-      else if (!this.#dropsRest) this.toNode.push(piece.bytes);
-      this.#isSendingMessage = !piece.isLast;
-      this.#dropsRest = !piece.isLast && (this.#dropsRest || this.#pending === 'skip request');
-      if (this.#owedAcknowledgments > 0) this.#acknowledge(0);
-    }
-    if (count > 0) this.#input = this.#input.slice(count);
+  /** Gives up the current node. */
+  lose(): void {
+    this.#interrupt({ type: 'lost' });
+  }
+
+  /** Lets no new transaction begin, so that the session can move. Called periodically until it has moved. */
+  leave(): void {
+    this.#departure.request();
+    this.#advance();
+  }
+
+  stay(): void {
+    this.#departure.cancel();
+    this.#advance();
   }
 
   /** Applies the outcome of `commitInDoubt`. If the transaction has committed, the client gets its reply. */
   resolve(isCommitted: boolean): void {
-    const head = this.#journal.head!;
-    const { intent, replies } = head.commit!;
+    const { head } = this.#journal;
+    assert(this.#phase.type === 'interrupted' && head?.commit !== undefined, 'no commit is in doubt');
+    const { intent, replies } = head.commit;
     head.commit = undefined;
     if (!isCommitted) {
       if (intent.reply !== undefined) this.#journal.isInBlock = false;
-    } else if (intent.reply === undefined || this.#isReceivingMessage) head.mayHaveCommitted = true;
+    } else if (intent.reply === undefined || this.#client.isWithinMessage) head.mayHaveCommitted = true;
     else {
-      const reply = splitReply(intent.reply);
       let skipped = 0;
-      for (const piece of reply)
-        if (skipped === replies) this.#withheld.push(piece);
+      for (const piece of splitReply(intent.reply))
+        if (skipped === replies) this.#client.add(piece);
         else if (!isAsynchronous(piece.type)) skipped++;
-      this.#ready(intent.state);
+      this.#client.add(READY);
+      if (intent.state !== undefined) this.#setState(intent.state);
     }
   }
 
@@ -179,85 +226,161 @@ export class Conversation {
   }
 
   /** Continues on a new connection, on which the plan's state has been restored. */
-  attach(plan: Exclude<Plan, { type: 'end' }>, parameters: ReadonlyMap<string, string>): void {
+  attach(plan: Exclude<Plan, { type: 'end' }>, { parameters, version, deferred = [] }: Connection): void {
     const { answered = [], head } = this.#journal;
-    this.interruption = undefined;
-    this.toNode.length = this.#withheld.length = this.#withheldBytes = this.#owedAcknowledgments = 0;
+    assert(this.#phase.type === 'interrupted' || this.isIdle, 'the old connection may still run a request');
+    assert(head?.commit === undefined && head?.mayHaveCommitted !== true, 'a request may have committed');
+    assert(plan.type === 'repeat' || answered.length === 0, 'a failed block would run again');
+    this.#client.discard();
+    this.#departure.cancel();
+    this.#version = version;
+    this.#node = new NodeChannel({ sendsCredit: version >= 2, deferred });
     this.#newParameters = new Map(parameters);
-    this.#hasDiverged = this.isLeaving = false;
-    this.#dropsRest = this.#isSendingMessage;
-    this.#expected = answered.flatMap(({ seen }) => seen).reverse();
-    for (const bytes of answered.flatMap(({ sent }) => sent)) this.toNode.push(bytes);
-    this.#pending = 'resend';
-    if (plan.type === 'fail' && plan.error !== undefined) {
-      if (head?.hasFailed === false) this.#deliver(asPiece(errorResponse(plan.error)));
-      head!.isKept = false;
-      this.#pending = 'skip request';
-      this.#skipRequest();
+    if (this.#rest === 'sent') this.#rest = 'discarded';
+    if (plan.type === 'fail' && plan.error !== undefined) this.#failRequest(plan.error);
+    else if (answered.length === 0) this.#repeatRequests();
+    else {
+      this.#sendAgain(answered);
+      this.#phase = { type: 'repeating block', expected: answered.flatMap(({ seen }) => seen).reverse() };
     }
-    this.advance();
+    this.#advance();
   }
 
-  /** Sends the error that ends the session. Withheld replies are dropped, because they may suggest success. */
+  /** Sends the error that ends the session. */
   end(error: Buffer): void {
-    if (!this.#isReceivingMessage) this.toClient.push(error);
+    this.#client.end(error);
   }
 
-  /** Sends the outstanding requests again. Returns true if replies must be compared. */
-  #resend(): boolean {
+  /** Sends the client's waiting messages as far as possible. */
+  #advance(): void {
+    if (!this.#takesInput) return;
+    if (this.#newParameters !== undefined) this.#client.reportParameters(this.#newParameters);
+    this.#newParameters = undefined;
+    let count = 0;
+    while (count < this.#input.length && this.#admits(this.#input[count])) this.#forward(this.#input[count++]);
+    if (count > 0) this.#input = this.#input.slice(count);
+    if (this.#departure.isRequested && this.isIdle && this.#departure.becameIdle(this.#version >= 2))
+      this.#node.sendUrgent(LEAVE);
+  }
+
+  get #takesInput(): boolean {
+    return this.#phase.type === 'forwarding' || this.#phase.type === 'skipping request';
+  }
+
+  #admits(piece: Piece): boolean {
+    const isLeaving = this.#departure.isRequested;
+    if (!this.#takesInput || (isLeaving && this.isIdle && piece.type !== Frontend.terminate)) return false;
+    return this.#journal.admits(piece, !isLeaving);
+  }
+
+  #forward(piece: Piece): void {
+    const journal = this.#journal;
+    journal.addSent(piece);
+    this.#isOver ||= piece.type === Frontend.terminate;
+    if (piece.type === Frontend.flush) this.#client.release();
+    const isCancelled = this.#isInputCancelled && journal.head !== undefined;
+    const isDiscarded = isCancelled || this.#phase.type === 'skipping request' || this.#rest === 'discarded';
+    this.#rest = piece.isLast ? 'none' : isDiscarded ? 'discarded' : 'sent';
+    if (!isDiscarded) this.#node.send(piece);
+    else if (isCancelled) this.#cancelRequest();
+    else if (this.#phase.type === 'skipping request') this.#skipRequest();
+  }
+
+  /** Fails a request that was cancelled while it waited in the router. In a block, only a node can do that. */
+  #cancelRequest(): void {
+    this.#isInputCancelled = false;
+    this.#journal.head!.isCancelled = true;
+    if (this.#journal.status === 'I') this.#failRequest(CANCELLED);
+    else this.#interrupt({ type: 'diverged' });
+  }
+
+  #failRequest(error: PgError): void {
     const { head, outstanding } = this.#journal;
-    this.#pending = undefined;
-    for (const bytes of outstanding.flatMap(({ sent }) => sent)) this.toNode.push(bytes);
-    if (head === undefined) return false;
-    head.isRepeated = true;
-    if (head.hasReplies && !head.isClosed) this.toNode.push(FLUSH);
-    this.#expected = [...head.seen].reverse();
-    return this.isRepeating;
+    assert(head !== undefined && outstanding.length === 1, 'only a single request can be failed');
+    if (!head.hasFailed) this.#client.send(errorResponse(error));
+    head.isKept = false;
+    this.#phase = { type: 'skipping request' };
+    this.#skipRequest();
   }
 
   #skipRequest(): void {
     if (this.#journal.head?.isClosed === false) return;
-    this.#pending = undefined;
-    this.#deliver(asPiece(readyForQuery(this.#journal.isInBlock ? 'E' : 'I')));
+    this.#phase = FORWARDING;
+    this.#client.send(readyForQuery(this.#journal.isInBlock ? 'E' : 'I'));
   }
 
-  #reportParameters(parameters: ReadonlyMap<string, string>): void {
-    this.#newParameters = undefined;
-    for (const [name, value] of parameters)
-      if (this.#parameters.get(name) !== value) this.#deliver(asPiece(parameterStatus(name, value)));
+  #sendAgain(requests: readonly Request[]): void {
+    for (const { isKept, commit, sent } of requests) {
+      assert(isKept && commit === undefined, 'a request cannot run again');
+      for (const bytes of sent) this.#node.send(asPiece(bytes));
+    }
+  }
+
+  #checkBlock(): void {
+    if (!this.#journal.mayHaveSnapshot) return this.#repeatRequests();
+    this.#phase = { type: 'checking block' };
+    this.#node.begin(
+      checkSnapshot((keepsSnapshot) => {
+        this.#phase = FORWARDING;
+        if (keepsSnapshot) this.#interrupt({ type: 'diverged' });
+        else this.#repeatRequests();
+      }),
+    );
+  }
+
+  /** Sends the outstanding requests again. */
+  #repeatRequests(): void {
+    const { head, outstanding } = this.#journal;
+    this.#phase = FORWARDING;
+    if (head === undefined) return;
+    // The cancel request has arrived after the plan was made.
+    if (head.isCancelled) return this.#interrupt({ type: 'diverged' });
+    this.#sendAgain(outstanding);
+    head.isRepeated = true;
+    if (head.hasReplies && !head.isClosed) this.#node.send(asPiece(FLUSH));
+    if (head.seen.length > 0) this.#phase = { type: 'repeating request', expected: [...head.seen].reverse() };
   }
 
   #control(bytes: Buffer): void {
     const message = readRouterMessage(bytes);
-    const { head, outstanding } = this.#journal;
-    if (message.t === 'state') return this.#setState(message.state);
-    if (message.t === 'hazard' && message.hazard !== 'external' && this.#pending === 'resend') return;
-    // Without an acknowledgment, a repetition that has gone astray can have no effect.
-    if (this.isRepeating && (message.t !== 'hazard' || this.#pending === 'resend')) return this.#diverge();
-    if (message.t === 'ready') this.#ready(message.state);
-    else if (message.t === 'hazard') {
-      for (const request of outstanding) (request.hazards ??= new Set()).add(message.hazard);
-      if (message.hazard === 'external') this.#acknowledge(1);
-    } else if (message.t === 'commit') {
-      if (head !== undefined) {
-        // If the earlier announcement had a reply, its commit has failed, and the proxy has retried the statement.
-        head.mayHaveCommitted ||= head.commit !== undefined && head.commit.intent.reply === undefined;
-        head.commit = { intent: message, replies: 0 };
-      } else this.#journal.disable();
-      this.#acknowledge(1);
-    } else throw new ProtocolViolation('unexpected message from a proxy');
+    switch (message.t) {
+      case 'state':
+        return this.#setState(message.state);
+      case 'credit':
+        return this.#node.addCredit(message.bytes);
+      case 'sequences':
+        return this.#departure.answered(message.values);
+      case 'hazard':
+        return this.#onHazard(message.hazard);
+      case 'commit':
+        return this.#onCommit(message);
+      case 'ready':
+        // No transaction has ended among the replies that are repeated.
+        if (this.isRepeating) return this.#interrupt({ type: 'diverged' });
+        this.#receive(this.#node.receive(READY));
+        return this.#setState(message.state);
+      default:
+        throw new ProtocolViolation('unexpected message from a proxy');
+    }
   }
 
-  #acknowledge(count: number): void {
-    this.#owedAcknowledgments += count;
-    if (this.#isSendingMessage) return;
-    for (; this.#owedAcknowledgments > 0; this.#owedAcknowledgments--) this.toNode.push(ACKNOWLEDGMENT);
+  /** Without an acknowledgment, a repetition that has gone astray can have no effect. */
+  #onHazard(hazard: Hazard): void {
+    if (this.#phase.type === 'repeating block' || this.#phase.type === 'checking block') {
+      if (hazard === 'external') this.#interrupt({ type: 'diverged' });
+      return;
+    }
+    this.#journal.addHazard(hazard);
+    if (hazard !== 'external') return;
+    // The old node may have run the request unannounced, if it had yet to analyze a schema change.
+    if (this.#journal.head?.isRepeated === true) this.#interrupt({ type: 'diverged' });
+    else this.#node.sendUrgent(ACKNOWLEDGMENT);
   }
 
-  #ready(state: SessionState | undefined): void {
-    this.#release();
-    this.#deliver(asPiece(readyForQuery('I')));
-    if (state !== undefined) this.#setState(state);
+  #onCommit(intent: CommitIntent): void {
+    if (this.isRepeating) return this.#interrupt({ type: 'diverged' });
+    this.#journal.addCommit(intent);
+    this.#node.sendUrgent(ACKNOWLEDGMENT);
   }
 
   #setState(state: SessionState): void {
@@ -265,70 +388,41 @@ export class Conversation {
     if (state.obstacle === undefined && !this.isRepeating) this.#journal.statements.keepOnly(state.parsed);
   }
 
-  #diverge(): void {
-    this.#hasDiverged = true;
-    this.interruption = { type: 'diverged' };
+  #interrupt(cause: Interruption): void {
+    if (this.#phase.type !== 'interrupted') this.#phase = { type: 'interrupted', cause };
   }
 
   /** Handles a message that announces the end of the connection or a failure of the node. Returns false for others. */
   #reportsFailure(piece: Piece): boolean {
-    const { type, bytes } = piece;
-    if (type === Backend.notice) return isWhole(piece) && /^57P0[12]$/.test(readSqlState(bytes));
-    if (type !== Backend.error || !isWhole(piece)) return false;
-    const fields = readErrorFields(bytes);
-    const sqlstate = fields['C'] ?? '';
-    if (isFatal(fields)) {
-      if (!NODE_FAILURE.test(sqlstate) || this.#journal.isDisabled) this.interruption = { type: 'ended', error: bytes };
-      else this.interruption = sqlstate === '57P01' ? { type: 'terminated', error: bytes } : { type: 'lost' };
-      return true;
-    }
-    // An error with a source file comes from PostgreSQL, where any function can raise these codes.
-    if (!NODE_FAILURE.test(sqlstate) || 'F' in fields || this.plan.type === 'end') return false;
-    if (sqlstate === '57P03' && !this.#options.hasOtherNode()) return false;
-    this.interruption = { type: 'lost' };
+    const failure = failureIn(piece);
+    if (failure === undefined || (failure === 'unavailable' && this.plan.type === 'end')) return false;
+    if (failure === 'unavailable') this.lose();
+    else if (failure !== 'warning')
+      this.#interrupt(this.#journal.isDisabled ? { type: 'ended', error: piece.bytes } : failure);
     return true;
   }
 
-  #receive(piece: Piece): void {
-    const { type, bytes } = piece;
+  #receive(piece: Piece | undefined): void {
+    if (piece === undefined) return;
+    const { type, bytes, isFirst } = piece;
     if (type === Backend.parameterStatus && this.#newParameters !== undefined) {
       const { name, value } = readParameterStatus(bytes);
       this.#newParameters.set(name, value);
     }
-    if (this.isRepeating) {
-      if (!isAsynchronous(type) && !(isWhole(piece) && isSameReply(this.#expected.pop()!, bytes))) this.#diverge();
-      return;
-    }
+    if (this.isRepeating) return isAsynchronous(type) ? undefined : this.#compare(piece);
     const { head } = this.#journal;
-    if (head?.commit !== undefined && piece.isFirst && !isAsynchronous(type)) head.commit.replies++;
-    this.#withheld.push(piece);
-    this.#withheldBytes += bytes.length;
-    const isUrgent =
-      type === Backend.ready ||
-      type === Backend.notice ||
-      type === Backend.copyInResponse ||
-      (type === Backend.error && (head?.isClosed !== true || head.isMixed));
-    if (isUrgent || head === undefined || head.isInteractive || this.#withheldBytes > MAX_WITHHELD || !isWhole(piece))
-      this.#release();
+    if (head?.commit !== undefined && isFirst && !isAsynchronous(type)) head.commit.replies++;
+    // The error may be withheld, and the node lost before the client gets it.
+    if (head !== undefined && type === Backend.error && isFirst) head.isCancelled ||= readSqlState(bytes) === '57014';
+    this.#client.add(piece);
   }
 
-  #release(): void {
-    for (const piece of this.#withheld) this.#deliver(piece);
-    this.#withheld = [];
-    this.#withheldBytes = 0;
-  }
-
-  #deliver(piece: Piece): void {
-    this.toClient.push(piece.bytes);
-    this.#isReceivingMessage = !piece.isLast;
-    if (!isAsynchronous(piece.type)) this.#journal.addSeen(piece, this.#reading);
-    else if (piece.type === Backend.parameterStatus && isWhole(piece)) {
-      const { name, value } = readParameterStatus(piece.bytes);
-      this.#reading = readingOf(this.#parameters.set(name, value));
-    }
+  #compare(piece: Piece): void {
+    const phase = this.#phase;
+    assert('expected' in phase, 'a reply has arrived for no request');
+    if (!isWhole(piece) || !isSameReply(phase.expected.pop()!, piece.bytes)) this.#interrupt({ type: 'diverged' });
+    else if (phase.expected.length > 0) return;
+    else if (phase.type === 'repeating block') this.#checkBlock();
+    else this.#phase = FORWARDING;
   }
 }
-
-/** Returns the values of the parameters that determine how a server reads the text of a statement. */
-export const readingOf = (parameters: ReadonlyMap<string, string>): string =>
-  `${parameters.get('client_encoding')} ${parameters.get('standard_conforming_strings')}`;

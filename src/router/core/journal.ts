@@ -1,18 +1,16 @@
 import { Backend, Frontend, type TransactionStatus } from '../../wire/codes.ts';
 import { isWhole, type Piece } from '../../wire/message-splitter.ts';
 import type { CommitIntent, Hazard } from '../../wire/router-messages.ts';
+import { ANSWERED, ANSWERS } from './owed-replies.ts';
 import { Statements, type Step } from './statements.ts';
-import { readSqlState } from '../../wire/backend-messages.ts';
 
 /** The bytes that each kept message counts as, beyond its own. */
 const OVERHEAD = 100;
 /** The bytes of a pipeline that may wait at the node, and so delay an acknowledgment. */
 const WINDOW = 64 * 1024;
 
-/** Parse, Bind, Describe, Execute and Close, and the replies of which each gets exactly one unless it fails. */
-const [ANSWERED, ANSWERS] = ['PBDEC', '123TnCIs'].map(
-  (types) => new Set(Array.from(types, (type) => type.charCodeAt(0))),
-);
+/** The tags of the commands that take no snapshot for their transaction. */
+const WITHOUT_SNAPSHOT = /^(?:BEGIN|START|SET|RESET|SHOW|SAVEPOINT|RELEASE)\b/;
 
 /** A client's messages that one ReadyForQuery answers. */
 export class Request {
@@ -33,6 +31,10 @@ export class Request {
   unanswered = 0;
   /** The numbers of CopyInResponse, and of CopyDone and CopyFail. A client may send its data in advance. */
   readonly copies = { begun: 0, ended: 0 };
+  /** The portals that the client has bound, less those that it has run to their end. */
+  openPortals = 0;
+  /** Whether the request is only a DEALLOCATE, whose effect `Statements` follows. */
+  isDeallocation = false;
   hasReplies = false;
   hasFailed = false;
   isCancelled = false;
@@ -50,6 +52,13 @@ export class Request {
 
   get awaitsCopyData(): boolean {
     return this.copies.begun > this.copies.ended && !this.hasFailed;
+  }
+
+  /** Whether the client has received the end of a statement that may have taken a snapshot. */
+  get hasRunQuery(): boolean {
+    return this.seen.some(
+      (one) => one[0] === Backend.commandComplete && !WITHOUT_SNAPSHOT.test(one.toString('latin1', 5)),
+    );
   }
 
   /** Whether the client's next message, of this type, belongs to this request. */
@@ -88,6 +97,11 @@ export class Journal {
     return this.outstanding.at(0);
   }
 
+  /** Whether the answered requests may have taken a snapshot. */
+  get mayHaveSnapshot(): boolean {
+    return this.answered?.some(({ hasRunQuery }) => hasRunQuery) === true;
+  }
+
   /** Whether a message may be sent now. Unless `mayPipeline`, a new request waits for all replies. */
   admits({ type, bytes, isFirst }: Piece, mayPipeline: boolean): boolean {
     const last = this.outstanding.at(-1);
@@ -111,6 +125,7 @@ export class Journal {
     this.#keep(request, request.sent, piece);
     const step = isFirst && !request.hasFailed ? this.statements.stepOf(piece) : undefined;
     if (step !== undefined) request.steps.push(step);
+    request.isDeallocation ||= step?.type === Frontend.query && !request.isExtended;
     if (ANSWERED.has(type)) request.unanswered += Number(isFirst);
     else if (type === Frontend.flush) request.isInteractive = true;
     else if (type === Frontend.copyDone || type === Frontend.copyFail) request.copies.ended++;
@@ -131,6 +146,9 @@ export class Journal {
     this.#keep(head, head.seen, piece);
     if (!piece.isFirst || type === Backend.dataRow) return;
     if (head.unanswered > 0 && ANSWERS.has(type)) head.unanswered--;
+    if (type === Backend.bindComplete) head.openPortals++;
+    else if (type === Backend.commandComplete || type === Backend.emptyQuery || type === Backend.error)
+      head.openPortals = Math.max(0, head.openPortals - 1);
     if (head.steps.length > 0) this.statements.answer(head.steps, bytes, reading);
     if (!head.isKept) this.statements.settle();
     if (type === Backend.ready) this.#complete(head, String.fromCharCode(bytes[5]) as TransactionStatus);
@@ -138,9 +156,22 @@ export class Journal {
     else if (type === Backend.commandComplete) this.isInBlock ||= beginsBlock(bytes);
     else if (type === Backend.error) {
       head.hasFailed = true;
-      head.isCancelled ||= readSqlState(bytes) === '57014';
       if (head.isMixed && head.unanswered > 0) this.disable();
     }
+  }
+
+  /** The proxy does not say which request has the hazard. */
+  addHazard(hazard: Hazard): void {
+    for (const request of this.outstanding)
+      if (hazard !== 'lasting' || !request.isDeallocation) (request.hazards ??= new Set()).add(hazard);
+  }
+
+  addCommit(intent: CommitIntent): void {
+    const { head } = this;
+    if (head === undefined) return this.disable();
+    // If the earlier announcement had a reply, its commit has failed, and the proxy has retried the statement.
+    head.mayHaveCommitted ||= head.commit !== undefined && head.commit.intent.reply === undefined;
+    head.commit = { intent, replies: 0 };
   }
 
   /** Forgets the answered requests, which will not run again. */
@@ -191,7 +222,8 @@ export class Journal {
     const hasCommitted = request.commit !== undefined || request.mayHaveCommitted;
     // Without its error, a cancelled statement would run to its end, and a COPY would wait for more data.
     const wasCutShort = request.hasFailed && (request.isCancelled || request.copies.begun > 0);
-    const isRepeatable = request.isKept && !hasCommitted && !wasCutShort;
+    // The remaining rows of a portal would come from another snapshot.
+    const isRepeatable = request.isKept && !hasCommitted && !wasCutShort && request.openPortals === 0;
     if (this.answered === undefined || !isRepeatable || this.#answeredBytes > this.#limit) this.abandonBlock();
     else this.answered.push(request);
   }

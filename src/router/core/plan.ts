@@ -1,16 +1,22 @@
 import { PgError } from '../../runtime/errors.ts';
-import { NODE_LOST, type MovableState, type SessionState } from '../../wire/router-messages.ts';
+import { Backend } from '../../wire/codes.ts';
+import { NODE_LOST, type MovableState, type ProvisionalState, type SessionState } from '../../wire/router-messages.ts';
 import type { Journal, Request } from './journal.ts';
 
 /** How a session continues on another node, given that its last announced commit has not happened. */
 export type Plan =
   /** The journal's requests run again, if there are any. */
-  | { readonly type: 'repeat'; readonly state: MovableState }
+  | { readonly type: 'repeat'; readonly state: MovableState | ProvisionalState }
   /**
    * The transaction fails. With `error`, the router answers the first outstanding request itself. Otherwise the node
    * reports the failure, as it does after a lost conflict.
    */
-  | { readonly type: 'fail'; readonly state: MovableState; readonly isInBlock: boolean; readonly error?: PgError }
+  | {
+      readonly type: 'fail';
+      readonly state: MovableState | ProvisionalState;
+      readonly isInBlock: boolean;
+      readonly error?: PgError;
+    }
   | { readonly type: 'end'; readonly error: PgError };
 
 const cannotMove = (detail: string): PgError =>
@@ -26,7 +32,8 @@ const outcomeUnknown = (detail: string, severity = 'FATAL'): PgError =>
     detail,
   });
 
-const CANCELLED = new PgError('57014', 'canceling statement due to user request');
+export const CANCELLED = new PgError('57014', 'canceling statement due to user request');
+const UNMATCHED = 'The router cannot tell which requests ran.';
 const EXTERNAL = 'A statement has effects outside its transaction, so the router has not run it again.';
 
 const isExternal = ({ hazards }: Request): boolean => hazards?.has('external') === true;
@@ -44,13 +51,24 @@ export function finalError(journal: Journal, reason: string): PgError {
   return isDisabled || mayActExternally(journal) ? outcomeUnknown(reason) : cannotMove(reason);
 }
 
+/** Returns why a session could not move even between two transactions. */
+export function obstacleOf(journal: Journal, state: SessionState): string | undefined {
+  if (state.obstacle !== undefined && state.provisional === undefined) return state.obstacle;
+  if (journal.isDisabled) return UNMATCHED;
+  return journal.statements.isIncomplete ? 'The prepared statements of the session are too large.' : undefined;
+}
+
+/** Whether the replies to an unfinished request may have fixed a snapshot that the client relies on. */
+const showsSnapshot = (journal: Journal, head: Request): boolean =>
+  (journal.isInBlock && head.hasRunQuery) || head.seen.some(([type]) => type === Backend.portalSuspended);
+
 /** `mayRepeat` is false if that is turned off, or if a repetition has already given other results. */
-export function planMove(journal: Journal, state: SessionState, mayRepeat: boolean): Plan {
+export function planMove(journal: Journal, reported: SessionState, mayRepeat: boolean): Plan {
   const { head, outstanding, answered, status } = journal;
   const end = (reason: string): Plan => ({ type: 'end', error: finalError(journal, reason) });
-  if (state.obstacle !== undefined) return end(state.obstacle);
-  if (journal.isDisabled || head?.mayHaveCommitted === true) return end('The router cannot tell which requests ran.');
-  if (journal.statements.isIncomplete) return end('The prepared statements of the session are too large.');
+  const obstacle = obstacleOf(journal, reported) ?? (head?.mayHaveCommitted === true ? UNMATCHED : undefined);
+  if (obstacle !== undefined) return end(obstacle);
+  const state = reported.obstacle === undefined ? reported : reported.provisional!;
   if (head === undefined && status === 'I') return { type: 'repeat', state };
 
   // Until the client has a reply, it cannot rely on a lock or on a change of its session.
@@ -58,12 +76,17 @@ export function planMove(journal: Journal, state: SessionState, mayRepeat: boole
   const canSend = (request: Request): boolean =>
     request.isKept && !isExternal(request) && !request.isCancelled && !request.hasFailed;
   // A request that has lost two nodes may be the cause, and must not reach a third.
-  const isRepeatable = answered !== undefined && outstanding.every(canSend) && head?.isRepeated !== true;
+  const isRepeatable =
+    answered !== undefined &&
+    outstanding.every(canSend) &&
+    !(head && (head.isRepeated || showsSnapshot(journal, head)));
   if (mayRepeat && isRepeatable && !hazards.has('lock') && !hazards.has('external')) return { type: 'repeat', state };
 
   if (journal.isInBlock && mayActExternally(journal)) return end(EXTERNAL);
   if (hazards.has('lasting'))
     return end('The open transaction has taken a session-level lock, or has changed the session beyond a rollback.');
+  // A client that sends nothing would learn of the failure too late, and might continue its work under the lock.
+  if (hazards.has('lock') && head === undefined) return end('The open transaction has lost a lock.');
   if (head === undefined || (status !== 'I' && !head.hasReplies && outstanding.every(canSend)))
     return { type: 'fail', state, isInBlock: true };
   // If the failed request had a BEGIN, the requests behind it would run outside their transaction.

@@ -13,7 +13,7 @@ export interface Statement {
   columns?: Buffer;
 }
 
-/** A Parse, Close or Describe that awaits its reply. `name` is that of the prepared statement, if one is concerned. */
+/** A Parse, Close, Describe or DEALLOCATE that awaits its reply. `name` is that of the prepared statement, if one is concerned. */
 export interface Step {
   readonly type: number;
   readonly name: string | undefined;
@@ -24,8 +24,12 @@ export interface Step {
 const [MAX_BYTES, OVERHEAD] = [16 * 1024 * 1024, 512];
 
 /** PostgreSQL compares only the first 63 bytes of a name. */
-const keyOf = (name: string | undefined): string | undefined => name?.slice(0, 63);
+export const keyOf = (name: string): string => name.slice(0, 63);
 const sizeOf = (statement: Statement | undefined): number => (statement ? statement.parse.length + OVERHEAD : 0);
+
+/** The form in which drivers such as PDO close a statement. */
+const DEALLOCATE = /^deallocate (?:prepare )?(?:"([\w$]+)"|(\w+));?$/i;
+const MAX_DEALLOCATE = 128;
 
 const keep = (name: string, bytes: Buffer): Buffer => (name === '' ? bytes : detached(bytes));
 
@@ -42,15 +46,23 @@ export class Statements {
   /** Returns the step for the first piece of a client's message, if its reply matters here. */
   stepOf({ type, bytes, isLast }: Piece): Step | undefined {
     if (type === Frontend.bind) this.#lastBind = bytes;
+    if (type === Frontend.query) return this.#deallocation(bytes);
     if (type === Frontend.parse) {
       const name = readParse(bytes, 0, bytes.length)?.name ?? readExecute(bytes, 0, bytes.length);
       return { type, name: keyOf(name), parse: isLast ? bytes : undefined };
     }
     if (type !== Frontend.close && type !== Frontend.describe) return undefined;
     const name = readStatementName(bytes, 0, bytes.length);
-    if (name !== undefined || type === Frontend.close) return { type, name: keyOf(name) };
+    if (name !== undefined || type === Frontend.close) return { type, name: name && keyOf(name) };
     const bind = this.#lastBind && readBind(this.#lastBind, 0, this.#lastBind.length);
     return { type, name: bind?.portal === readExecute(bytes, 1, bytes.length) ? keyOf(bind.statement) : undefined };
+  }
+
+  #deallocation(query: Buffer): Step | undefined {
+    if ((query[5] | 0x20) !== 0x64 || query.length > MAX_DEALLOCATE) return undefined;
+    const match = DEALLOCATE.exec(query.toString('latin1', 5, query.length - 1));
+    const name = match?.at(1) ?? match?.at(2)?.toLowerCase();
+    return name !== undefined && this.#current.has(name) ? { type: Frontend.query, name } : undefined;
   }
 
   /** Applies a reply that the client gets, and removes the step that it answers from `steps`. */
@@ -66,6 +78,10 @@ export class Statements {
           this.isIncomplete = true;
         else this.#set(name, parse && { name, reading, parse: keep(name, parse) });
         return;
+      case Backend.commandComplete:
+        if (type !== Frontend.query || !reply.includes('DEALLOCATE')) return;
+        steps.shift();
+        return this.#set(name!, undefined);
       case Backend.parameterDescription:
         if (statement !== undefined) statement.parameters ??= keep(statement.name, reply);
         return;

@@ -378,6 +378,7 @@ export class Reception {
         registry.add(pid, session.engine);
       },
       onActivityRequest: (notice) => this.#options.otherSessions?.answer(database, backend.pid, notice),
+      onMoved: (formerPid) => this.#options.otherSessions?.setFormerPid(backend.pid, formerPid),
       onLost: (error) => {
         // Log the reason, because a client that is still sending may see only a connection reset.
         if (error === INPUT_TOO_LARGE)
@@ -398,6 +399,7 @@ export class Reception {
         if (backend.key === undefined) return;
         this.#keys.delete(keyOf(backend.pid, backend.key.key));
         registry.remove(backend.pid);
+        if (client.isRouted) this.#options.otherSessions?.setFormerPid(backend.pid, undefined);
       },
     });
     this.#sessions.add(session);

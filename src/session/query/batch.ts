@@ -105,13 +105,15 @@ export class Batch {
         this.#over = true;
         return;
       case Frontend.query:
-      case Frontend.functionCall:
+      case Frontend.functionCall: {
         // In PostgreSQL, a Query or FunctionCall before the Sync ends the batch, or is skipped after an error.
-        if (this.#sender.failed) return;
-        this.#context.stream.unshift(Buffer.from(bytes.subarray(start, end)));
+        const message = Buffer.from(bytes.subarray(start, end));
+        if (this.#sender.failed || !(yield* this.#sender.awaitReplies())) return;
+        this.#context.stream.unshift(message);
         yield* this.#conclude(false);
         this.#over = true;
         return;
+      }
       default:
         if (this.#sender.failed) this.#context.stream.dropRest();
         else yield* this.#extended(type, bytes, start, end);

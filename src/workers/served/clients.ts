@@ -56,6 +56,7 @@ export class ServedClients {
       routeCancel: async (pid, key) =>
         (await cancelHere(pid, key)) || (await ports.otherSessions?.cancel(pid, key)) === true,
       answerBackend: (database, pid, notice) => ports.otherSessions?.answer(database, pid, notice),
+      setFormerPid: (pid, formerPid) => ports.otherSessions?.setFormerPid(pid, formerPid),
     };
   }
 

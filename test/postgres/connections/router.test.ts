@@ -34,6 +34,16 @@ CREATE VIEW entering AS SELECT set_config('in.view', 'x', false);
 CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN SET in_trigger.x = 'x'; RETURN NULL; END $$;
 CREATE TABLE parent (n int) PARTITION BY LIST (n); CREATE TABLE child PARTITION OF parent DEFAULT;
 CREATE TRIGGER fires AFTER INSERT ON child FOR EACH ROW EXECUTE FUNCTION fires();
+CREATE EXTENSION pg_trgm; CREATE EXTENSION hstore; CREATE EXTENSION ltree; CREATE EXTENSION intarray;
+CREATE SCHEMA private; CREATE TABLE private.one (v text); INSERT INTO private.one VALUES ('private');
+GRANT USAGE ON SCHEMA private TO tenant; GRANT SELECT ON private.one TO tenant;
+CREATE ROLE web LOGIN NOINHERIT IN ROLE tenant; CREATE ROLE fancy LOGIN PASSWORD 'x²🙂'; CREATE ROLE defaults LOGIN;
+CREATE TABLE audited (v text); CREATE TABLE trail (v text);
+CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE command text := 'INSERT INTO '; BEGIN
+  command := command || quote_ident(tg_argv[0]) || ' VALUES (left($1, 1))'; EXECUTE command USING new.v; RETURN NULL; END $$;
+CREATE TRIGGER audit AFTER INSERT ON audited FOR EACH ROW EXECUTE FUNCTION audit('trail');
+CREATE FUNCTION run(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE command; END $$;
+CREATE FUNCTION indirect() RETURNS void RETURN run('SELECT');
 CREATE EXTENSION dblink; SET password_encryption = md5; CREATE ROLE md5 LOGIN PASSWORD 'weak';
 CREATE TYPE mood AS ENUM ('good')`;
 
@@ -44,7 +54,7 @@ beforeAll(async () => {
   const prepare = (dataDir: string) => {
     const file = join(dataDir, 'pg_hba.conf');
     // For a role with a SCRAM secret, the method md5 uses SCRAM.
-    const lines = 'local all scram,changing,md5 md5\nhost all scram,changing,md5 all md5\n';
+    const lines = 'local all scram,changing,md5,fancy md5\nhost all scram,changing,md5,fancy all md5\n';
     writeFileSync(file, lines + readFileSync(file, 'utf8'));
     return Promise.resolve();
   };
@@ -80,6 +90,16 @@ async function move(): Promise<void> {
   await loseNode();
 }
 
+/** Makes the sessions leave their node between two transactions. */
+async function drain(): Promise<void> {
+  await restore();
+  const used = () => taps.filter(({ sessions }) => sessions > 0);
+  await waitFor('one node has the sessions', () => used().length === 1);
+  const [tap] = used();
+  tap.isDraining = true;
+  await waitFor('the sessions have left', () => tap.sessions === 0);
+}
+
 /** Loses a node at the first message that `cut` selects. */
 function cutAt(cut: Cut): { isDone: boolean } {
   const state = { isDone: false };
@@ -94,8 +114,8 @@ function cutAt(cut: Cut): { isDone: boolean } {
 
 const cutReply = (text: string) => cutAt((message, to) => to === 'router' && message.includes(text));
 
-async function raw(port = router.port) {
-  const client = await RawClient.connect(port);
+async function raw(port = router.port, parameters = {}) {
+  const client = await RawClient.connect(port, parameters);
   onTestFinished(() => client.destroy());
   const replies = async (count = 1) => {
     await waitFor(
@@ -177,11 +197,53 @@ describe('a session between transactions', () => {
     [`SELECT computed('x')`, 'not known'],
     ['SELECT setseed(0.5)', 'not known'],
     ['SELECT dblink_get_connections()', 'not known'],
+    ['SELECT indirect()', 'function "run"'],
+    ['BEGIN; SELECT pg_advisory_xact_lock(9)', 'lost a lock'],
+    ['BEGIN; SELECT FROM one FOR NO KEY UPDATE', 'lost a lock'],
+    ['BEGIN; LOCK one IN SHARE MODE', 'lost a lock'],
   ])('ends with the reason after: %s', async (sql, reason) => {
     const client = await router.connect();
     await client.query(sql);
+    const held = [{ user: 'postgres', database: 'postgres', reason: expect.stringContaining(reason) as string }];
+    await expect.poll(() => router.heldSessions()).toMatchObject(held);
     await loseNode();
     expect(await client.ended).toMatchObject({ code: '57P01', detail: expect.stringContaining(reason) as string });
+  });
+
+  it.each([
+    [`SELECT set_limit(0.5), 'a' % 'b', 'a=>b'::hstore, '{1}'::int[] # 1`, 'SELECT show_limit()', 0.5],
+    [`INSERT INTO audited VALUES ('x')`, 'SELECT 1', 1],
+  ])('moves after: %s', async (sql, check, value) => {
+    const client = await router.connect();
+    await client.query(sql);
+    await move();
+    expect(await client.value(check)).toBe(value);
+  });
+
+  it('keeps currval() and lastval() over planned moves, but never an outdated value', async () => {
+    await direct('CREATE SEQUENCE "Other"');
+    const client = await router.connect();
+    const taken = [await client.value(`SELECT nextval('"Other"')`), await client.value(`SELECT nextval('t_id_seq')`)];
+    const named = { name: 'last', text: 'SELECT lastval()' };
+    await client.query(named);
+    for (let moves = 0; moves < 2; moves++) {
+      await drain();
+      expect((await client.query(named)).rows).toEqual([{ lastval: taken[1] }]);
+      expect(await client.value(`SELECT pg_catalog.currval('public."Other"')`)).toBe(taken[0]);
+    }
+    const next = await client.value(`SELECT nextval('t_id_seq')`);
+    expect(await client.value('SELECT lastval()')).toBe(next);
+    await move();
+    await expect(client.query('SELECT lastval()')).rejects.toMatchObject({ code: '55000' });
+  });
+
+  it('is reached by pg_cancel_backend() with the process ID of its login', async () => {
+    const client = await raw();
+    await drain();
+    client.send(send.query(`DO $$ BEGIN RAISE NOTICE 'begun'; PERFORM pg_sleep(1000); END $$`));
+    await waitFor('the statement runs', () => client.received.length > 0);
+    expect(await direct(`SELECT pg_cancel_backend(${client.backendPid}) AS sent`)).toEqual([{ sent: true }]);
+    expect(await client.replies()).toContain('E ERROR 57014');
   });
 
   it('ends if a prepared statement is too large to keep', async () => {
@@ -228,14 +290,77 @@ describe('a session between transactions', () => {
     expect(await client.value('SHOW "in.fresh"')).toBe('x');
   });
 
-  it('keeps the unnamed statement, and drops one whose result type has changed', async () => {
+  it('keeps the unnamed statement, and reports a changed result type as PostgreSQL does', async () => {
     await direct('CREATE TABLE altered (n int)');
     const client = await raw();
     await client.ask(send.parse('TABLE altered', 's'), send.describe('s', 'S'), send.parse('SELECT 7'), send.sync());
     await direct('ALTER TABLE altered ALTER n TYPE bigint');
     await move();
     expect(await client.ask(send.bind(), send.execute(), send.sync())).toContain('D |7');
-    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toEqual(['E ERROR 26000', 'Z I']);
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toEqual(['E ERROR 0A000', 'Z I']);
+    await direct('ALTER TABLE altered ALTER n TYPE int');
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toEqual(['2', 'C SELECT 0', 'Z I']);
+  });
+
+  describe.each([
+    ['role', 'ROLE tenant', 'TABLE private.one', 'E ERROR 42501'],
+    ['search_path', 'ROLE tenant; SET LOCAL search_path = private', 'SELECT v FROM one', 'E ERROR 42703'],
+  ])('with a statement that needs another %s', (_, setting, text, outside) => {
+    const USE = [send.bind([], 's'), send.execute()];
+    const ROW = ['2', 'D |private', 'C SELECT 1'];
+
+    async function moved() {
+      const client = await raw(router.port, { user: 'web', database: 'postgres' });
+      await client.query(`BEGIN; SET LOCAL ${setting}`);
+      await client.ask(send.parse(text, 's'), send.describe('s', 'S'), send.sync());
+      await client.query('COMMIT');
+      await move();
+      return client;
+    }
+
+    it("prepares it at its next use, with PostgreSQL's error until it is valid", async () => {
+      const client = await moved();
+      expect(await client.ask(...USE, send.sync())).toEqual([outside, 'Z I']);
+      expect(await client.ask(send.run('SELECT 1/0'), ...USE, send.sync())).toEqual(['1', 'E ERROR 22012', 'Z I']);
+      expect(await client.ask(send.parse('SELECT', 's'), send.sync())).toEqual(['E ERROR 42P05', 'Z I']);
+      await move();
+      const begin = `BEGIN; SET LOCAL ${setting}`.split('; ').map((sql) => send.run(sql));
+      const reply = await client.ask(...begin, ...USE, ...USE, send.run('COMMIT'), send.sync());
+      expect(reply.slice(3 * begin.length)).toEqual([...ROW, ...ROW, '1', '2', 'C COMMIT', 'Z I']);
+    });
+
+    it('prepares it again when its transaction runs again', async () => {
+      const client = await moved();
+      await client.query(`BEGIN; SET LOCAL ${setting}`);
+      expect(await client.ask(...USE, send.sync())).toEqual([...ROW, 'Z T']);
+      await move();
+      expect(await client.ask(...USE, send.sync())).toEqual([...ROW, 'Z T']);
+    });
+
+    it('does not bring it back after DEALLOCATE', async () => {
+      const client = await moved();
+      await client.query(`BEGIN; SET LOCAL ${setting}; DEALLOCATE s`);
+      expect(await client.ask(...USE, send.sync())).toEqual(['E ERROR 26000', 'Z E']);
+    });
+  });
+
+  it('moves while its node analyzes a schema change, unless that has given a statement other effects', async () => {
+    await direct(`CREATE FUNCTION changes() RETURNS text RETURN ''`);
+    const [plain, affected] = [await router.connect(), await router.connect()];
+    await plain.query('SET a.b = kept');
+    await router.allCanMove();
+    const used = taps.findIndex(({ sessions }) => sessions > 0) + 1;
+    const { postgresUri } = cluster.node(used);
+    const analyzes = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm control' AND datname = 'postgres'`;
+    const [{ pid }] = await queryOnce(postgresUri, analyzes);
+    process.kill(Number(pid), 'SIGSTOP');
+    onTestFinished(() => void process.kill(Number(pid), 'SIGCONT'));
+    const change = `CREATE OR REPLACE FUNCTION changes() RETURNS text RETURN set_config('in.changed', 'x', false)`;
+    await queryOnce(cluster.node((used % 3) + 1).uri, change);
+    await Promise.all([plain.query('SELECT 1'), affected.query('SELECT changes()')]);
+    await loseNode();
+    expect(await plain.value('SHOW a.b')).toBe('kept');
+    expect(await affected.ended).toMatchObject({ detail: expect.stringContaining('other effects') as string });
   });
 
   it('moves after a failed Query that followed a Parse without Sync', async () => {
@@ -279,6 +404,25 @@ describe('logins', () => {
     const client = await router.connect({ user: 'scram', password: 'pässword' });
     await move();
     expect(await client.value('SELECT current_user')).toBe('scram');
+  });
+
+  it('use a password unchanged if SASLprep rejects it', async () => {
+    const client = await router.connect({ user: 'fancy', password: 'x²🙂' });
+    expect(await client.value('SELECT current_user')).toBe('fancy');
+  });
+
+  it('get no default that is newer than the first, also after RESET', async () => {
+    await direct(`ALTER ROLE defaults SET lock_timeout = '7s'; ALTER ROLE defaults SET unlisted.name = old`);
+    const client = await router.connect({ user: 'defaults' });
+    const names = ['lock_timeout', 'unlisted.name', 'statement_timeout', 'search_path', 'DateStyle'];
+    const values = `SELECT ARRAY[${names.map((name) => `current_setting('${name}' || '')`).join()}]`;
+    const before = await client.value(values);
+    await direct(`ALTER ROLE defaults RESET ALL; ALTER ROLE defaults SET statement_timeout = '9s';
+      ALTER ROLE defaults SET search_path = private; ALTER ROLE defaults SET DateStyle = German`);
+    for (const step of [drain, () => client.query('RESET ALL'), move]) {
+      await step();
+      expect(await client.value(values)).toEqual(before);
+    }
   });
 
   it('use MD5 where the node asks for it', async () => {
@@ -462,7 +606,7 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
 });
 
 describe('an open transaction', () => {
-  it('runs again with its savepoints, errors and portals', async () => {
+  it('runs again with its savepoints, errors and statements', async () => {
     const [client, n] = [await raw(), ++serial];
     for (const sql of [
       'BEGIN',
@@ -473,9 +617,9 @@ describe('an open transaction', () => {
       'ROLLBACK TO s',
     ])
       await client.query(sql);
-    await client.ask(send.parse('VALUES (1), (2)', 's'), send.bind([], 's', 'p'), send.execute('p', 1), send.sync());
+    await client.ask(send.parse('VALUES (2)', 's'), send.bind([], 's'), send.execute(), send.sync());
     await move();
-    expect(await client.ask(send.execute('p', 1), send.sync())).toEqual(['D |2', 's', 'Z T']);
+    expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toContain('D |2');
     expect(await client.query('COMMIT')).toEqual(['C COMMIT', 'Z I']);
     expect(await idsOf(n)).toHaveLength(1);
   });
@@ -483,7 +627,8 @@ describe('an open transaction', () => {
   it.each([
     ['INSERT INTO t DEFAULT VALUES RETURNING id', 'COMMIT', 'Z I'],
     ['SELECT random()', 'SELECT', 'Z E'],
-    ['SELECT pg_advisory_xact_lock(9)', 'SELECT', 'Z E'],
+    ['DECLARE c CURSOR FOR TABLE one', 'FETCH c', 'Z E'],
+    [`DO 'DECLARE c refcursor := ''c''; BEGIN OPEN c FOR TABLE one; END'`, 'FETCH c', 'Z E'],
     [`SELECT repeat('x', 3000000)`, 'COMMIT', 'Z I'],
     ['SAVEPOINT s; SELECT random(); SELECT 1/0', 'ROLLBACK TO s', 'Z E'],
   ])('gets 40001 and keeps its session after: %s', async (sql, next, status) => {
@@ -497,6 +642,46 @@ describe('an open transaction', () => {
     await client.query('COMMIT');
     expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toContain('D |before');
     expect(await idsOf(n)).toEqual([]);
+  });
+
+  it.each<[string, Buffer[][], string]>([
+    ['a snapshot', [[send.query('BEGIN ISOLATION LEVEL REPEATABLE READ')], [send.query('SELECT')]], 'E ERROR 40001'],
+    [
+      'a snapshot by default',
+      [[send.query('SET default_transaction_isolation = serializable')], [send.query('BEGIN; SELECT')]],
+      'E ERROR 40001',
+    ],
+    [
+      'a portal with further rows',
+      [[send.query('BEGIN')], [send.parse('VALUES (1), (2)'), send.bind(), send.execute('', 1), send.sync()]],
+      'E ERROR 40001',
+    ],
+    ['no snapshot yet', [[send.query('BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL a.b = c')]], 'D |1'],
+  ])('does not get other rows under its old snapshot: %s', async (_, requests, expected) => {
+    const client = await raw();
+    for (const messages of requests) await client.ask(...messages);
+    await move();
+    expect(await client.query('TABLE one')).toContain(expected);
+  });
+
+  it('keeps its session if it has closed a statement by DEALLOCATE', async () => {
+    const client = await raw();
+    await client.ask(send.parse('SELECT', 'pdo_stmt_1'), send.sync());
+    for (const sql of ['BEGIN', 'SELECT random()', 'DEALLOCATE pdo_stmt_1']) await client.query(sql);
+    await move();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+    expect(await client.ask(send.parse('SELECT', 'pdo_stmt_1'), send.sync())).toEqual(['1', 'Z I']);
+  });
+
+  it('does not run a statement again whose cancellation the client has yet to learn of', async () => {
+    const [client, n] = [await raw(), ++serial];
+    let hasFailed = false;
+    cutAt((message, to) => to === 'router' && (hasFailed || ((hasFailed = message.includes('57014')), false)));
+    client.send(send.query(`INSERT INTO t (n) SELECT ${n} FROM pg_sleep(1000)`));
+    const signal = `SELECT multimaster.cancel_backend(node, pid) FROM multimaster.activity WHERE wait_event = 'PgSleep'
+      AND query ~ '^INSERT'`;
+    await waitFor('the statement is cancelled', async () => (await direct(signal)).length > 0);
+    expect(await client.replies()).toEqual(['E ERROR 57014', 'Z I']);
   });
 
   it('continues a result in the middle, unless its first rows have changed', async () => {
@@ -599,6 +784,29 @@ it('forwards a cancel request to the current node', async () => {
   await move();
   await client.query('SELECT');
   expect(await cancel(client)).toContain('E ERROR 57014');
+});
+
+it('completes a batch in which each statement needs an acknowledgment', { timeout: 300_000 }, async () => {
+  const client = await raw();
+  const execute = [send.bind(['x'.repeat(100_000)]), send.execute()];
+  const batch = Array.from({ length: 900 }, () => execute).flat();
+  const reply = await client.ask(send.parse(`SELECT run('SELECT'), length($1)`), ...batch, send.sync());
+  expect([reply.filter((line) => line === 'C SELECT 1').length, reply.at(-1)]).toEqual([900, 'Z I']);
+});
+
+it.each(['a router', 'a proxy'])('a Query behind a failed message is skipped by %s', async (name) => {
+  const [client, n] = [await raw(name === 'a router' ? router.port : addressOf(cluster, 1).port), ++serial];
+  const insert = send.query(`INSERT INTO t (n) VALUES (${n})`);
+  const failures = [
+    ['42601', send.parse('selec')],
+    ['26000', send.bind([], 'missing')],
+    ['26000', send.describe('missing', 'S')],
+    ['34000', send.execute('missing')],
+    ['22012', send.run('INSERT INTO one SELECT n / 0 FROM one')],
+  ] as const;
+  for (const [sqlstate, failing] of failures)
+    expect((await client.ask(failing, insert, send.sync())).slice(-2)).toEqual([`E ERROR ${sqlstate}`, 'Z I']);
+  expect(await idsOf(n)).toEqual([]);
 });
 
 it('leaves a large result on the server while the client does not read', async () => {

@@ -74,6 +74,12 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'signal_quietly(integer,bigint)',
     'terminate_backend(integer,integer,bigint)',
   ),
+  ...group(
+    'It calls currval() or lastval() as the current user.',
+    'currval(regclass)',
+    'lastval()',
+    'sequence_values()',
+  ),
   ...group('It converts its argument.', 'exact_utf8(text)', 'from_utf8(bytea)', 'to_utf8(text)'),
   ...group(
     'The session calls it for a statement about temporary objects.',

@@ -44,6 +44,8 @@ export async function startRouter(cluster: RunningCluster, options: Partial<Rout
     uri: `postgresql://${cluster.role}@127.0.0.1:${port}/${cluster.database}`,
     metrics,
     closeClients,
+    heldSessions: async (): Promise<unknown> =>
+      (await fetch(`http://127.0.0.1:${metricsAddress.port}/sessions`)).json(),
     hasNodes: (count: number) =>
       waitFor(`${count} nodes are ready`, async () => (await metrics('node_ready')).filter(Boolean).length >= count),
     allCanMove: () => waitFor('all sessions can move', async () => (await metrics('immovable'))[0] === 0),

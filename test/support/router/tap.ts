@@ -10,6 +10,9 @@ export type Cut = (message: Buffer, to: 'node' | 'router') => boolean | 'late';
 export class Tap {
   cut: Cut | undefined;
   sessions = 0;
+  /** If set, the node's status says that it is not ready, so that the sessions leave it. */
+  isDraining = false;
+  statuses = 0;
   #isDown = false;
   readonly #sockets = new Set<Socket>();
   readonly #late: (() => Promise<unknown>)[] = [];
@@ -34,7 +37,7 @@ export class Tap {
   }
 
   async restore(): Promise<void> {
-    this.#isDown = false;
+    this.#isDown = this.isDraining = false;
     this.cut = undefined;
     await Promise.all(this.#late.splice(0).map((deliver) => deliver()));
   }
@@ -65,7 +68,7 @@ export class Tap {
         for (const { bytes } of isCut ? [] : splitter.push(chunk)) {
           const verdict = !isStatus && (this.cut?.(bytes, to) ?? false);
           if (verdict === false) {
-            if (!onward.write(isStatus ? withoutAddresses(bytes) : bytes)) from.pause();
+            if (!onward.write(isStatus ? this.#status(bytes) : bytes)) from.pause();
             continue;
           }
           isCut = true;
@@ -87,11 +90,12 @@ export class Tap {
     pass(router, node, 'node');
     pass(node, router, 'router');
   }
-}
 
-/** The router would otherwise connect to the nodes directly. */
-function withoutAddresses(message: Buffer): Buffer {
-  const { status } = JSON.parse(message.toString('utf8', 5)) as { status: RoutingStatus };
-  const nodes = status.nodes.map(({ id, isMember }) => ({ id, isMember }));
-  return routerMessage({ t: 'status', status: { ...status, nodes } });
+  /** Removes the addresses, because the router would otherwise connect to the nodes directly. */
+  #status(message: Buffer): Buffer {
+    const { status } = JSON.parse(message.toString('utf8', 5)) as { status: RoutingStatus };
+    const nodes = status.nodes.map(({ id, isMember }) => ({ id, isMember }));
+    this.statuses++;
+    return routerMessage({ t: 'status', status: { ...status, nodes, isReady: status.isReady && !this.isDraining } });
+  }
 }

@@ -5,11 +5,14 @@ import { withEffects, writeKey, type SchemaEffects, type TextEffects } from '../
 import { Frontend } from '../../../wire/codes.ts';
 import { readBind, readParameters, readParse, readStatementName } from '../../../wire/frontend-fields.ts';
 import type { Piece } from '../../../wire/message-splitter.ts';
+import type { Assumptions } from '../../../wire/router-messages.ts';
 import type { Context } from '../../context.ts';
 
 /** The OIDs of the other large object functions that drivers call with FunctionCall, such as lo_open(). */
 const LARGE_OBJECT_READS: ReadonlySet<number> = new Set([952, 953, 954, 956, 958, 3170, 3171, 3458, 3459]);
 const MAX_SETTINGS = 1000;
+/** The most names that a provisional state lists. */
+const MAX_ASSUMED = 2000;
 /** The bytes of text that each list of statements may have. A statement also counts as OVERHEAD. */
 const [MAX_BYTES, OVERHEAD] = [8 * 1024 * 1024, 1024];
 
@@ -35,6 +38,7 @@ export class EffectTracker {
   #schema: SchemaEffects | undefined;
   /** The effects of all texts that may have prepared a statement. An unknown statement may have any of them. */
   #preparedEffects = 0;
+  #unknownCode: string | undefined;
 
   constructor(context: Context) {
     this.#context = context;
@@ -45,10 +49,41 @@ export class EffectTracker {
     return [...this.#settings, ...(this.#context.classifier.sessionEffects?.settings ?? [])];
   }
 
+  /** Names the first function with unknown effects that the session may have run. */
+  get unknownCode(): string | undefined {
+    return this.#unknownCode;
+  }
+
+  get knowsSchema(): boolean {
+    const { classifier } = this.#context;
+    return !classifier.isIncomplete && classifier.sessionEffects !== undefined;
+  }
+
   /** Whether a recent statement may have run code that the schema model does not have yet. */
   get isUncertain(): boolean {
-    const { classifier } = this.#context;
-    return this.#recentBytes > 0 && (classifier.isIncomplete || classifier.sessionEffects === undefined);
+    return this.#recentBytes > 0 && !this.knowsSchema;
+  }
+
+  /** What the predictions for the recent statements rely on, unless that is too much. Call `recheck` first. */
+  get assumptions(): Assumptions | undefined {
+    const schema = this.#context.classifier.sessionEffects;
+    if (schema === undefined || this.#recentBytes >= MAX_BYTES) return undefined;
+    const keys = new Set([...this.#recent.keys()].flatMap(keysOf));
+    if (keys.size > MAX_ASSUMED) return undefined;
+    const effects = [...keys].map((key) => [key, schema.byName.get(key) ?? 0] as const);
+    return { effects, settings: schema.settings };
+  }
+
+  /** Whether another node's assumptions hold for the schema here. */
+  confirms({ effects, settings }: Assumptions): boolean {
+    const schema = this.#context.classifier.sessionEffects;
+    if (schema === undefined) return false;
+    const known = new Set(settings);
+    const hasNewSettings = schema.settings.some((name) => !known.has(name));
+    return effects.every(([key, assumed]) => {
+      const found = schema.byName.get(key) ?? 0;
+      return (found & ~assumed) === 0 && !(hasNewSettings && (found & Effect.state) !== 0);
+    });
   }
 
   /** Returns the effects of the recent statements if the schema has changed since their arrival, and otherwise 0. */
@@ -56,9 +91,10 @@ export class EffectTracker {
     const schema = this.#context.classifier.sessionEffects;
     if (schema === this.#schema || schema === undefined || this.#recentBytes === 0) return 0;
     this.#schema = schema;
-    let effects = this.#recentBytes >= MAX_BYTES ? effectsOfNames(schema, [...schema.byName.keys()], true) : 0;
+    let effects =
+      this.#recentBytes >= MAX_BYTES ? this.#effectsOf(schema, { words: [...schema.byName.keys()], writes: true }) : 0;
     for (const [text, before] of this.#recent) {
-      const now = effectsOfNames(schema, text.words, text.writes);
+      const now = this.#effectsOf(schema, text);
       this.#recent.set(text, before | now);
       effects |= now;
     }
@@ -138,7 +174,7 @@ export class EffectTracker {
     if (effects === undefined) {
       const schema = this.#context.classifier.sessionEffects;
       if (this.#recentBytes === 0) this.#schema = schema;
-      effects = this.#record(text) | (schema === undefined ? 0 : effectsOfNames(schema, text.words, text.writes));
+      effects = this.#record(text) | (schema === undefined ? 0 : this.#effectsOf(schema, text));
       for (const name of text.executes)
         effects |= isNested ? UNKNOWN_CODE : this.#run(this.#confirmed(name), undefined, true);
       if ((this.#recentBytes % MAX_BYTES) + size >= MAX_BYTES) this.#recent.clear();
@@ -149,6 +185,16 @@ export class EffectTracker {
     }
     if (text.parameters.length > 0) effects |= this.#record(boundSettings(text.parameters, bind));
     return older === undefined ? effects : effects | this.#run(older, bind);
+  }
+
+  #effectsOf({ byName, unknownCode }: SchemaEffects, text: Names): number {
+    if (byName.size === 0) return 0;
+    let effects = 0;
+    for (const key of keysOf(text)) {
+      effects |= byName.get(key) ?? 0;
+      if ((effects & Effect.hidden) !== 0) this.#unknownCode ??= unknownCode.get(key);
+    }
+    return effects;
   }
 
   #record({ settings, effects }: TextEffects): number {
@@ -169,9 +215,6 @@ function boundSettings(numbers: readonly number[], bind: Buffer | undefined): Te
   return found;
 }
 
-function effectsOfNames({ byName }: SchemaEffects, words: readonly string[], writes: boolean): number {
-  if (byName.size === 0) return 0;
-  let effects = byName.get('') ?? 0;
-  for (const word of words) effects |= (byName.get(word) ?? 0) | (writes ? (byName.get(writeKey(word)) ?? 0) : 0);
-  return effects;
-}
+type Names = Pick<TextEffects, 'words' | 'writes'>;
+
+const keysOf = ({ words, writes }: Names): string[] => ['', ...words, ...(writes ? words.map(writeKey) : [])];

@@ -1,14 +1,17 @@
+import * as z from 'zod';
 import { PgError } from '../../../runtime/errors.ts';
 import type { Gid } from '../../../runtime/ids.ts';
 import { Effect } from '../../../sql/session-effects.ts';
 import { ProtocolViolation } from '../../../wire/codes.ts';
-import { NODE_LOST, type SessionState } from '../../../wire/router-messages.ts';
+import { NODE_LOST, ROUTER_VERSION } from '../../../wire/router-messages.ts';
+import type { FromRouter, Resumption, SessionState, ToRouter } from '../../../wire/router-messages.ts';
 import { Analysis } from '../../analysis.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import { waitFor } from '../../wait.ts';
 import { EffectTracker } from './effect-tracker.ts';
 import type { RouterHooks } from './hooks.ts';
 import { RouterChannel } from './router-channel.ts';
+import { keepSequenceValues, readSequenceValues, withSequenceValues } from './sequence-values.ts';
 import { queryState, UNREADABLE, type StateQuery } from './state-query.ts';
 
 /** The milliseconds for which a prepared transaction waits for the router's acknowledgment. */
@@ -19,10 +22,17 @@ const LONG_REPLY = 64 * 1024;
 const SCHEMA_POLL = 20;
 
 const UNREPORTED = { obstacle: 'The node had yet to report a change of the session.' };
-const SCHEMA_CHANGED = { obstacle: 'The node had yet to analyze a schema change that may affect the session.' };
-const HIDDEN = { obstacle: 'The session has run code whose effects on it are not known.' };
+const SCHEMA_CHANGED = 'The node had yet to analyze a schema change that may affect the session.';
+const NEW_CODE = { obstacle: 'The session has run code that a recent schema change has given other effects.' };
 const UNACKNOWLEDGED = new PgError('08006', 'the router did not acknowledge the commit', {
   detail: 'The transaction was rolled back.',
+});
+
+/** Any client can send this message. */
+const RESUMPTION = z.object({
+  pid: z.int32(),
+  sequenceValues: z.hex().optional(),
+  assumed: z.object({ effects: z.array(z.tuple([z.string(), z.int()])), settings: z.array(z.string()) }).optional(),
 });
 
 /** Tells a router what it needs to continue a session on another node; see docs/internals/router.md. */
@@ -35,31 +45,35 @@ export class RoutedSession implements RouterHooks {
   /** The input position of the last message that may have changed the state, until the state is reported. */
   #changedAt: number | undefined = 0;
   #reported: SessionState | undefined;
-  /** The message with which the state must be reported before the next request runs. */
-  #due: 'ready' | 'described' | undefined;
+  /** The last state that was queried, unless a statement is known to have changed it since. */
+  #known: SessionState | undefined;
+  /** What must be sent before the next request runs: ReadyForQuery with the state, and the answer to a router. */
+  #isReadyDue = false;
+  #answer: (() => Coroutine) | undefined;
+  #hasSequenceValues = false;
+  #isDescribed = false;
+  readonly #onMoved: ((formerPid: number) => void) | undefined;
   #tail: readonly Buffer[] | undefined;
   #announced: Gid | undefined;
   /** The bytes that the server has sent since the session was last idle. */
   #replyBytes = 0;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(context: Context) {
+  constructor(context: Context, onMoved?: (formerPid: number) => void) {
     this.#context = context;
+    this.#onMoved = onMoved;
     this.#tracker = new EffectTracker(context);
     this.channel = new RouterChannel(context, {
       examine: (piece) => this.#record(this.#tracker.examine(piece), this.channel.passed + 1),
-      request: ({ t }) => {
-        if (t === 'describe') this.#due ??= 'described';
-        else if (t === 'abort') context.fail(NODE_LOST);
-        else throw new ProtocolViolation('unexpected message from a router');
-      },
+      rewrite: (piece) => (this.#hasSequenceValues ? withSequenceValues(piece) : piece),
+      request: (message) => this.#onRequest(message),
     });
   }
 
   /** Called after the session has processed bytes from the server. */
   received(bytes: number): void {
     this.#replyBytes += bytes;
-    this.channel.advance();
+    this.channel.serverHasSent();
   }
 
   /** Returns what must precede the client's next message, if anything. */
@@ -67,12 +81,15 @@ export class RoutedSession implements RouterHooks {
     const { link, stream, backend } = this.#context;
     if (link.queue.length > 0) {
       // The state is read between two requests, so the next one must not be forwarded yet.
-      const mayReport = this.#due !== undefined || (link.status === 'I' && this.#hasChanged);
+      const mayReport = this.#isReadyDue || this.#answer !== undefined || (link.status === 'I' && this.#hasChanged);
       return mayReport && link.open === undefined ? 'wait' : undefined;
     }
     if (stream.buffered === 0) this.#replyBytes = 0;
     if (link.status !== 'I' || backend.isLost) return undefined;
-    if (this.#due !== undefined) return this.#report(this.#due);
+    if (this.#isReadyDue) return this.#report('ready');
+    const answer = this.#answer;
+    this.#answer = undefined;
+    if (answer !== undefined) return answer();
     if (this.#tracker.isUncertain) {
       this.#pollSchema();
       return undefined;
@@ -93,10 +110,10 @@ export class RoutedSession implements RouterHooks {
     }
     if (advisoryIfUsed?.any === true && this.#reported?.obstacle === undefined)
       this.#record(Effect.state | Effect.lock);
-    if (this.#tracker.isUncertain || this.#reported?.obstacle?.startsWith(UNREADABLE) === true)
-      this.#record(Effect.state);
+    if (this.#reported?.obstacle?.startsWith(UNREADABLE) === true) this.#record(Effect.state);
+    if (this.#tracker.isUncertain) this.#changedAt ??= 0;
     if (!this.#hasChanged) return false;
-    if (canDefer) this.#due = 'ready';
+    if (canDefer) this.#isReadyDue = true;
     else this.channel.send({ t: 'state', state: UNREPORTED });
     return canDefer;
   }
@@ -148,6 +165,41 @@ export class RoutedSession implements RouterHooks {
     while (this.channel.awaitsAcknowledgment) yield;
   }
 
+  #onRequest(message: FromRouter | ToRouter): void {
+    if (message.t === 'describe') this.#answer = () => this.#describe(message.version ?? 1);
+    else if (message.t === 'leave') this.#answer = () => this.#sendSequenceValues();
+    else if (message.t === 'abort') this.#context.fail(NODE_LOST);
+    else if (message.t === 'resume' && RESUMPTION.safeParse(message).success)
+      this.#answer = () => this.#resume(message);
+    else throw new ProtocolViolation('unexpected message from a router');
+  }
+
+  *#describe(version: number): Coroutine {
+    if (version >= 2) this.channel.beginCredit();
+    const listsLogin = version >= 2 && !this.#isDescribed;
+    this.#isDescribed = true;
+    this.#beginReport();
+    const found = yield* queryState(this.#context, { ...this.#query, listsTypes: true, listsLogin });
+    this.#endReport({ t: 'described', version: ROUTER_VERSION, ...found });
+  }
+
+  *#sendSequenceValues(): Coroutine {
+    const values = yield* readSequenceValues(this.#context);
+    if (!this.#context.backend.isLost) this.channel.send({ t: 'sequences', values });
+  }
+
+  /** The router has waited until this node has committed everything that the session can have seen. */
+  *#resume({ pid, sequenceValues, assumed }: Resumption): Coroutine {
+    const { backend } = this.#context;
+    this.#onMoved?.(pid);
+    if (sequenceValues !== undefined) yield* keepSequenceValues(this.#context, sequenceValues);
+    this.#hasSequenceValues ||= sequenceValues !== undefined;
+    while (assumed !== undefined && !this.#tracker.knowsSchema && !backend.isLost) yield this.#pollSchema();
+    const holds = assumed === undefined || this.#tracker.confirms(assumed);
+    const state = holds ? { settings: {}, parsed: [], commands: [] } : NEW_CODE;
+    if (!backend.isLost) this.channel.send({ t: 'described', state, types: [] });
+  }
+
   #announce(gid: Gid, state: SessionState | undefined): void {
     const reply = this.#tail && Buffer.concat([...this.#context.client.withheld, ...this.#tail]);
     this.#announced = gid;
@@ -172,7 +224,9 @@ export class RoutedSession implements RouterHooks {
 
   #record(effects: number, position = 0): number {
     this.#effects |= effects;
-    if ((effects & Effect.state) !== 0) this.#changedAt = Math.max(this.#changedAt ?? 0, position);
+    if ((effects & Effect.state) === 0) return effects;
+    this.#changedAt = Math.max(this.#changedAt ?? 0, position);
+    this.#known = undefined;
     return effects;
   }
 
@@ -190,18 +244,21 @@ export class RoutedSession implements RouterHooks {
     }, SCHEMA_POLL).unref();
   }
 
-  *#report(t: 'ready' | 'state' | 'described'): Coroutine {
-    const { backend } = this.#context;
-    this.#due = undefined;
+  *#report(t: 'ready' | 'state'): Coroutine {
+    this.#isReadyDue = false;
+    this.#beginReport();
+    this.#endReport({ t, state: yield* this.#readState({}) });
+  }
+
+  #beginReport(): void {
     this.#recheck();
     if (this.#hasRunChanges) this.#changedAt = undefined;
-    const report =
-      t === 'described'
-        ? { t, ...(yield* queryState(this.#context, { ...this.#query, listsTypes: true })) }
-        : { t, state: yield* this.#readState({}) };
-    if (backend.isLost) return;
+  }
+
+  #endReport(report: Extract<ToRouter, { state: SessionState }>): void {
+    if (this.#context.backend.isLost) return;
     this.#reported = report.state;
-    if (report.state === SCHEMA_CHANGED) this.#record(Effect.state);
+    if (report.state.obstacle === SCHEMA_CHANGED) this.#changedAt ??= 0;
     this.channel.send(report);
   }
 
@@ -210,8 +267,15 @@ export class RoutedSession implements RouterHooks {
   }
 
   *#readState(options: Pick<StateQuery, 'isPrepared'>): Coroutine<SessionState> {
-    if ((this.#effects & Effect.hidden) !== 0) return HIDDEN;
-    if (this.#tracker.isUncertain) return SCHEMA_CHANGED;
-    return (yield* queryState(this.#context, { ...this.#query, ...options })).state;
+    const tracker = this.#tracker;
+    if ((this.#effects & Effect.hidden) !== 0)
+      return { obstacle: `The session has run ${tracker.unknownCode ?? 'code'}, whose effects on it are not known.` };
+    const assumed = tracker.isUncertain ? tracker.assumptions : undefined;
+    if (tracker.isUncertain && assumed === undefined) return { obstacle: SCHEMA_CHANGED };
+    // During a migration, each transaction ends with a report. The new node checks that this state is still right.
+    const state = (assumed && this.#known) ?? (yield* queryState(this.#context, { ...this.#query, ...options })).state;
+    if (!this.#hasChanged) this.#known = state;
+    if (assumed === undefined || state.obstacle !== undefined) return state;
+    return { obstacle: SCHEMA_CHANGED, provisional: { ...state, assumed } };
   }
 }

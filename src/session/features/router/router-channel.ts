@@ -1,17 +1,30 @@
 import { Effect } from '../../../sql/session-effects.ts';
 import { Frontend } from '../../../wire/codes.ts';
 import { MessageSplitter, type Piece } from '../../../wire/message-splitter.ts';
-import { ACKNOWLEDGMENT, readRouterMessage, ROUTER_MESSAGE, routerMessage } from '../../../wire/router-messages.ts';
+import {
+  ACKNOWLEDGMENT,
+  FLUSH,
+  INPUT_WINDOW,
+  readRouterMessage,
+  ROUTER_MESSAGE,
+  routerMessage,
+} from '../../../wire/router-messages.ts';
 import type { FromRouter, ToRouter } from '../../../wire/router-messages.ts';
 import type { Context } from '../../context.ts';
 
 /** The longest message whose text is analyzed, in bytes. All sessions of the process wait meanwhile. */
 const MAX_ANALYZED = 4 * 1024 * 1024;
-const HAZARDS = ['lock', 'lasting', 'external'] as const;
+const HAZARDS = [
+  ['lock', Effect.lock | Effect.explicitLock],
+  ['lasting', Effect.lasting],
+  ['external', Effect.external],
+] as const;
 
 interface Handlers {
   /** Returns the effects of a client's message, before the session gets it. */
   examine(piece: Piece): number;
+  /** Returns the message that the session gets in place of the client's. */
+  rewrite(piece: Piece): Piece;
   request(message: FromRouter | ToRouter): void;
 }
 
@@ -27,6 +40,10 @@ export class RouterChannel {
   /** Whether the hazards of the first waiting message have been sent. */
   #isAnnounced = false;
   #unacknowledged = 0;
+  /** Whether the server has got a Flush since it last sent something. */
+  #hasFlushed = false;
+  /** The bytes of input for which the router has no credit yet. Undefined if it knows no credit. */
+  #uncredited: number | undefined;
 
   constructor(context: Context, handlers: Handlers) {
     this.#context = context;
@@ -50,10 +67,23 @@ export class RouterChannel {
 
   sendHazards(effects: number): void {
     if (effects === 0) return;
-    for (const hazard of HAZARDS) if ((effects & Effect[hazard]) !== 0) this.send({ t: 'hazard', hazard });
+    for (const [hazard, causes] of HAZARDS) if ((effects & causes) !== 0) this.send({ t: 'hazard', hazard });
+  }
+
+  beginCredit(): void {
+    this.#uncredited ??= 0;
+  }
+
+  /** Called when the session has room for more input. */
+  sendCredit(): void {
+    const bytes = this.#uncredited ?? 0;
+    if (bytes < INPUT_WINDOW / 4 || !this.#canSend()) return;
+    this.#uncredited = 0;
+    this.send({ t: 'credit', bytes });
   }
 
   receive(chunk: Buffer): void {
+    if (this.#uncredited !== undefined) this.#uncredited += chunk.length;
     for (const piece of this.#splitter.push(chunk)) {
       if (piece.type === ROUTER_MESSAGE && this.awaitsAcknowledgment && piece.bytes.equals(ACKNOWLEDGMENT))
         this.#unacknowledged--;
@@ -62,17 +92,24 @@ export class RouterChannel {
         this.#waitingBytes += piece.bytes.length;
       }
     }
-    this.advance();
+    this.#advance();
   }
 
-  advance(): void {
+  /** Called when the server has sent something. */
+  serverHasSent(): void {
+    this.#hasFlushed = false;
+    this.#advance();
+  }
+
+  #advance(): void {
     let count = 0;
     const requests: Buffer[] = [];
     for (; count < this.#waiting.length && this.#admits(this.#waiting[count]); count++) {
-      const { type, bytes } = this.#waiting[count];
-      this.#waitingBytes -= bytes.length;
-      if (type === ROUTER_MESSAGE) requests.push(bytes);
+      const piece = this.#waiting[count];
+      this.#waitingBytes -= piece.bytes.length;
+      if (piece.type === ROUTER_MESSAGE) requests.push(piece.bytes);
       else {
+        const { bytes } = this.#handlers.rewrite(piece);
         this.passed += bytes.length;
         this.#context.stream.push(bytes);
       }
@@ -81,11 +118,24 @@ export class RouterChannel {
     for (const request of requests) this.#handlers.request(readRouterMessage(request));
   }
 
+  /**
+   * Whether the router has received whole messages only. PostgreSQL sends its buffer when that is full, even within a
+   * message, and could then wait for the input that is held here. A Flush makes it send the rest.
+   */
+  #canSend(): boolean {
+    const { link, stream } = this.#context;
+    if (link.midMessage && !this.#hasFlushed && stream.rest === 0) {
+      link.toServer.push(FLUSH);
+      this.#hasFlushed = true;
+    }
+    return !link.midMessage;
+  }
+
   #admits(piece: Piece): boolean {
     if (this.#context.activity.state === 'authenticating') return piece.type === Frontend.password;
     if (!piece.isFirst) return true;
     if (!this.#isAnnounced) {
-      if (this.#context.link.midMessage) return false;
+      if (!this.#canSend()) return false;
       // A router cannot acknowledge in the middle of a long message. It never sends such a message again.
       const effects = this.#handlers.examine(piece) & (piece.isLast ? ~0 : ~Effect.external);
       this.sendHazards(effects);

@@ -1,7 +1,7 @@
 // Reads the state of a session for its router. All names are schema-qualified, because the client controls search_path.
 import { literal } from '../../../runtime/sql-text.ts';
 import { split } from '../../../sql/text/split.ts';
-import type { SessionState } from '../../../wire/router-messages.ts';
+import type { Description, LoginSetting, SessionState } from '../../../wire/router-messages.ts';
 import { answeredOrLost, type Context, type Coroutine } from '../../context.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from '../reads/read-state.ts';
 
@@ -12,6 +12,7 @@ export interface StateQuery {
   /** Whether the session's transaction is prepared, so that the temporary objects it has created are invisible. */
   readonly isPrepared?: boolean;
   readonly listsTypes?: boolean;
+  readonly listsLogin?: boolean;
 }
 
 export const UNREADABLE = 'The state of the session could not be read';
@@ -24,13 +25,33 @@ const MAX_STATE = 512 * 1024;
 const inClientEncoding = (text: string): string => `pg_catalog.encode(pg_catalog.textsend(${text}), 'hex')`;
 const fromHex = (hex: string | null): string => Buffer.from(hex ?? '', 'hex').toString('latin1');
 
+const inDatabaseEncoding = (text: string): string =>
+  `pg_catalog.encode(pg_catalog.convert_to(${text}, pg_catalog.getdatabaseencoding()), 'hex')`;
+const VALUE = inDatabaseEncoding('pg_catalog.current_setting(name, true)');
+
 /** The defaults of the role and the database are included, because they may have changed by the next login. */
 const settingsSql = (custom: readonly string[]): string => `
-SELECT 'setting', name, pg_catalog.encode(
-  pg_catalog.convert_to(pg_catalog.current_setting(name, true), pg_catalog.getdatabaseencoding()), 'hex')
+SELECT 'setting', name, ${VALUE}
 FROM (SELECT name FROM pg_catalog.pg_show_all_settings()
   WHERE source ${IS} ANY ('{session,global,database,user,database user}')
   UNION ALL SELECT pg_catalog.unnest(ARRAY[${custom.map(literal).join(', ')}])) s`;
+
+/**
+ * Lists the settings of a `LoginSetting`, with its two values separated by a space. pg_settings omits `role` and the
+ * custom settings, which no statement can make undefined again.
+ */
+const LOGIN = `SELECT 'login', name, pg_catalog.concat_ws(' ', ${VALUE}, ${inDatabaseEncoding('built_in')}) FROM (
+  SELECT name, CASE WHEN source ${IS} ANY ('{global,database,user,database user}') THEN coalesce(boot_val, '') END
+  FROM pg_catalog.pg_show_all_settings()
+  WHERE context ${IS} 'user' AND source OPERATOR(pg_catalog.<>) ALL ('{default,override,session}')
+  UNION ALL SELECT name, CASE WHEN name ${IS} 'role' THEN 'none' ELSE '' END
+  FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) one, pg_catalog.split_part(one, '=', 1) name
+  WHERE (setrole ${IS} 0 OR pg_catalog.pg_get_userbyid(setrole) ${IS} SESSION_USER)
+    AND (setdatabase ${IS} 0 OR setdatabase ${IS} ANY (
+      SELECT d.oid FROM pg_catalog.pg_database d WHERE datname ${IS} pg_catalog.current_database()))
+    AND (name ${IS} 'role' OR name OPERATOR(pg_catalog.~) '^[[:alnum:]_]+[.]'
+      AND 'NO_SHOW_ALL' ${IS} ANY (pg_catalog.pg_settings_get_flags(name)))
+) s (name, built_in)`;
 
 const STATEMENTS = `SELECT 'statement', ${inClientEncoding('name')},
   CASE WHEN from_sql THEN ${inClientEncoding('statement')} END FROM pg_catalog.pg_prepared_statement()`;
@@ -68,7 +89,7 @@ WHERE t.oid OPERATOR(pg_catalog.>=) 16384
   AND (typrelid ${IS} 0 OR typrelid ${IS} ANY (SELECT c.oid FROM pg_catalog.pg_class c WHERE relkind ${IS} 'c'))`;
 
 /** Queries the state. No transaction may be open. */
-export function* queryState(context: Context, query: StateQuery): Coroutine<{ state: SessionState; types: string[] }> {
+export function* queryState(context: Context, query: StateQuery): Coroutine<Omit<Description, 't'>> {
   const parts = [
     settingsSql([...ALWAYS, LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING, ...query.settings]),
     STATEMENTS,
@@ -77,6 +98,7 @@ export function* queryState(context: Context, query: StateQuery): Coroutine<{ st
   if (query.mayHoldLocks) parts.push(LOCKS);
   if (query.isPrepared === true) parts.push(NEW_TEMPORARY);
   if (query.listsTypes === true) parts.push(TYPES);
+  if (query.listsLogin === true) parts.push(LOGIN);
   // With the session's own default, a deferrable transaction could wait for the session's prepared transaction.
   context.injectFixed('extended', 'BEGIN ISOLATION LEVEL READ COMMITTED');
   const result = context.inject('extended', parts.join(' UNION ALL '));
@@ -87,10 +109,21 @@ export function* queryState(context: Context, query: StateQuery): Coroutine<{ st
   const state = readState(result.rows, context.link.clientReadOnly);
   return JSON.stringify([state, types]).length > MAX_STATE
     ? { state: { obstacle: 'The state of the session is too large.' }, types: [] }
-    : { state, types };
+    : { state, types, login: query.listsLogin === true ? readLogin(result.rows) : undefined };
 }
 
-function readState(rows: readonly (readonly (string | null)[])[], isReadOnly: boolean): SessionState {
+type Rows = readonly (readonly (string | null)[])[];
+
+function readLogin(rows: Rows): Record<string, LoginSetting> {
+  const settings = rows.flatMap(([kind, name, values]) => {
+    if (kind !== 'login') return [];
+    const [value, builtIn] = values!.split(' ');
+    return [[name!.toLowerCase(), { value, builtIn }] as const];
+  });
+  return Object.fromEntries(settings);
+}
+
+function readState(rows: Rows, isReadOnly: boolean): SessionState {
   const settings: Record<string, string> = {};
   const [parsed, commands]: string[][] = [[], []];
   for (const [kind, name, value] of rows) {
