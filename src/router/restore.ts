@@ -7,8 +7,9 @@ import { readError } from '../wire/backend-messages.ts';
 import { Backend } from '../wire/codes.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
 import { routerMessage, type Description, type MovableState } from '../wire/router-messages.ts';
+import { describeStatement } from '../wire/statement-messages.ts';
 import { readingOf } from './core/client-output.ts';
-import { describeStatement, OWN_NAME, placeholderFor } from './core/exchanges.ts';
+import { OWN_NAME, placeholderFor } from './core/exchanges.ts';
 import { columnsOf } from './core/replies.ts';
 import type { Statement } from './core/statements.ts';
 import { describe } from './login.ts';
@@ -96,7 +97,7 @@ export async function restoreStatements(
     if (whyInvalid(reply) !== undefined || !hasSameTypes(statement, reply)) deferred.push(statement);
   }
   if (deferred.length === 0) return deferred;
-  connection.write(Buffer.concat([...deferred.map(({ name }) => placeholderFor(name)), SYNC]));
+  connection.write(Buffer.concat([...deferred.flatMap(({ name }) => placeholderFor(name)), SYNC]));
   const failure = (await connection.readReply()).find(([type]) => type === Backend.error);
   if (failure !== undefined) throw readError(failure);
   return deferred;

@@ -14,6 +14,8 @@ export const Effect = {
   external: 16,
   /** LOCK, or a locking clause such as FOR UPDATE. It is the same hazard as `lock`, but ends with the transaction. */
   explicitLock: 32,
+  /** Dynamic SQL whose command is visible. Its computed parts may change the state. Only a function's body has this. */
+  dynamic: 64,
 } as const;
 
 export const HIDDEN_STATE = Effect.state | Effect.hidden | Effect.lasting;
@@ -255,7 +257,7 @@ class Scan {
   /** Analyzes the EXECUTE of PL/pgSQL. The command must be visible, and the constant parts are then treated as code. */
   #dynamicSql(from: number): void {
     const isVisible = this.#beginsCommand(from) || this.#holdsCommands(this.#at(from), this.#at(from + 1));
-    this.#found.effects |= isVisible ? Effect.state : UNKNOWN_CODE;
+    this.#found.effects |= isVisible ? Effect.dynamic : UNKNOWN_CODE;
     this.#runsStrings = true;
   }
 
@@ -272,7 +274,8 @@ class Scan {
     const known = this.#variables.get(variable);
     if (known !== undefined) return known;
     const assignments = assignmentsOf(this.#tokens, variable);
-    const isVisible = assignments?.every((at) => this.#beginsCommand(at, variable)) === true;
+    const isVisible =
+      assignments?.every((at) => this.#beginsCommand(at, variable)) === true && this.#beginsCommand(assignments[0]);
     this.#variables.set(variable, isVisible);
     for (let at of isVisible ? assignments : [])
       for (; at < this.#tokens.length && this.#at(at) !== ';'; at++)

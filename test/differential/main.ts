@@ -39,8 +39,8 @@ const { values } = parseArgs({
 if (values.interleaved ? values.concurrent || values['lived-in'] : values.witness)
   throw new Error('--witness requires --interleaved, which cannot be used with --concurrent or --lived-in');
 
-if (values.router && (values.interleaved || values.concurrent))
-  throw new Error('--router cannot be used with --interleaved or --concurrent');
+if (values.router && (values.interleaved || values.concurrent || values['lived-in']))
+  throw new Error('--router cannot be used with --interleaved, --concurrent or --lived-in');
 
 const [workers, databases] = [Number(values.workers), Number(values.databases)];
 let end: number | undefined;
@@ -89,7 +89,7 @@ async function runProgramsOrSchedules(): Promise<SearchResult> {
       cluster instanceof LivedInCluster
         ? await prepareLivedInTargets(plain, cluster)
         : await prepareTargets(plain, await cluster.ready());
-    if (values.router) return await searchRouted(cluster, targets);
+    if (values.router && !(cluster instanceof LivedInCluster)) return await searchRouted(cluster, targets);
     if (!values.concurrent) return await search(targets, wanted);
     return await searchSchedules(await prepareDatabases(targets, databases), wanted);
   } finally {

@@ -44,10 +44,11 @@ class Node {
     const { fault, rows, outcomes } = this.#cluster;
     const at = this.input.indexOf(ACKNOWLEDGMENT);
     if (at >= 0) this.input.splice(at, 1);
-    // The router's question about a snapshot begins with a Close.
-    if (this.#commit === undefined && this.input.at(0)?.[0] === 0x43) {
+    // The client sends only Query messages. The others ask whether the block has a snapshot.
+    const type = this.input.at(0)?.[0] ?? 0x51;
+    if (this.#commit === undefined && type !== 0x51) {
       this.input.shift();
-      return void this.output.push(...NO_SNAPSHOT);
+      return void this.output.push(...(type === 0x53 ? NO_SNAPSHOT : []));
     }
     if (this.#commit === undefined) return this.#run(this.input.shift()?.toString('utf8', 5).slice(0, -1));
     if (at < 0 && fault !== 'commits without acknowledgment') return;

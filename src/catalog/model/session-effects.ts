@@ -149,6 +149,9 @@ class UseGraph {
         if (effect !== Effect.explicitLock || !key.endsWith(writeKey('')))
           byName.set(key, (byName.get(key) ?? 0) | effect);
     }
+    // Otherwise one cast with dynamic SQL, as in postgis_topology, would cost every statement a query of the state.
+    for (const [key, effects] of byName)
+      if ((effects & Effect.dynamic) !== 0 && key !== '') byName.set(key, effects | Effect.state);
     const unknownCode = new Map(this.#unknownCode);
     await forEachPaced(unknownCode, ([key, cause]) => {
       for (const user of this.#users.get(key)) if (!unknownCode.has(user)) unknownCode.set(user, cause);

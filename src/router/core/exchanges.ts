@@ -1,9 +1,10 @@
 // The messages that the router inserts between those of a client, and whose replies the client does not get.
 import { PgError } from '../../runtime/errors.ts';
-import { editError, errorResponse, message } from '../../wire/backend-messages.ts';
-import { Backend, Frontend } from '../../wire/codes.ts';
+import { editError, errorResponse } from '../../wire/backend-messages.ts';
+import { Backend } from '../../wire/codes.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
+import { closeStatement, describeStatement, parseStatement } from '../../wire/statement-messages.ts';
 import { columnsOf } from './replies.ts';
 import type { Statement } from './statements.ts';
 
@@ -11,24 +12,21 @@ import type { Statement } from './statements.ts';
  * Yields messages, and receives their replies. After an error, which is then the last reply, it must yield no more
  * unless its messages ended with a Sync. It returns the ErrorResponse for the client, if there is one.
  */
-export type Exchange = Generator<Buffer, Buffer | undefined, readonly Buffer[]>;
+export type Exchange = Generator<readonly Buffer[], Buffer | undefined, readonly Buffer[]>;
 
 /** The name of the router's own statement and portal. */
 export const OWN_NAME = '_pgmm_router';
 
-const named = (name: string): Buffer => Buffer.from(name, 'latin1');
-const writer = (): FrontendWriter => new FrontendWriter(256);
-const find = (replies: readonly Buffer[], type: number): Buffer | undefined => replies.find(([one]) => one === type);
+const CLOSE_OWN = closeStatement(OWN_NAME);
 
-export const describeStatement = (name: string): Buffer => message(Frontend.describe, named(`S${name}\0`));
+const find = (replies: readonly Buffer[], type: number): Buffer | undefined => replies.find(([one]) => one === type);
 
 /** SQL's EXECUTE is not noticed by the router, and so gets the error of this statement. */
 const PLACEHOLDER = `SELECT pg_catalog.current_setting('the router prepares this statement at its next Bind')
   AS ${OWN_NAME}`;
 
 /** Reserves the name of a statement that is prepared later, so that DEALLOCATE, Close and Parse treat it as usual. */
-export const placeholderFor = (name: string): Buffer =>
-  writer().closeStatement(named(name)).parse(named(name), PLACEHOLDER).take();
+export const placeholderFor = (name: string): Buffer[] => [closeStatement(name), parseStatement(name, PLACEHOLDER)];
 
 const RESULT_TYPE_CHANGED = editError(
   errorResponse(new PgError('0A000', 'cached plan must not change result type')),
@@ -41,7 +39,7 @@ const RESULT_TYPE_CHANGED = editError(
 function parseAs(name: string, { parse, parameters }: Statement): Buffer {
   const { textStart, textEnd } = readParse(parse, 0, parse.length)!;
   const types = parameters?.subarray(5) ?? parse.subarray(textEnd + 1);
-  return writer().parse(named(name), parse.subarray(textStart, textEnd), types).take();
+  return parseStatement(name, parse.subarray(textStart, textEnd), types);
 }
 
 /**
@@ -50,21 +48,20 @@ function parseAs(name: string, { parse, parameters }: Statement): Buffer {
  */
 export function* prepareLate(statement: Statement, done: () => void): Exchange {
   const { name, columns } = statement;
-  const present = yield describeStatement(name);
+  const present = yield [describeStatement(name)];
   if (find(present, Backend.rowDescription)?.includes(OWN_NAME) !== true) {
     if (find(present, Backend.parameterDescription) !== undefined && find(present, Backend.error) === undefined) done();
     return find(present, Backend.error);
   }
-  const closeOwn = writer().closeStatement(OWN_NAME).take();
-  const trial = yield Buffer.concat([closeOwn, parseAs(OWN_NAME, statement), describeStatement(OWN_NAME), closeOwn]);
+  const trial = yield [CLOSE_OWN, parseAs(OWN_NAME, statement), describeStatement(OWN_NAME), CLOSE_OWN];
   const found = find(trial, Backend.rowDescription) ?? find(trial, Backend.noData);
   if (found === undefined) return find(trial, Backend.error);
   if (columns !== undefined && columnsOf(columns) !== columnsOf(found)) {
     // The statement no longer exists, so this fails the transaction as the client expects after an error.
-    yield describeStatement(OWN_NAME);
+    yield [describeStatement(OWN_NAME)];
     return RESULT_TYPE_CHANGED;
   }
-  const replaced = yield Buffer.concat([writer().closeStatement(named(name)).take(), parseAs(name, statement)]);
+  const replaced = yield [closeStatement(name), parseAs(name, statement)];
   done();
   return find(replaced, Backend.error);
 }
@@ -76,8 +73,11 @@ const KEEPS_SNAPSHOT = `SELECT WHERE pg_catalog.current_setting('transaction_iso
 
 /** Asks whether the open transaction's later statements may read with an earlier snapshot. An error counts as yes. */
 export function* checkSnapshot(done: (keepsSnapshot: boolean) => void): Exchange {
-  const run = writer().closeStatement(OWN_NAME).parse(OWN_NAME, KEEPS_SNAPSHOT).bindPortal(OWN_NAME, OWN_NAME);
-  const replies = yield run.execute(OWN_NAME).closePortal(OWN_NAME).closeStatement(OWN_NAME).sync().take();
+  const writer = new FrontendWriter(256);
+  const replies = yield [
+    ...[CLOSE_OWN, parseStatement(OWN_NAME, KEEPS_SNAPSHOT), writer.bindPortal(OWN_NAME, OWN_NAME).take()],
+    ...[writer.execute(OWN_NAME).take(), writer.closePortal(OWN_NAME).take(), CLOSE_OWN, writer.sync().take()],
+  ];
   done((find(replies, Backend.dataRow) ?? find(replies, Backend.error)) !== undefined);
   return undefined;
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readStatementName } from '../../wire/frontend-fields.ts';
-import { asPiece, MessageSplitter, type Piece } from '../../wire/message-splitter.ts';
+import { asPiece, type Piece } from '../../wire/message-splitter.ts';
 import { FLUSH, INPUT_WINDOW } from '../../wire/router-messages.ts';
 import { isAsynchronous } from '../../wire/server-stream.ts';
 import { prepareLate, type Exchange } from './exchanges.ts';
@@ -98,10 +98,10 @@ export class NodeChannel {
         if (this.#deferred.size === 0) this.#owed = undefined;
         return step.value;
       }
-      const messages = new MessageSplitter(Infinity).push(step.value);
-      for (const { type } of messages) owed.add(type, true);
+      for (const [type] of step.value) owed.add(type, true);
       if (!owed.awaitsOwn) continue;
-      this.#write(messages.at(-1)!.type === Frontend.sync ? step.value : Buffer.concat([step.value, FLUSH]));
+      for (const bytes of step.value) this.#write(bytes);
+      if (step.value.at(-1)![0] !== Frontend.sync) this.#write(FLUSH);
       return undefined;
     }
   }

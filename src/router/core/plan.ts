@@ -86,7 +86,7 @@ export function planMove(journal: Journal, reported: SessionState, mayRepeat: bo
   if (hazards.has('lasting'))
     return end('The open transaction has taken a session-level lock, or has changed the session beyond a rollback.');
   // A client that sends nothing would learn of the failure too late, and might continue its work under the lock.
-  if (hazards.has('lock') && head === undefined) return end('The open transaction has lost a lock.');
+  if (hazards.has('lock') && head === undefined) return end('The open transaction has taken a lock that cannot move.');
   if (head === undefined || (status !== 'I' && !head.hasReplies && outstanding.every(canSend)))
     return { type: 'fail', state, isInBlock: true };
   // If the failed request had a BEGIN, the requests behind it would run outside their transaction.

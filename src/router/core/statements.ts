@@ -13,7 +13,7 @@ export interface Statement {
   columns?: Buffer;
 }
 
-/** A Parse, Close, Describe or DEALLOCATE that awaits its reply. `name` is that of the prepared statement, if one is concerned. */
+/** A Parse, Close, Describe or DEALLOCATE that awaits its reply. `name` is that of its prepared statement, if any. */
 export interface Step {
   readonly type: number;
   readonly name: string | undefined;

@@ -40,14 +40,6 @@ export function parseMessage(name: Buffer, sql: Buffer, types: Buffer): Buffer {
   return writerFor(sql).parse(name, sql, types).take();
 }
 
-/**
- * Builds a Close for a client's prepared statement. The name was decoded as Latin-1, so encoding it the same way
- * restores the client's bytes.
- */
-export function closeStatement(name: string): Buffer {
-  return writerFor(name).closeStatement(Buffer.from(name, 'latin1')).take();
-}
-
 function extended(sql: Text, types?: Buffer, values?: Buffer): Buffer {
   const writer = closeReserved(writerFor(sql)).parse(NAME, sql, types).bindPortal(NAME, NAME, values).execute(NAME);
   return closeReserved(writer).sync().take();

@@ -1,7 +1,8 @@
 import { Frontend } from '../../wire/codes.ts';
 import { readExecute, readParse } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
-import { closeStatement, SYNC } from '../backend/injected.ts';
+import { closeStatement } from '../../wire/statement-messages.ts';
+import { SYNC } from '../backend/injected.ts';
 import { isAlwaysRetried } from './repeatable.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 

@@ -1,14 +1,21 @@
 // A relay in front of each node loses the router's connections. test/faults/router.test.ts stops real nodes.
-import { readFileSync, writeFileSync } from 'node:fs';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { asUser, runUser } from '../../../src/cli/dev/run-user.ts';
 import type { RouterOptions } from '../../../src/router/router.ts';
 import { cancelOnServer } from '../../../src/session/backend/cancel.ts';
 import { startCluster, type TestCluster } from '../../support/cluster.ts';
+import { freePort } from '../../support/free-ports.ts';
+import { has } from '../../support/programs.ts';
 import { queryOnce } from '../../support/query-once.ts';
 import { addressOf, startRouter, type TestRouter } from '../../support/router/router.ts';
 import { Tap, type Cut } from '../../support/router/tap.ts';
+import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
+import { blocksOf } from '../../unit/docs/pages.ts';
 import { describe as transcript, RawClient, send } from '../session/session-raw.ts';
 
 let cluster: TestCluster;
@@ -40,7 +47,8 @@ GRANT USAGE ON SCHEMA private TO tenant; GRANT SELECT ON private.one TO tenant;
 CREATE ROLE web LOGIN NOINHERIT IN ROLE tenant; CREATE ROLE fancy LOGIN PASSWORD 'x²🙂'; CREATE ROLE defaults LOGIN;
 CREATE TABLE audited (v text); CREATE TABLE trail (v text);
 CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE command text := 'INSERT INTO '; BEGIN
-  command := command || quote_ident(tg_argv[0]) || ' VALUES (left($1, 1))'; EXECUTE command USING new.v; RETURN NULL; END $$;
+  command := command || quote_ident(tg_argv[0]) || ' VALUES (left($1, 1))';
+  EXECUTE command USING new.v; RETURN NULL; END $$;
 CREATE TRIGGER audit AFTER INSERT ON audited FOR EACH ROW EXECUTE FUNCTION audit('trail');
 CREATE FUNCTION run(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE command; END $$;
 CREATE FUNCTION indirect() RETURNS void RETURN run('SELECT');
@@ -198,9 +206,9 @@ describe('a session between transactions', () => {
     ['SELECT setseed(0.5)', 'not known'],
     ['SELECT dblink_get_connections()', 'not known'],
     ['SELECT indirect()', 'function "run"'],
-    ['BEGIN; SELECT pg_advisory_xact_lock(9)', 'lost a lock'],
-    ['BEGIN; SELECT FROM one FOR NO KEY UPDATE', 'lost a lock'],
-    ['BEGIN; LOCK one IN SHARE MODE', 'lost a lock'],
+    ['BEGIN; SELECT pg_advisory_xact_lock(9)', 'lock that cannot move'],
+    ['BEGIN; SELECT FROM one FOR NO KEY UPDATE', 'lock that cannot move'],
+    ['BEGIN; LOCK one IN SHARE MODE', 'lock that cannot move'],
   ])('ends with the reason after: %s', async (sql, reason) => {
     const client = await router.connect();
     await client.query(sql);
@@ -351,7 +359,8 @@ describe('a session between transactions', () => {
     await router.allCanMove();
     const used = taps.findIndex(({ sessions }) => sessions > 0) + 1;
     const { postgresUri } = cluster.node(used);
-    const analyzes = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm control' AND datname = 'postgres'`;
+    const analyzes = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm control'
+      AND datname = 'postgres'`;
     const [{ pid }] = await queryOnce(postgresUri, analyzes);
     process.kill(Number(pid), 'SIGSTOP');
     onTestFinished(() => void process.kill(Number(pid), 'SIGCONT'));
@@ -777,6 +786,29 @@ describe('an open transaction', () => {
     cutReply('SELECT 1');
     expect(await client.query('TABLE one')).toEqual(['E ERROR 40001', 'Z I']);
   });
+});
+
+it.runIf(has('pgbouncer'))("serves pgbouncer with the manual's configuration", async () => {
+  const [dir, port] = [makeTempDir('pgbouncer'), await freePort()];
+  onTestFinished(() => removeTempDir(dir));
+  const [ini] = blocksOf('docs/how-to/router.md', 'ini');
+  const own = ini.replace('5432', String(router.port)).replace('6543', String(port)).replace('/etc/pgbouncer', dir);
+  chmodSync(dir, 0o755);
+  writeFileSync(join(dir, 'pgbouncer.ini'), `${own}\nunix_socket_dir =\n`);
+  writeFileSync(join(dir, 'userlist.txt'), '"scram" "pässword"\n');
+  const pooler = spawn('pgbouncer', [join(dir, 'pgbouncer.ini')], { ...asUser(runUser()), stdio: 'ignore' });
+  onTestFinished(async () => {
+    if (pooler.kill('SIGKILL')) await once(pooler, 'exit');
+  });
+  const client = await waitFor('pgbouncer listens', () =>
+    router.connect({ port, user: 'scram', password: 'pässword' }),
+  );
+  await client.query(`BEGIN; SET LOCAL a.b = kept`);
+  const before = await client.value('SELECT current_user');
+  await move();
+  expect([before, await client.value('SHOW a.b')]).toEqual(['scram', 'kept']);
+  await client.query('COMMIT');
+  await router.closeClients();
 });
 
 it('forwards a cancel request to the current node', async () => {

@@ -194,7 +194,10 @@ export class RoutedSession implements RouterHooks {
     this.#onMoved?.(pid);
     if (sequenceValues !== undefined) yield* keepSequenceValues(this.#context, sequenceValues);
     this.#hasSequenceValues ||= sequenceValues !== undefined;
-    while (assumed !== undefined && !this.#tracker.knowsSchema && !backend.isLost) yield this.#pollSchema();
+    while (assumed !== undefined && !this.#tracker.knowsSchema && !backend.isLost) {
+      this.#pollSchema();
+      yield;
+    }
     const holds = assumed === undefined || this.#tracker.confirms(assumed);
     const state = holds ? { settings: {}, parsed: [], commands: [] } : NEW_CODE;
     if (!backend.isLost) this.channel.send({ t: 'described', state, types: [] });

@@ -1,4 +1,4 @@
-import type { Description } from '../../wire/router-messages.ts';
+import type { Description } from '../wire/router-messages.ts';
 
 type Login = NonNullable<Description['login']>;
 
