@@ -79,8 +79,10 @@ describe('a function drops an event trigger', () => {
     '@; DROP FUNCTION s.fired()',
     '@; DROP FUNCTION s.fired() CASCADE',
     '@; ALTER FUNCTION s.fired() COST 1',
-    'CREATE TYPE s.c AS (a int); CREATE TABLE s.u OF s.c; ALTER TYPE s.c ALTER ATTRIBUTE a TYPE text CASCADE; @',
+    `CREATE TABLE s.u OF s.c; ALTER TYPE s.c ALTER ATTRIBUTE a TYPE text CASCADE;
+      CREATE TABLE s.v (a s.c); DROP TABLE s.t; @`,
   ])('at the @ of: %s', async (body) => {
+    await c.on(1, 'CREATE TYPE s.c AS (a int); CREATE TABLE s.typed OF s.c');
     for (const name of ['fired', 'kept'])
       await c.each(
         `CREATE FUNCTION s.${name}() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'`,

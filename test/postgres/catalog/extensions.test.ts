@@ -38,6 +38,8 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
   it("PostGIS is upgraded by the manual's recipe", async () => {
     const versions = `SELECT extversion FROM pg_extension WHERE extname ~ '^postgis'`;
     const before = await c.rows(versions);
+    // The upgrade script can deadlock with autovacuum of this table, also on a single server.
+    await c.run('ALTER TABLE spatial_ref_sys SET (autovacuum_enabled = off)');
     await c.run(
       `CREATE OR REPLACE FUNCTION postgis_scripts_installed() RETURNS text LANGUAGE sql AS $$SELECT '3.3.0'$$`,
     );
