@@ -51,6 +51,7 @@ module.exports = {
           '^src/runtime/(ids|assert|errors|hybrid-clock)\\.ts$',
           '^src/commit/gid\\.ts$',
           '^src/wire/(codes|backend-messages|frontend-fields|message-splitter|server-stream|router-messages)\\.ts$',
+          '^src/wire/(frontend|statement-messages)\\.ts$',
         ],
         dependencyTypesNot: ['type-only'],
       },

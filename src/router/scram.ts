@@ -11,7 +11,7 @@ const MAX_ITERATIONS = 1_000_000;
 const hmac = (key: Buffer, text: string): Buffer => createHmac('sha256', key).update(text).digest();
 
 /** As in PostgreSQL, a password that SASLprep rejects is used unchanged. */
-export async function preparePassword(password: Buffer): Promise<Buffer> {
+async function preparePassword(password: Buffer): Promise<Buffer> {
   if (isAscii(password) || !isUtf8(password)) return password;
   const { saslprep } = await import('@mongodb-js/saslprep');
   try {

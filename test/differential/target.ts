@@ -15,7 +15,7 @@ export interface Target {
 }
 
 /** The faults to which a target exposes the sessions of a program. */
-export interface Faults {
+interface Faults {
   /** The URI for a session that they do not reach. */
   readonly listener: string;
   readonly disturbanceOf: (program: Program) => Disturbance;

@@ -1,4 +1,4 @@
-import assert from 'node:assert/strict';
+import { assert } from '../../runtime/assert.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readParameterStatus, readSqlState, readyForQuery } from '../../wire/backend-messages.ts';
 import { Backend, Frontend, ProtocolViolation } from '../../wire/codes.ts';

@@ -1,4 +1,4 @@
-import assert from 'node:assert/strict';
+import { assert } from '../../runtime/assert.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readStatementName } from '../../wire/frontend-fields.ts';
 import { asPiece, type Piece } from '../../wire/message-splitter.ts';
