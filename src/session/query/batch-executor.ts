@@ -71,6 +71,10 @@ export class BatchExecutor {
     this.#fail = fail;
   }
 
+  get hasExecuted(): boolean {
+    return this.#hasExecuted;
+  }
+
   /** `isNewPortal` is true if the portal has not run yet, and repeating its Bind would create the same portal. */
   *execute(prepared: Prepared, bytes: Buffer, start: number, end: number, isNewPortal: boolean): Coroutine {
     const { kind } = prepared;

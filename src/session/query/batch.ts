@@ -19,7 +19,8 @@ import { RecordedBatch } from './recorded-batch.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
-import { needsMembershipCheck } from '../features/reads/membership.ts';
+import { isMembershipInDoubt, needsMembershipCheck } from '../features/reads/membership.ts';
+import { endBatchWithQuery } from './query-in-batch.ts';
 
 /**
  * Handles a batch, the extended-protocol messages up to a Sync, one by one (see "Pipelining" in PostgreSQL's manual).
@@ -105,19 +106,27 @@ export class Batch {
         this.#over = true;
         return;
       case Frontend.query:
-      case Frontend.functionCall: {
-        // In PostgreSQL, a Query or FunctionCall before the Sync ends the batch, or is skipped after an error.
-        const message = Buffer.from(bytes.subarray(start, end));
-        if (this.#sender.failed || !(yield* this.#sender.awaitReplies())) return;
-        this.#context.stream.unshift(message);
-        yield* this.#conclude(false);
-        this.#over = true;
-        return;
-      }
+      case Frontend.functionCall:
+        return yield* this.#query(Buffer.from(bytes.subarray(start, end)));
       default:
         if (this.#sender.failed) this.#context.stream.dropRest();
         else yield* this.#extended(type, bytes, start, end);
     }
+  }
+
+  /** In PostgreSQL, a Query or FunctionCall before the Sync ends the batch, or is skipped after an error. */
+  *#query(message: Buffer): Coroutine {
+    if (this.#sender.failed || !(yield* this.#sender.awaitReplies())) return;
+    const sharesTransaction = this.#block.state === 'implicit' && this.#executor.hasExecuted;
+    if (sharesTransaction) this.#sender.sendBuffered();
+    if (sharesTransaction && isMembershipInDoubt(this.#context)) yield* this.#executor.confirmMembership();
+    if (this.#hasFailed) {
+      // The error belongs to the Query, so the client expects ReadyForQuery without a Sync.
+      return yield* this.#sync();
+    }
+    this.#context.stream.unshift(message);
+    yield* sharesTransaction ? endBatchWithQuery(this.#context) : this.#conclude(false);
+    this.#over = true;
   }
 
   *#extended(type: number, bytes: Buffer, start: number, end: number): Coroutine {

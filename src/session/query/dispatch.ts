@@ -30,7 +30,7 @@ import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import { boundDemand, type Demand } from '../backend/statements.ts';
 import { classifyLater } from './classify-later.ts';
-import { recordInBlock, recordSettings, recordText } from './effects.ts';
+import { recordFunctionCall, recordInBlock, recordSettings, recordText } from './effects.ts';
 import { findQuestions, SEARCHED_BYTES } from './find-questions.ts';
 import type { Questions } from './find-questions.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
@@ -46,7 +46,6 @@ import {
   countsAsWrite,
   WAS_OUTSIDE_CLUSTER,
 } from '../features/reads/readmission.ts';
-import { SET_CONFIG } from '../../catalog/model/expression.ts';
 import { awaitProof, isMembershipInDoubt, needsMembershipCheck, refuseOrWarn } from '../features/reads/membership.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
@@ -456,9 +455,8 @@ export class Dispatcher {
 
   #functionCall(): Dispatched {
     const context = this.#context;
-    const { stream, link } = context;
-    const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
-    if (oid === SET_CONFIG) context.reads.expectChange();
+    const { link } = context;
+    const oid = recordFunctionCall(context, this.#message);
     if (link.status === 'T' && this.#lacksLease(ANY_CALL))
       return this.#dispatchAfter(awaitLease(context, 'extended', ANY_CALL));
     const route = routeFunctionCall(context, oid);

@@ -6,6 +6,7 @@ import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { mayEndReadOnly, recordAccessMode } from '../features/lease/lease.ts';
 import { setsLocalTimeout } from '../features/lease/local-timeouts.ts';
+import { SET_CONFIG } from '../../catalog/model/expression.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
@@ -45,6 +46,13 @@ export function recordSettings(context: Context, query: Classified): void {
     context.reads.expectChange();
   if (query.type === 'local' || query.type === 'single') recordDefaultLevel(context, query.statement.kind);
   else if (query.type === 'several') for (const { kind } of query.statements) recordDefaultLevel(context, kind);
+}
+
+/** Records that a FunctionCall may change a read setting, and returns the OID of its function. */
+export function recordFunctionCall(context: Context, message: Buffer): number {
+  const oid = message.length >= 9 ? message.readUInt32BE(5) : 0;
+  if (oid === SET_CONFIG) context.reads.expectChange();
+  return oid;
 }
 
 /** Records whether a statement makes the session's later transactions SERIALIZABLE. */

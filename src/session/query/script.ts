@@ -104,11 +104,13 @@ export class Script {
     });
   }
 
-  *run(): Coroutine {
+  /** `isBlockOpen` is true if the proxy has already opened a block for the implicit transaction. */
+  *run(isBlockOpen = false): Coroutine {
     const context = this.#context;
     yield* settled(context);
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#block.syncWithServer();
+    if (isBlockOpen) this.#block.state = 'implicit';
     const mayCreateTemporary = this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind));
     if (this.#block.state === 'none') openIfNeeded(context, 'simple', mayCreateTemporary);
     if (this.#isExclusive) {

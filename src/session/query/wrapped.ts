@@ -1,4 +1,5 @@
 import { POSSIBLE_WRITE, READ, WRITE } from '../../sql/kinds.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
@@ -36,6 +37,8 @@ export interface WrappedMessage {
   readonly locks: boolean;
   /** True if the message calls an advisory lock function directly. */
   readonly takesLocks?: boolean;
+  /** True if the proxy has already opened the transaction block, for earlier messages. */
+  readonly isBlockOpen?: boolean;
   readonly skip?: Skip;
 }
 
@@ -56,10 +59,8 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
     context.sendReady();
     return;
   }
-  context.hooks.count('wrapped');
   if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
-  openIfNeeded(context, style);
-  const begin = context.injectBegin(style);
+  const begin = parts.isBlockOpen === true ? undefined : openBlock(context, style);
   const isQuery = message[0] === Frontend.query;
   const kind = certain ? WRITE : parts.isRead === true ? READ : POSSIBLE_WRITE;
   const source = isQuery ? { text: message.subarray(5, -1) } : undefined;
@@ -76,9 +77,9 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   context.willRun(parts.locks, false, words);
   recordCalls(context, kind, source?.text);
   const mayStepBack = skip === undefined && isContended(context, demand);
-  if (mayStepBack) yield* answered(begin);
+  if (mayStepBack && begin !== undefined) yield* answered(begin);
   let statement: ClientSegment;
-  if (mayStepBack && begin.failed === undefined)
+  if (mayStepBack && begin?.failed === undefined)
     statement = yield* runContended(context, { style, demand, messages: [message] });
   else {
     statement = context.link.add(context.clientSegment({ after: begin, skip }), message);
@@ -91,6 +92,12 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   yield* concludeImplicit(context, style, { begin, statement, probe });
   if (context.hasLocksToReconcile && !context.backend.isLost) yield* reconcileLocks(context, style);
   context.sendReady();
+}
+
+function openBlock(context: Context, style: Style): InjectedSegment {
+  context.hooks.count('wrapped');
+  openIfNeeded(context, style);
+  return context.injectBegin(style);
 }
 
 /** Runs a FunctionCall of an advisory lock function inside a transaction block. */
@@ -117,7 +124,7 @@ export function* lockingCall(context: Context, message: Buffer): Coroutine {
 function* concludeImplicit(
   context: Context,
   style: Style,
-  parts: { begin?: InjectedSegment; statement: ClientSegment | undefined; probe: Probe | undefined },
+  parts: { begin: InjectedSegment | undefined; statement: ClientSegment | undefined; probe: Probe | undefined },
 ): Coroutine {
   const { begin, statement, probe } = parts;
   if (probe !== undefined) yield* answered(probe);
@@ -158,11 +165,15 @@ export function* withCopyData(context: Context, statement: ClientSegment): Corou
  * so that the client still gets PostgreSQL's own message for a real syntax error.
  */
 export function* checkOnly(context: Context, check: Buffer): Coroutine {
+  context.client.push(yield* syntaxErrorOf(context, check));
+  context.sendReady();
+}
+
+/** Sends the Parse message `check`, and returns the ErrorResponse for the client. */
+export function* syntaxErrorOf(context: Context, check: Buffer): Coroutine<Buffer> {
   yield* settled(context);
   const segment = context.link.add(new InjectedSegment(), check);
   yield* answered(segment);
-  if (segment.failed === undefined)
-    context.sendError(refused('the proxy could not parse the query', 'Send its statements one by one.'));
-  else context.client.push(failureOf(context, segment.failed));
-  context.sendReady();
+  if (segment.failed !== undefined) return failureOf(context, segment.failed);
+  return errorResponse(refused('the proxy could not parse the query', 'Send its statements one by one.'));
 }

@@ -192,6 +192,28 @@ describe('a session answers as PostgreSQL does', () => {
     expect(await flushed(proxy.port)).toEqual(await flushed(proxy.postgres.port));
   });
 
+  const BEFORE_SYNC = [
+    ...['insert into fz values (2)', 'insert into fz values (1)', 'select 1/0', 'select * from fz', 'selec 1', ''],
+    ...['begin', 'commit', 'rollback', 'commit and chain', 'savepoint s', 'commit; select 1/0', 'begin; selec 1'],
+    ...['insert into fz values (2); rollback; insert into fz values (3)', 'select writes(4)', "set work_mem = '2MB'"],
+    ...['create table broken (a nope)', 'do $$ begin perform 1/0; end $$', 'select 1\0commit'],
+  ].map((sql): [string, Buffer] => [JSON.stringify(sql), send.query(sql)]);
+  const INT4DIV = 154;
+
+  it.each([
+    ...BEFORE_SYNC,
+    ['a FunctionCall', send.functionCall(INT4DIV, '4', '2')],
+    ['a failing FunctionCall', send.functionCall(INT4DIV, '4', '0')],
+  ])('to %s in the transaction of an Execute that has no Sync', async (_name, message) => {
+    for (const first of ['insert into fz values (1)', "set work_mem = '3MB'", 'select writes(1)']) {
+      const messages = [send.run(first), message, send.query('rollback'), send.query('show work_mem')];
+      const conversation = { messages, script: [], ends: 3 };
+      expect(await converse(proxy.port, conversation), first).toEqual(
+        await converse(proxy.postgres.port, conversation),
+      );
+    }
+  });
+
   it('with the same error positions in every statement of a query', async () => {
     const queries = [
       "select 1; insert into fz values (1, 'é'); selec 2",

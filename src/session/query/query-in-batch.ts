@@ -1,0 +1,92 @@
+// In PostgreSQL, a Query or FunctionCall that arrives before a batch's Sync runs in the batch's implicit transaction,
+// and ends it. If the message fails, the statements of the batch are rolled back too.
+import type { Statement } from '../../sql/classify.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
+import { Frontend } from '../../wire/codes.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import { parseOnly } from '../backend/injected.ts';
+import { rollBack } from '../commit/rollback.ts';
+import type { Context, Coroutine } from '../context.ts';
+import { reconcileLocks } from '../features/advisory-locks/taking.ts';
+import { becomeSerializable } from '../features/lease/serializable.ts';
+import { answerQuestions } from '../features/questions.ts';
+import { awaitReadLevel } from '../features/reads/reads.ts';
+import { classify } from './classify.ts';
+import { classifyLater } from './classify-later.ts';
+import { recordFunctionCall, recordSettings, recordText } from './effects.ts';
+import { findQuestions } from './find-questions.ts';
+import { eraseProxyMark } from './proxy-mark.ts';
+import { makesSerializable, routeFunctionCall } from './route.ts';
+import { Script } from './script.ts';
+import { runWrapped, syntaxErrorOf, type WrappedMessage } from './wrapped.ts';
+
+/** The message's kind does not matter here: the open transaction goes through the probe in any case. */
+const IN_OPEN_BLOCK = { isBlockOpen: true, certain: false, copyIn: false, locks: true } as const;
+
+/** Runs the client's next message in the transaction block that the proxy has opened for a batch. */
+export function* endBatchWithQuery(context: Context): Coroutine {
+  const refusal = yield* prepareRequest(context);
+  const { stream } = context;
+  stream.next();
+  const message = stream.bytes.subarray(stream.start, stream.end);
+  if (refusal !== undefined) yield* fail(context, errorResponse(refusal));
+  else if (stream.type === Frontend.query) yield* runQuery(context, message);
+  else yield* runFunctionCall(context, message);
+}
+
+/** Does what the dispatcher does before each request. Returns the error with which the request must be refused. */
+function* prepareRequest(context: Context): Coroutine<PgError | undefined> {
+  const error = context.reads.active ? yield* awaitReadLevel(context, 'extended') : undefined;
+  const questions = error === undefined ? findQuestions(context) : undefined;
+  return questions === undefined ? error : yield* answerQuestions(context, questions);
+}
+
+function* runQuery(context: Context, message: Buffer): Coroutine {
+  const whole: WrappedMessage = { ...IN_OPEN_BLOCK, message, style: 'simple' };
+  const end = message.length - 1;
+  // PostgreSQL refuses a Query that is not exactly one null-terminated string.
+  if (message.indexOf(0, 5) !== end) return yield* runWrapped(context, whole);
+  eraseProxyMark(message, 5, end);
+  const text = message.subarray(5, end);
+  const first = classify(context, message, 5, end);
+  recordText(context, first, message, 5, end);
+  const query = first.type === 'later' ? yield* classifyLater(context, message, 5, end) : first;
+  recordSettings(context, query);
+  switch (query.type) {
+    case 'read':
+      context.advisoryIfUsed?.expectRelease();
+      return yield* runWrapped(context, { ...whole, locks: false, isRead: true });
+    case 'plain':
+      return yield* runWrapped(context, { ...whole, locks: query.locks, copyIn: query.copyIn });
+    case 'local':
+    case 'single':
+      return yield* runScript(context, text, [query.statement]);
+    case 'several':
+      return yield* runScript(context, text, query.statements);
+    case 'syntax-error':
+      if (!query.mayControl) return yield* runWrapped(context, whole);
+      return yield* fail(context, yield* syntaxErrorOf(context, parseOnly(text)));
+    case 'refused':
+      context.hooks.count('refused');
+      return yield* fail(context, errorResponse(query.error));
+  }
+}
+
+function* runScript(context: Context, text: Buffer, statements: readonly Statement[]): Coroutine {
+  const error = statements.some(makesSerializable) ? yield* becomeSerializable(context, 'simple') : undefined;
+  yield* error === undefined ? new Script(context, text, statements).run(true) : fail(context, error);
+}
+
+function runFunctionCall(context: Context, message: Buffer): Coroutine {
+  const route = routeFunctionCall(context, recordFunctionCall(context, message));
+  if (route.type === 'refuse') return fail(context, errorResponse(route.error));
+  const takesLocks = route.type === 'locking';
+  return runWrapped(context, { ...IN_OPEN_BLOCK, message, style: 'extended', locks: false, takesLocks });
+}
+
+function* fail(context: Context, error: Buffer): Coroutine {
+  yield* rollBack(context, 'extended');
+  yield* reconcileLocks(context, 'extended');
+  context.client.push(error);
+  context.sendReady();
+}
