@@ -67,6 +67,12 @@ export const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 /** The message states that a subscription wrote the rows that follow, up to the next UNCHECKED_PREFIX message. */
 export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
 
+/**
+ * The message states that the transaction has written a value such as a regclass inside another type; see
+ * catalog/sql/replay/exact-values.sql. It is not sent to the other nodes.
+ */
+export const STORED_NAME_PREFIX = 'pgmm:stored-name';
+
 /** A non-transactional message that accounts for catalog writes (catalog/sql/commit/explained-writes.sql). */
 export const EXPLAINED_PREFIX = 'pgmm:explained';
 
@@ -74,5 +80,5 @@ export const EXPLAINED_PREFIX = 'pgmm:explained';
 export const ALL_PREFIXES: readonly string[] = [
   ...[GID_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
   ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX, TYPE_PREFIX, EFFECTS_PREFIX],
-  ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX, EXPLAINED_PREFIX],
+  ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX, EXPLAINED_PREFIX, STORED_NAME_PREFIX],
 ];

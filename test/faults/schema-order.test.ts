@@ -121,11 +121,15 @@ describe('a schema change beside an open transaction', () => {
     [1, 'regproc', 'types.one', nested('\nDROP FUNCTION types.one; CREATE FUNCTION types.one() RETURNS int RETURN 2')],
     [2, 'types.relation', 'live.t', SWAP],
     [1, 'types.relations', '{live.t}', SWAP],
+    [2, 'types.relation[]', '{live.t}', SWAP],
+    [1, 'types.named', '(1,live.t)', SWAP],
+    [2, 'types.span', '[live.t,)', SWAP],
   ])('on node %i fails the writer of a %s whose name it gives to another object', async (node, type, value, change) => {
     await c.on(
       1,
       `CREATE DOMAIN types.relation AS regclass; CREATE DOMAIN types.relations AS regclass[];
-      CREATE TABLE types.names (object ${type})`,
+      CREATE TYPE types.named AS (n int); CREATE TYPE types.span AS RANGE (subtype = regclass);
+      CREATE TABLE types.names (object ${type}); ALTER TYPE types.named ADD ATTRIBUTE relation regclass`,
     );
     const insert = `INSERT INTO types.names VALUES ('${value}')`;
     const open = await session(1, 'BEGIN', insert);

@@ -1,5 +1,5 @@
 import { EMPTY_CHECKSUM, extendChecksum, type Checksum } from '../../commit/checksum.ts';
-import { DDL_PREFIX, UNPREPARED_PREFIX, NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
+import { DDL_PREFIX, NOTIFY_PREFIX, STORED_NAME_PREFIX, UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
 import {
   hasPrefix,
   readLogicalMessage,
@@ -270,6 +270,10 @@ export class TransactionRecords {
         return this.#record(bytes, at, end);
       case Message.message:
         if (hasPrefix(bytes, at, UNPREPARED_PREFIX)) return;
+        if (hasPrefix(bytes, at, STORED_NAME_PREFIX)) {
+          this.#storesNames = true;
+          return;
+        }
         if (hasPrefix(bytes, at, DDL_PREFIX)) this.#scanStatement(bytes.subarray(at, end));
         this.#collectNotification(bytes, at, end);
         return this.#record(bytes, at, end);

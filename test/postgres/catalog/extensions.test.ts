@@ -65,6 +65,30 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
     await c.run('DROP TABLE boxes');
   });
 
+  it('so is one inside a row type or a range, also after ADD ATTRIBUTE', async () => {
+    const third = 'Box2D(ST_MakePoint(1 / 3.0::float8, 1))';
+    await c.run(`CREATE SCHEMA nested; SET LOCAL search_path = nested, public;
+      CREATE TYPE pair AS (n int, "100%" box2d); CREATE TYPE deep AS (pairs pair[]); CREATE TYPE later AS (n int);
+      CREATE TYPE span AS RANGE (subtype = pair, multirange_type_name = spans);
+      CREATE TABLE every (p pair, d deep[], s spans); CREATE TABLE grown (l later)`);
+    const pair = (box: string) => `(1, ${box})::nested.pair`;
+    const inserts = (box: string) => [
+      `INSERT INTO nested.every (p) VALUES (${pair(box)})`,
+      `INSERT INTO nested.every (d) VALUES (ARRAY[ROW(ARRAY[NULL, ${pair(box)}])::nested.deep])`,
+      `INSERT INTO nested.every (s) VALUES (nested.spans(nested.span(NULL, ${pair(box)})))`,
+      `INSERT INTO nested.grown VALUES ((1, ${box}))`,
+    ];
+    const old = await c.connect(2);
+    await old.query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT');
+    await c.run('ALTER TYPE nested.later ADD ATTRIBUTE b box2d');
+    await expect(old.query(inserts(third)[3]).finally(() => old.end())).rejects.toMatchObject({ code: '40001' });
+    for (const sql of inserts(third)) expect(await c.refusal(2, sql), sql).toMatchObject({ code: '0A000' });
+    await c.run(...inserts(`${third}::text::box2d`));
+    await c.run(`BEGIN ISOLATION LEVEL REPEATABLE READ; ${inserts(`${third}::text::box2d`).join('; ')}; COMMIT`);
+    await c.expectSame();
+    await c.run('DROP SCHEMA nested CASCADE');
+  });
+
   it.each(['ADD other box2d', 'ALTER spare TYPE box2d USING NULL'])(
     'so is one under a snapshot from before %s',
     async (change) => {

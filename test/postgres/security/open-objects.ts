@@ -191,6 +191,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'refresh_concurrently(regclass,text)': "It needs the owner's privileges, and runs the view's query as the owner.",
   'refuse_mixed(oid)': 'It changes nothing, and reads only catalogs that every role can read.',
   'release_origin(xid8)': "It acts only in a session that began as a client's, and so not during replay.",
+  'report_stored_name()': "It only makes the caller's own transaction conflict with renames.",
   'run_as_enter(name,oid)': 'It needs a seal that is set only while no code of a user runs.',
   'run_as_is_sealed(name)': 'It only says whether that seal is set.',
   'set_on_commit(regclass,text)': "It marks only the session's temporary tables, which DISCARD TEMP could drop.",

@@ -95,6 +95,10 @@ BEGIN
     CONTINUE WHEN concat(current_query(), ' ', called) !~* concat('\nSQL function|\m(extension|',
       CASE altered.classid WHEN 'pg_class'::regclass THEN 'add|drop' ELSE 'rename' END, ')\M');
     PERFORM multimaster.exclude_writers(relations);
+    -- The new attribute of a row type may need the trigger.
+    IF altered.classid = 'pg_class'::regclass AND multimaster.is_active() THEN
+      PERFORM multimaster.fix_exact(c.oid) FROM {{relations_of(relations)}} WHERE c.relpersistence = 'p';
+    END IF;
     -- An allocation of sequence values is sent with the sequence's qualified name, and locks one of these rows.
     PERFORM FROM multimaster.sequence_block b WHERE b.sequence = ANY (relations) FOR UPDATE;
   END LOOP;

@@ -1,8 +1,18 @@
 -- Rows are replicated as text, and the text of an extension's type may lose digits. A table with a column of such a
 -- type gets a trigger that converts each value to text and back. If that changes the binary form, the trigger refuses
 -- the value, because the other nodes would store a different one. The trigger is marked as internal, like the guard's.
+--
+-- The text of a regclass is a name, which another object can get. The decoder finds the writers of such columns by
+-- itself. If the value lies inside another type, the same trigger reports the write.
 
 -- @install
+
+CREATE OR REPLACE FUNCTION multimaster.report_stored_name() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF {{is_client}} THEN PERFORM pg_logical_emit_message(true, '{{STORED_NAME_PREFIX}}', ''); END IF;
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_inexact() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET extra_float_digits = 3 SET jit = off AS $function$
@@ -11,22 +21,25 @@ DECLARE
   differs boolean;
 BEGIN
   -- The query below would miss a column that was added or converted after the snapshot.
-  IF {{keeps_snapshot}} AND NOT EXISTS (
-    SELECT FROM pg_class c WHERE c.oid = tg_relid AND c.relfilenode = pg_relation_filenode(c.oid)
-      AND pg_describe_object(c.tableoid, c.oid, c.relnatts + 1) IS NULL)
+  IF {{keeps_snapshot}} AND ({{has_unseen_column(tg_relid)}} OR EXISTS (
+    {{with_parts((SELECT c.reltype FROM pg_class c WHERE c.oid = tg_relid), '', true)}}
+    SELECT FROM part p, {{row_with_oid(pg_type, p.oid)}} t
+    WHERE p.is_inside AND t.oid >= 16384 AND t.typtype = 'c' AND {{has_unseen_column(t.typrelid)}}))
   THEN
     RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent schema change',
       DETAIL = format('Table "%s" was altered after the transaction took its snapshot.', tg_table_name),
       HINT = 'The transaction might succeed if retried.';
   END IF;
   FOR one IN
-    SELECT a.attname, a.atttypid::regtype AS type, {{binary_form(a.atttypid, format('($1).%I', a.attname))}} AS stored,
-      {{binary_form(a.atttypid, format('%s::text::%s', format('($1).%I', a.attname), a.atttypid::regtype))}} AS sent
+    SELECT a.attname, a.atttypid::regtype AS type, {{hides_names(a.atttypid)}} AS hides_names,
+      {{binary_forms(a.atttypid, format('($1).%I', a.attname), true)}} AS stored,
+      {{binary_forms(a.atttypid, format('($1).%I::text::%s', a.attname, a.atttypid::regtype), true)}} AS sent
     FROM pg_attribute a
     WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
   LOOP
-    CONTINUE WHEN one.stored IS NULL;
-    EXECUTE format('SELECT %s IS DISTINCT FROM %s', one.stored, one.sent) INTO differs USING new;
+    IF one.hides_names THEN PERFORM multimaster.report_stored_name(); END IF;
+    CONTINUE WHEN one.stored IS NULL OR tg_op = 'DELETE';
+    EXECUTE format('SELECT ROW(%s) IS DISTINCT FROM ROW(%s)', one.stored, one.sent) INTO differs USING new;
     CONTINUE WHEN NOT differs;
     RAISE feature_not_supported USING
       MESSAGE = format('the value of column "%s" of table "%s" cannot be sent to the other nodes exactly', one.attname,
@@ -57,48 +70,84 @@ BEGIN
     RETURN;
   END IF;
   PERFORM multimaster.execute_quietly(format(
-    'CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
-    'EXECUTE FUNCTION multimaster.on_inexact()', {{free_trigger_name(multimaster_exact)}}, relation));
+    'CREATE TRIGGER %I AFTER INSERT OR UPDATE %s ON %s FOR EACH ROW EXECUTE FUNCTION multimaster.on_inexact()',
+    {{free_trigger_name(multimaster_exact)}},
+    (SELECT 'OR DELETE' FROM pg_attribute a WHERE a.attrelid = relation AND {{hides_names(a.atttypid)}} LIMIT 1),
+    relation));
   UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND {{checks_exactness}};
   PERFORM multimaster.explain_locks('{pg_trigger}');
 END
 $function$;
 
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.report_stored_name() TO PUBLIC;
+
 -- @define exact_output
 -- The C names of output functions that extensions use and that are known to lose no precision.
 '{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}'
 
--- @define binary_form(type, value)
--- Builds the SQL text of an expression that returns a value's binary form. Yields null for a type whose text form is
--- trusted to be exact. `type` evaluates to the OID of the type, and `value` to the SQL text that refers to the value.
+-- @define with_parts(type, value, follows_all)
+-- A WITH clause that lists the types within a type, each with the SQL text of an expression for its values. `is_inside`
+-- is true below an array, a row type or a range. Without `follows_all`, only domains and one array are followed.
+WITH RECURSIVE part (oid, value, is_inside) AS (
+  SELECT {{type}}, {{value}} COLLATE "C", false
+  UNION ALL SELECT inside.* FROM part p, {{row_with_oid(pg_type, p.oid)}} t, LATERAL (
+    SELECT t.typbasetype, p.value, p.is_inside WHERE t.typtype = 'd'
+    UNION ALL SELECT t.typelem, format('unnest(%s)', p.value), true
+    WHERE t.typtype <> 'd' AND t.typcategory = 'A' AND ({{follows_all}} OR NOT p.is_inside)
+    UNION ALL SELECT field.atttypid, format('(%s).%I', p.value, field.attname), true FROM pg_attribute field
+    WHERE {{follows_all}} AND t.typtype = 'c' AND field.attrelid = t.typrelid AND field.attnum > 0
+      AND NOT field.attisdropped
+    UNION ALL SELECT r.rngsubtype, format('%s(%s)', bound, p.value), true
+    FROM pg_range r, unnest('{lower,upper}'::text[]) bound
+    WHERE {{follows_all}} AND t.typtype = 'r' AND r.rngtypid = t.oid
+    UNION ALL SELECT r.rngtypid, format('unnest(%s)', p.value), true FROM pg_range r
+    WHERE {{follows_all}} AND t.typtype = 'm' AND r.rngmultitypid = t.oid
+  ) inside
+  WHERE p.oid >= 16384
+)
+
+-- @define binary_forms(type, value, follows_all)
+-- Builds the SQL text of a list of expressions that return the binary forms of a value's parts. Yields null for a type
+-- whose text form is trusted to be exact. `type` evaluates to the OID of the type, and `value` to the SQL text that
+-- refers to the value.
 --
 -- A type without a binary form, such as box2d, is first cast to a type that has one, if there is such a cast. The
--- expression calls only C functions, and uses nothing in schema multimaster.
+-- expressions call only C functions, and use nothing in schema multimaster.
 CASE WHEN {{type}} >= 16384 THEN (
-  WITH RECURSIVE part (oid, in_array) AS (
-    SELECT {{type}}, false
-    UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
-    FROM part p, {{row_with_oid(pg_type, p.oid)}} t WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
-  )
-  SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), {{value}})
-    ELSE format(f.form, {{value}}) END
+  {{with_parts({{type}}, {{value}}, {{follows_all}})}}
+  SELECT string_agg(format(CASE WHEN p.is_inside THEN 'ARRAY(SELECT %s)' ELSE '%s' END, f.form), ', ' ORDER BY p.value)
   FROM part p, {{row_with_oid(pg_type, p.oid)}} t, {{row_with_oid(pg_proc, t.typoutput)}} o, LATERAL (
-    SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
+    SELECT format('%s(%s)', t.typsend, p.value) WHERE t.typsend <> 0
     UNION ALL
-    SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
+    SELECT format('%s(%s(%s))', b.typsend, k.castfunc::regproc, p.value)
     FROM pg_cast k, {{row_with_oid(pg_type, k.casttarget)}} b, {{row_with_oid(pg_proc, k.castfunc)}} c
     WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
       AND c.pronargs = 1
+    ORDER BY 1 LIMIT 1
   ) f (form)
-  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ({{exact_output}})
-  ORDER BY f.form COLLATE "C" LIMIT 1) END
+  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ({{exact_output}})) END
+
+-- @define hides_names(type)
+-- Whether a type contains one such as regclass where pgoutput does not show it; see decode/object-names.ts.
+({{type}} >= 16384 AND EXISTS (
+  {{with_parts({{type}}, '', true)}}
+  SELECT FROM part p, {{row_with_oid(pg_type, p.oid)}} t
+  WHERE p.is_inside AND t.oid < 16384 AND t.typname ~ '^_?(reg|aclitem$)'))
+
+-- @define has_unseen_column(relation)
+-- Whether a table or a row type has been rewritten, or has got a column, after the transaction's snapshot.
+NOT EXISTS (
+  SELECT FROM pg_class c WHERE c.oid = {{relation}} AND c.relfilenode = coalesce(pg_relation_filenode(c.oid), 0)
+    AND pg_describe_object(c.tableoid, c.oid, c.relnatts + 1) IS NULL)
 
 -- @define row_with_oid(catalog, wanted)
 -- A FROM item for one row of a catalog. OFFSET 0 keeps the planner from reading the whole catalog for a join.
 LATERAL (SELECT * FROM {{catalog}} looked_up WHERE looked_up.oid = {{wanted}} OFFSET 0)
 
 -- @export has_inexact_column(relation)
--- Whether the table has a column whose values may lose precision when they are converted to text.
+-- Whether the table has a column for on_inexact() to examine.
 EXISTS (
   SELECT FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attnum > 0 AND NOT a.attisdropped
-    AND {{binary_form(a.atttypid, 'v')}} IS NOT NULL)
+    AND ({{binary_forms(a.atttypid, 'v', true)}} IS NOT NULL OR {{hides_names(a.atttypid)}}))
