@@ -38,6 +38,15 @@ describe('a commit compares each catalog row that it has written', () => {
       });
   });
 
+  it.each([`relname = 'd'`, `relowner = 'pg_monitor'::regrole`, `relacl = '{=r/postgres}'`, 'relrowsecurity = true'])(
+    "and fails if a function has set %s in a new type's row of pg_class after RESET ALL",
+    async (change) => {
+      const update = `DO $$ BEGIN
+        EXECUTE 'UPDATE pg_' || $e$class SET ${change} WHERE oid = 's.c'::regclass$e$; END $$`;
+      expect(await c.refusal(1, 'CREATE TYPE s.c AS (a int)', 'RESET ALL', update)).toMatchObject({ code: 'XX001' });
+    },
+  );
+
   it('but no other row, so that a statement can correct an older difference', async () => {
     await changeOnNode3('ALTER TABLE s.t ALTER body SET STORAGE EXTERNAL');
     await c.on(1, 'ALTER TABLE s.t ALTER n SET NOT NULL');
