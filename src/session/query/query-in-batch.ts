@@ -1,6 +1,5 @@
 // In PostgreSQL, a Query or FunctionCall that arrives before a batch's Sync runs in the batch's implicit transaction,
 // and ends it. If the message fails, the statements of the batch are rolled back too.
-import type { Statement } from '../../sql/classify.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import type { PgError } from '../../runtime/errors.ts';
@@ -11,16 +10,17 @@ import { reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { becomeSerializable } from '../features/lease/serializable.ts';
 import { answerQuestions } from '../features/questions.ts';
 import { awaitReadLevel } from '../features/reads/reads.ts';
+import { reportBeforeChange } from '../features/session-state.ts';
 import { classify } from './classify.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordFunctionCall, recordSettings, recordText } from './effects.ts';
 import { findQuestions } from './find-questions.ts';
 import { eraseProxyMark } from './proxy-mark.ts';
-import { makesSerializable, routeFunctionCall } from './route.ts';
+import { routeFunctionCall, routeQuery } from './route.ts';
 import { Script } from './script.ts';
 import { runWrapped, syntaxErrorOf, type WrappedMessage } from './wrapped.ts';
 
-/** The message's kind does not matter here: the open transaction goes through the probe in any case. */
+/** `certain` would refuse a write without rolling the block back. The commit refuses it instead. */
 const IN_OPEN_BLOCK = { isBlockOpen: true, certain: false, copyIn: false, locks: true } as const;
 
 /** Runs the client's next message in the transaction block that the proxy has opened for a batch. */
@@ -52,6 +52,10 @@ function* runQuery(context: Context, message: Buffer): Coroutine {
   recordText(context, first, message, 5, end);
   const query = first.type === 'later' ? yield* classifyLater(context, message, 5, end) : first;
   recordSettings(context, query);
+  if (routeQuery(context, query).type === 'serializable') {
+    const error = yield* becomeSerializable(context, 'simple');
+    if (error !== undefined) return yield* fail(context, error);
+  } else reportBeforeChange(context, text);
   switch (query.type) {
     case 'read':
       context.advisoryIfUsed?.expectRelease();
@@ -60,9 +64,9 @@ function* runQuery(context: Context, message: Buffer): Coroutine {
       return yield* runWrapped(context, { ...whole, locks: query.locks, copyIn: query.copyIn });
     case 'local':
     case 'single':
-      return yield* runScript(context, text, [query.statement]);
+      return yield* new Script(context, text, [query.statement]).run(true);
     case 'several':
-      return yield* runScript(context, text, query.statements);
+      return yield* new Script(context, text, query.statements).run(true);
     case 'syntax-error':
       if (!query.mayControl) return yield* runWrapped(context, whole);
       return yield* fail(context, yield* syntaxErrorOf(context, parseOnly(text)));
@@ -70,11 +74,6 @@ function* runQuery(context: Context, message: Buffer): Coroutine {
       context.hooks.count('refused');
       return yield* fail(context, errorResponse(query.error));
   }
-}
-
-function* runScript(context: Context, text: Buffer, statements: readonly Statement[]): Coroutine {
-  const error = statements.some(makesSerializable) ? yield* becomeSerializable(context, 'simple') : undefined;
-  yield* error === undefined ? new Script(context, text, statements).run(true) : fail(context, error);
 }
 
 function runFunctionCall(context: Context, message: Buffer): Coroutine {
