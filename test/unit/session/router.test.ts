@@ -1,8 +1,14 @@
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { afterEach, beforeAll, expect, it, vi } from 'vitest';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 import { ACKNOWLEDGMENT } from '../../../src/wire/router-messages.ts';
 import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
+
+setFlagsFromString('--expose-gc');
+const collectGarbage = runInNewContext('gc') as () => void;
+const heapInUse = () => (collectGarbage(), process.memoryUsage().heapUsed);
 
 beforeAll(loadParser);
 afterEach(() => void vi.useRealTimers());
@@ -32,4 +38,20 @@ it('a statement with external effects runs only when the router knows of them', 
   expect(bench.server.executed).not.toContain('SELECT pg_reload_conf()');
   await bench.say(ACKNOWLEDGMENT);
   expect(bench.server.executed).toContain('SELECT pg_reload_conf()');
+});
+
+it('short messages that wait for an acknowledgment take no room on the heap, and keep their order', async () => {
+  const bench = new Bench({ isRouted: true });
+  await bench.say(send.query('SELECT pg_reload_conf()'));
+  const flushes = Buffer.concat(Array<Buffer>(10_000).fill(send.flush()));
+  const before = heapInUse();
+  for (let count = 0; count < 20; count++) bench.engine.fromClient(flushes);
+  expect(heapInUse() - before).toBeLessThan(20 * flushes.length);
+
+  const long = `SELECT 2 /* ${'x'.repeat(5 * 1024 * 1024)} */`;
+  const queries = Buffer.concat([send.sync(), ...['SELECT 1', long, 'SELECT 3'].map(send.query)]);
+  for (let at = 0; at < queries.length; at += 65_536) bench.engine.fromClient(queries.subarray(at, at + 65_536));
+  await bench.say(ACKNOWLEDGMENT);
+  const numbers = () => bench.server.executed.flatMap((sql) => /^SELECT (\d)\b/.exec(sql)?.[1] ?? []);
+  await expect.poll(numbers).toEqual(['1', '2', '3']);
 });

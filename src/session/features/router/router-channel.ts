@@ -11,6 +11,7 @@ import {
 } from '../../../wire/router-messages.ts';
 import type { FromRouter, ToRouter } from '../../../wire/router-messages.ts';
 import type { Context } from '../../context.ts';
+import { PieceQueue } from './piece-queue.ts';
 
 /** The longest message whose text is analyzed, in bytes. All sessions of the process wait meanwhile. */
 const MAX_ANALYZED = 4 * 1024 * 1024;
@@ -35,8 +36,7 @@ export class RouterChannel {
   readonly #context: Context;
   readonly #handlers: Handlers;
   readonly #splitter = new MessageSplitter(MAX_ANALYZED);
-  readonly #waiting: Piece[] = [];
-  #waitingBytes = 0;
+  readonly #waiting = new PieceQueue();
   /** Whether the hazards of the first waiting message have been sent. */
   #isAnnounced = false;
   #unacknowledged = 0;
@@ -56,7 +56,7 @@ export class RouterChannel {
 
   /** The bytes that the session cannot take yet. After login, an incomplete message does not count. */
   get backlog(): number {
-    return this.#waitingBytes + (this.#context.activity.state === 'authenticating' ? this.#splitter.buffered : 0);
+    return this.#waiting.bytes + (this.#context.activity.state === 'authenticating' ? this.#splitter.buffered : 0);
   }
 
   /** Call this only at a message boundary. */
@@ -84,14 +84,13 @@ export class RouterChannel {
 
   receive(chunk: Buffer): void {
     if (this.#uncredited !== undefined) this.#uncredited += chunk.length;
+    const pieces: Piece[] = [];
     for (const piece of this.#splitter.push(chunk)) {
       if (piece.type === ROUTER_MESSAGE && this.awaitsAcknowledgment && piece.bytes.equals(ACKNOWLEDGMENT))
         this.#unacknowledged--;
-      else {
-        this.#waiting.push(piece);
-        this.#waitingBytes += piece.bytes.length;
-      }
+      else pieces.push(piece);
     }
+    this.#waiting.add(pieces);
     this.#advance();
   }
 
@@ -102,11 +101,9 @@ export class RouterChannel {
   }
 
   #advance(): void {
-    let count = 0;
     const requests: Buffer[] = [];
-    for (; count < this.#waiting.length && this.#admits(this.#waiting[count]); count++) {
-      const piece = this.#waiting[count];
-      this.#waitingBytes -= piece.bytes.length;
+    const admits = (piece: Piece): boolean => this.#admits(piece);
+    for (let piece; (piece = this.#waiting.takeIf(admits)) !== undefined;) {
       if (piece.type === ROUTER_MESSAGE) requests.push(piece.bytes);
       else {
         const { bytes } = this.#handlers.rewrite(piece);
@@ -114,7 +111,6 @@ export class RouterChannel {
         this.#context.stream.push(bytes);
       }
     }
-    if (count > 0) this.#waiting.splice(0, count);
     for (const request of requests) this.#handlers.request(readRouterMessage(request));
   }
 
