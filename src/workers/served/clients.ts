@@ -19,6 +19,8 @@ export class ServedClients {
   /** This worker's share of each count in `#places`, to be released if the worker exits. */
   readonly #taken = new Map<string, number>();
   readonly #backends = new Set<number>();
+  /** The backends that have a former process ID. */
+  readonly #moved = new Set<number>();
   #hasExited = false;
 
   constructor(worker: ToWorker, ports: CorePorts, { places, cancelHere, log }: ServedClientsOptions) {
@@ -56,7 +58,11 @@ export class ServedClients {
       routeCancel: async (pid, key) =>
         (await cancelHere(pid, key)) || (await ports.otherSessions?.cancel(pid, key)) === true,
       answerBackend: (database, pid, notice) => ports.otherSessions?.answer(database, pid, notice),
-      setFormerPid: (pid, formerPid) => ports.otherSessions?.setFormerPid(pid, formerPid),
+      setFormerPid: (pid, formerPid) => {
+        if (formerPid === undefined) this.#moved.delete(pid);
+        else this.#moved.add(pid);
+        ports.otherSessions?.setFormerPid(pid, formerPid);
+      },
     };
   }
 
@@ -72,6 +78,7 @@ export class ServedClients {
     this.#hasExited = true;
     for (const pid of this.#backends) this.#ports.registry.remove(pid);
     this.#backends.clear();
+    for (const pid of this.#moved) this.calls.setFormerPid(pid, undefined);
     for (const [name, count] of this.#taken) for (let left = count; left > 0; left--) this.#places.leave(name);
     this.#taken.clear();
   }
