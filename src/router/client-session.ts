@@ -192,6 +192,8 @@ export class ClientSession {
         const next = await this.#mover.leave(this.endpoint, plan);
         // If the node has terminated the session meanwhile, `#recover` must decide whether it may continue.
         if ((conversation.interruption?.type ?? 'lost') === 'lost' && conversation.obstacle === undefined) {
+          if (conversation.departure.isUnanswered)
+            this.#shared.log.warn({ address: this.endpoint.name }, 'a session has moved without its sequence values');
           this.#move = { began, result: 'planned' };
           this.#continueOn(next);
           return;

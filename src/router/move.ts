@@ -133,7 +133,9 @@ export class Mover {
     };
     const search = { ...this.#login, candidates: () => [endpoint], deadline, prepare, persists: () => false };
     const isDown = await findNode(this.#shared, search).catch((failure: unknown) => {
-      const { cause } = failure as NoNode;
+      if (!(failure instanceof NoNode)) throw failure;
+      const { cause } = failure;
+      this.#shared.log.info({ address: endpoint.name, err: cause }, 'could not log in again after a session had ended');
       if (type === 'terminated') return showsServerDown(cause);
       return isTransient(cause) && !(cause instanceof PgError && cause.sqlstate === '53300');
     });

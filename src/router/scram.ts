@@ -17,8 +17,10 @@ async function preparePassword(password: Buffer): Promise<Buffer> {
   try {
     const prepared = saslprep(password.toString());
     return prepared === '' ? password : Buffer.from(prepared);
-  } catch {
-    return password;
+  } catch (error) {
+    // The library's refusals cite the RFC. It throws a TypeError if it has mapped every character to nothing.
+    if (error instanceof TypeError || /rfc3454|rfc4013/.test((error as Error).message)) return password;
+    throw error;
   }
 }
 

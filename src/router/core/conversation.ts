@@ -123,7 +123,7 @@ export class Conversation {
   }
 
   /** Whether a planned move can begin. `sequenceValues` then has what currval() and lastval() return, if anything. */
-  get departure(): Pick<Departure, 'isRequested' | 'isReady' | 'sequenceValues'> {
+  get departure(): Pick<Departure, 'isRequested' | 'isReady' | 'isUnanswered' | 'sequenceValues'> {
     return this.#departure;
   }
 

@@ -16,7 +16,7 @@ type State =
   | { readonly type: 'waiting' }
   /** The node has been asked for the values of currval() and lastval(). */
   | { readonly type: 'asking'; requests: number }
-  | { readonly type: 'ready'; readonly sequenceValues: string | undefined };
+  | { readonly type: 'ready'; readonly sequenceValues: string | undefined; readonly isUnanswered?: true };
 
 export class Departure {
   #state: State = { type: 'staying' };
@@ -33,10 +33,16 @@ export class Departure {
     return this.#state.type === 'ready' ? this.#state.sequenceValues : undefined;
   }
 
+  /** Whether the session leaves without its sequence values, because the node has not answered in time. */
+  get isUnanswered(): boolean {
+    return this.#state.type === 'ready' && this.#state.isUnanswered === true;
+  }
+
   /** Called periodically while the session should leave. */
   request(): void {
     if (this.#state.type === 'staying') this.#state = { type: 'waiting' };
-    else if (this.#state.type === 'asking' && ++this.#state.requests >= PATIENCE) this.answered(undefined);
+    else if (this.#state.type === 'asking' && ++this.#state.requests >= PATIENCE)
+      this.#state = { type: 'ready', sequenceValues: undefined, isUnanswered: true };
   }
 
   cancel(): void {

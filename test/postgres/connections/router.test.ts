@@ -52,6 +52,7 @@ CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE command t
 CREATE TRIGGER audit AFTER INSERT ON audited FOR EACH ROW EXECUTE FUNCTION audit('trail');
 CREATE FUNCTION run(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE command; END $$;
 CREATE FUNCTION indirect() RETURNS void RETURN run('SELECT');
+CREATE EXTENSION pg_prewarm; CREATE ROLE hyphen LOGIN PASSWORD '\u00ad';
 CREATE EXTENSION dblink; SET password_encryption = md5; CREATE ROLE md5 LOGIN PASSWORD 'weak';
 CREATE TYPE mood AS ENUM ('good')`;
 
@@ -62,7 +63,7 @@ beforeAll(async () => {
   const prepare = (dataDir: string) => {
     const file = join(dataDir, 'pg_hba.conf');
     // For a role with a SCRAM secret, the method md5 uses SCRAM.
-    const lines = 'local all scram,changing,md5,fancy md5\nhost all scram,changing,md5,fancy all md5\n';
+    const lines = 'local all scram,changing,md5,fancy,hyphen md5\nhost all scram,changing,md5,fancy,hyphen all md5\n';
     writeFileSync(file, lines + readFileSync(file, 'utf8'));
     return Promise.resolve();
   };
@@ -205,6 +206,7 @@ describe('a session between transactions', () => {
     [`SELECT computed('x')`, 'not known'],
     ['SELECT setseed(0.5)', 'not known'],
     ['SELECT dblink_get_connections()', 'not known'],
+    [`SELECT pg_prewarm('one')`, 'function "pg_prewarm"'],
     ['SELECT indirect()', 'function "run"'],
     ['BEGIN; SELECT pg_advisory_xact_lock(9)', 'lock that cannot move'],
     ['BEGIN; SELECT FROM one FOR NO KEY UPDATE', 'lock that cannot move'],
@@ -245,6 +247,17 @@ describe('a session between transactions', () => {
     await expect(client.query('SELECT lastval()')).rejects.toMatchObject({ code: '55000' });
   });
 
+  it('keeps only lastval() in a database with more than 500 sequences', async () => {
+    await direct(`CREATE SCHEMA many ${Array.from({ length: 501 }, (_, n) => `CREATE SEQUENCE s${n}`).join(' ')}`);
+    onTestFinished(async () => void (await direct('DROP SCHEMA many CASCADE')));
+    const client = await router.connect();
+    const taken = await client.value(`SELECT nextval('t_id_seq')`);
+    await router.allCanMove();
+    await drain();
+    expect(await client.value('SELECT lastval()')).toBe(taken);
+    await expect(client.query(`SELECT currval('t_id_seq')`)).rejects.toMatchObject({ code: '55000' });
+  });
+
   it('is reached by pg_cancel_backend() with the process ID of its login', async () => {
     const client = await raw();
     await drain();
@@ -252,6 +265,13 @@ describe('a session between transactions', () => {
     await waitFor('the statement runs', () => client.received.length > 0);
     expect(await direct(`SELECT pg_cancel_backend(${client.backendPid}) AS sent`)).toEqual([{ sent: true }]);
     expect(await client.replies()).toContain('E ERROR 57014');
+  });
+
+  it('is ended by pg_terminate_backend() with the process ID of its login', async () => {
+    const client = await raw();
+    await drain();
+    expect(await direct(`SELECT pg_terminate_backend(${client.backendPid}) AS sent`)).toEqual([{ sent: true }]);
+    expect(await client.replies()).toEqual(['E FATAL 57P01']);
   });
 
   it('ends if a prepared statement is too large to keep', async () => {
@@ -331,6 +351,7 @@ describe('a session between transactions', () => {
       expect(await client.ask(...USE, send.sync())).toEqual([outside, 'Z I']);
       expect(await client.ask(send.run('SELECT 1/0'), ...USE, send.sync())).toEqual(['1', 'E ERROR 22012', 'Z I']);
       expect(await client.ask(send.parse('SELECT', 's'), send.sync())).toEqual(['E ERROR 42P05', 'Z I']);
+      expect(await client.query('EXECUTE s')).toContain('E ERROR 42704');
       await move();
       const begin = `BEGIN; SET LOCAL ${setting}`.split('; ').map((sql) => send.run(sql));
       const reply = await client.ask(...begin, ...USE, ...USE, send.run('COMMIT'), send.sync());
@@ -415,9 +436,12 @@ describe('logins', () => {
     expect(await client.value('SELECT current_user')).toBe('scram');
   });
 
-  it('use a password unchanged if SASLprep rejects it', async () => {
-    const client = await router.connect({ user: 'fancy', password: 'x²🙂' });
-    expect(await client.value('SELECT current_user')).toBe('fancy');
+  it.each([
+    ['fancy', 'x²🙂'],
+    ['hyphen', '\u00ad'],
+  ])('use the password of %s unchanged, because SASLprep rejects it', async (user, password) => {
+    const client = await router.connect({ user, password });
+    expect(await client.value('SELECT current_user')).toBe(user);
   });
 
   it('get no default that is newer than the first, also after RESET', async () => {
@@ -501,6 +525,11 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
       'a script',
       (n) => ({ messages: [send.query(`BEGIN; ${insert(n)}; COMMIT`)] }),
       'C BEGIN,C INSERT 0 1,C COMMIT,Z I',
+    ],
+    [
+      'a Query before the Sync',
+      (n) => ({ messages: [send.run(insert(n)), send.query('SELECT 1')] }),
+      '1,2,C INSERT 0 1,T,D |1,C SELECT 1,Z I',
     ],
     [
       'COPY',
@@ -685,12 +714,15 @@ describe('an open transaction', () => {
   it('does not run a statement again whose cancellation the client has yet to learn of', async () => {
     const [client, n] = [await raw(), ++serial];
     let hasFailed = false;
-    cutAt((message, to) => to === 'router' && (hasFailed || ((hasFailed = message.includes('57014')), false)));
+    const cut = cutAt(
+      (message, to) => to === 'router' && (hasFailed || ((hasFailed = message.includes('57014')), false)),
+    );
     client.send(send.query(`INSERT INTO t (n) SELECT ${n} FROM pg_sleep(1000)`));
     const signal = `SELECT multimaster.cancel_backend(node, pid) FROM multimaster.activity WHERE wait_event = 'PgSleep'
       AND query ~ '^INSERT'`;
     await waitFor('the statement is cancelled', async () => (await direct(signal)).length > 0);
     expect(await client.replies()).toEqual(['E ERROR 57014', 'Z I']);
+    expect([cut.isDone, await idsOf(n)]).toEqual([true, []]);
   });
 
   it('continues a result in the middle, unless its first rows have changed', async () => {
