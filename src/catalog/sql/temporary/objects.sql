@@ -25,21 +25,26 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  relation oid;
 BEGIN
-  RETURN coalesce(schema = 'pg_temp'
-    OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
+  IF schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop())
+  THEN RETURN true; END IF;
+  -- Each catalog has a statement of its own, so that a call neither locks the others nor plans their scans.
+  CASE catalog
+    WHEN 'pg_trigger'::regclass THEN relation := (SELECT tgrelid FROM pg_trigger WHERE oid = object LIMIT 1);
+    WHEN 'pg_rewrite'::regclass THEN relation := (SELECT ev_class FROM pg_rewrite WHERE oid = object LIMIT 1);
+    WHEN 'pg_proc'::regclass THEN
+      relation := (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object);
+    WHEN 'pg_attrdef'::regclass THEN relation := (SELECT adrelid FROM pg_attrdef WHERE oid = object LIMIT 1);
+    WHEN 'pg_policy'::regclass THEN relation := (SELECT polrelid FROM pg_policy WHERE oid = object LIMIT 1);
+    WHEN 'pg_statistic_ext'::regclass THEN
+      relation := (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object LIMIT 1);
+    ELSE RETURN false;
+  END CASE;
+  RETURN coalesce((
     SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop())
-    FROM pg_class c
-    WHERE c.oid = CASE catalog
-      WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object LIMIT 1)
-      WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object LIMIT 1)
-      WHEN 'pg_proc'::regclass
-        THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
-      WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object LIMIT 1)
-      WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object LIMIT 1)
-      WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object LIMIT 1)
-    END LIMIT 1
-  ), false);
+    FROM pg_class c WHERE c.oid = relation LIMIT 1), false);
 END
 $function$;
 
