@@ -85,7 +85,7 @@ interface DecoderHandlers {
    * To get past the undecodable transaction `xid`, the decoder has turned off pgoutput's `streaming` option. Called
    * repeatedly until the option is on again. Unprepared transactions need streaming, and cannot be decoded meanwhile.
    */
-  notStreaming(xid: number): void;
+  notStreaming(xid: number, hasEnded: boolean): void;
   /** The replication stream has ended, and the decoder has stopped. */
   closed(error: PgError): void;
 }
@@ -189,7 +189,7 @@ export class Decoder {
         this.#streamed.close();
         this.#records.forgetRelations();
       },
-      notStreaming: (xid) => options.handlers.notStreaming(xid),
+      notStreaming: (xid, hasEnded) => options.handlers.notStreaming(xid, hasEnded),
       restartFailed: (error) => this.#close(error),
     });
     this.#streamed = new StreamedTransactions(

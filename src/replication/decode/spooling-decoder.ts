@@ -20,7 +20,7 @@ import type { LockCompletion } from '../row-locks/lock-completion.ts';
 import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
 import { STALE_SNAPSHOT } from './stale-snapshots.ts';
-import { notStreamed, positionAfter, undecodable } from './undecodable.ts';
+import { NOT_STREAMED_YET, notStreamed, positionAfter, undecodable } from './undecodable.ts';
 import { replacementTest } from './walsender-replacement.ts';
 
 /** Most of these options are passed on from DatabaseReplicaOptions. */
@@ -168,11 +168,11 @@ function refusals(
       log.warn({ err: error, database: connection.database, xid, gid }, 'PostgreSQL could not decode a transaction');
       if (gid !== undefined) fail(gid, error === STALE_SNAPSHOT ? error : undecodable(error));
     },
-    notStreaming: (xid) => {
+    notStreaming: (xid, hasEnded) => {
       for (const [gid, database] of unprepared.all) {
         if (database !== key || !own.wants(gid, key)) continue;
         spool.begin(gid);
-        fail(gid, notStreamed(xid));
+        fail(gid, hasEnded ? NOT_STREAMED_YET : notStreamed(xid));
       }
     },
   };

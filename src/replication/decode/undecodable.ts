@@ -43,6 +43,12 @@ export function notStreamed(xid: number): PgError {
   });
 }
 
+/** The error in the moment between the end of that transaction and the restart of the walsender. */
+export const NOT_STREAMED_YET = new PgError('40001', 'could not decode the transaction for the other nodes', {
+  detail: 'Logical decoding was being restarted after an error in another transaction.',
+  hint: 'The transaction might succeed if retried.',
+});
+
 /** Returns no row while transaction $1 holds the lock on its own ID, that is, while it is running or prepared. */
 const POSITION_AFTER = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed

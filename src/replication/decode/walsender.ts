@@ -30,7 +30,7 @@ interface WalReader extends StreamHandlers {
    */
   restarting(): void;
   /** Called repeatedly while pgoutput's `streaming` option is off because of the undecodable transaction `xid`. */
-  notStreaming(xid: number): void;
+  notStreaming(xid: number, hasEnded: boolean): void;
   restartFailed(error: PgError): void;
 }
 
@@ -172,10 +172,10 @@ export class Walsender {
   async #streamAfter(xid: number): Promise<void> {
     let end: Lsn | undefined;
     do {
-      end ??= await this.#options.positionAfter(xid);
       await sleep(STREAMING_CHECK);
-      if (this.#isStopped) return;
-      this.#reader.notStreaming(xid);
+      if (!this.#isStopped) end ??= await this.#options.positionAfter(xid);
+      if (this.isStopped) return;
+      this.#reader.notStreaming(xid, end !== undefined);
     } while (end === undefined || !this.#canRestartAfter(end));
     this.#isStreaming = true;
     this.restart();
