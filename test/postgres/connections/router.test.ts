@@ -249,7 +249,9 @@ describe('a session between transactions', () => {
 
   it('keeps only lastval() in a database with more than 500 sequences', async () => {
     await direct(`CREATE SCHEMA many ${Array.from({ length: 501 }, (_, n) => `CREATE SEQUENCE s${n}`).join(' ')}`);
-    onTestFinished(async () => void (await direct('DROP SCHEMA many CASCADE')));
+    onTestFinished(async () => {
+      await direct('DROP SCHEMA many CASCADE');
+    });
     const client = await router.connect();
     const taken = await client.value(`SELECT nextval('t_id_seq')`);
     await router.allCanMove();
