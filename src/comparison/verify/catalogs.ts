@@ -23,10 +23,16 @@ export async function* readSchema(client: pg.Client): AsyncGenerator<SchemaObjec
     yield* pagesOf<SchemaObject>(client, query);
 }
 
+/** The names of the objects of extensions, in each form that a description can give them. */
 export const EXTENSION_MEMBERS = `
 SELECT unnest(ARRAY[(pg_identify_object(classid, objid, 0)).identity, CASE classid
   WHEN 'pg_proc'::regclass THEN objid::regprocedure::text
-    WHEN 'pg_type'::regclass THEN objid::regtype::text END]) AS name
+  WHEN 'pg_type'::regclass THEN objid::regtype::text
+  WHEN 'pg_cast'::regclass THEN (
+    SELECT format('(%s AS %s)', x.castsource::regtype, x.casttarget::regtype) FROM pg_cast x WHERE x.oid = objid)
+  WHEN 'pg_transform'::regclass THEN (
+    SELECT format('for %s language %I', x.trftype::regtype, l.lanname)
+    FROM pg_transform x JOIN pg_language l ON l.oid = x.trflang WHERE x.oid = objid) END]) AS name
 FROM pg_depend WHERE deptype = 'e'`;
 
 export async function majorOf(client: pg.Client): Promise<number> {
