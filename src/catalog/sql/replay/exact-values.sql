@@ -130,7 +130,7 @@ CASE WHEN {{type}} >= 16384 THEN (
   WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ({{exact_output}})) END
 
 -- @define hides_names(type)
--- Whether a type contains one such as regclass where pgoutput does not show it; see decode/object-names.ts.
+-- Whether a type contains one such as regclass where pgoutput does not show it (replication/decode/object-names.ts).
 ({{type}} >= 16384 AND EXISTS (
   {{with_parts({{type}}, '', true)}}
   SELECT FROM part p, {{row_with_oid(pg_type, p.oid)}} t
