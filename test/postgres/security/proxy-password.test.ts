@@ -83,7 +83,8 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
     await expect.poll(codes, { timeout: 30_000, interval: 200 }).toContain('postgres-login');
     await set('one');
     await expect.poll(codes, { timeout: 30_000, interval: 200 }).not.toContain('postgres-login');
-    three.log = '';
+    // The other nodes report the refusal too, if they have compared their roles with those of node 3 in that time.
+    for (const one of all) one.log = '';
   });
 
   it('works if the files come first, with a crash in between', async () => {
