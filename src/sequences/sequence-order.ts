@@ -134,8 +134,11 @@ export class SequenceOrder implements SequenceMover {
 
   #give(database: string, sequence: NamedSequence, recipient: NodeId, expiry: number): Promise<boolean> {
     const turns = this.#turnsOf(database, sequence.oid);
+    const endWait = turns.congestion.beginWait();
     return turns.enqueue(async () => {
       await turns.drain(TURN);
+      // The recipient's client may send its next statement to this node before the handover has ended here.
+      endWait();
       const terms = this.#termsOf(database, sequence);
       if (performance.now() > expiry || (terms.isStrict && turns.isReservedFor(STRICT.turn))) return false;
       turns.frontIn = undefined;
@@ -165,8 +168,10 @@ export class SequenceOrder implements SequenceMover {
 
   #obtain(database: string, sequence: NamedSequence, statement: Statement): Promise<boolean> {
     const turns = this.#turnsOf(database, sequence.oid);
+    const endWait = turns.congestion.beginWait();
     return turns.enqueue(async () => {
       const isFront = statement.isWaiting && (await this.#becomeFront(this.#termsOf(database, sequence), turns));
+      endWait();
       if (!isFront || !statement.isWaiting) return false;
       turns.begin(statement, sequence.isWeak);
       statement.turns.push(turns);
@@ -180,7 +185,8 @@ export class SequenceOrder implements SequenceMover {
     if (turns.frontIn === version) return true;
     this.#options.writer.keepOpen(database);
     const isDue = performance.now() - turns.failedAt >= (isStrict ? STRICT.pause : BACKOFF);
-    const mayAsk = (): boolean => isDue && (isStrict || this.#rate.take(performance.now()));
+    const mayAsk = (): boolean =>
+      isDue && (isStrict || (!turns.congestion.isPresent && this.#rate.take(performance.now())));
     const isFront = await this.#handovers.obtain(terms, mayAsk);
     if (isFront === 'unknown') return true;
     if (isFront) turns.frontIn = version;

@@ -1,5 +1,6 @@
 import { withTimeout } from '../runtime/deadline.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
+import { Congestion } from './congestion.ts';
 
 /** The rate up to which a sequence is calm. The burst is well below that after which sessions stop taking turns. */
 const [CALM_BURST, CALM_PER_SECOND] = [20, 5];
@@ -12,6 +13,7 @@ export class SequenceTurns {
   failedAt = -Infinity;
   /** The time at which a statement last used the sequence without a turn, because of its rate. */
   skippedAt = -Infinity;
+  readonly congestion = new Congestion();
   /** The running statements, each with the time at which its turn began. */
   readonly #running = new Map<object, number>();
   readonly #weak = new WeakSet<object>();
