@@ -346,6 +346,7 @@ function sizesCommand(): Command {
     .option('--repeats <n>', 'runs of each kind, except batches; the median counts', integer, 5)
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 12)
     .option('--checkout <dir>', 'measure another commit, installed and built')
+    .option('--slow-disk <ms>', 'make every flush of servers and proxies so much longer (needs cc)', integer)
     .action(async (names: string[], flags: SizesOptions & CommonFlags) => {
       const chosen = names.map((name) => oneOf(SIZE_NAMES, name));
       if (flags.build) build();

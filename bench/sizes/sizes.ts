@@ -1,4 +1,5 @@
 import { join, resolve } from 'node:path';
+import { slowDisk } from '../../test/support/slow-disk.ts';
 import { Interrupts } from '../interrupts.ts';
 import { aligned } from '../report.ts';
 import { ROOT, startProxies } from '../targets.ts';
@@ -7,10 +8,11 @@ import { Clients } from './clients.ts';
 import { databases } from './databases.ts';
 import { ordinary } from './ordinary.ts';
 import { schema } from './schema.ts';
+import { serial } from './serial.ts';
 import type { Sizes } from './workload.ts';
 
 const NODES = 3;
-const WORKLOADS = { batch, schema, ordinary, databases };
+const WORKLOADS = { batch, schema, ordinary, serial, databases };
 
 type SizeName = keyof typeof WORKLOADS;
 
@@ -20,13 +22,20 @@ export interface SizesOptions extends Sizes {
   /** A directory with another commit of this project, installed and built. */
   readonly checkout?: string;
   readonly postgresBin?: string;
+  /** The milliseconds that are added to every flush. */
+  readonly slowDisk?: number;
 }
 
 /** `npm run bench -- sizes`: what a commit pays for work and data that it does not touch. */
 export async function sizes(name: SizeName, options: SizesOptions): Promise<void> {
   const main = join(resolve(options.checkout ?? ROOT), 'dist/main.js');
   const interrupts = new Interrupts();
-  const target = await startProxies({ nodes: NODES, postgresBin: options.postgresBin, main });
+  const disk = options.slowDisk === undefined ? undefined : await slowDisk(options.slowDisk, options.postgresBin);
+  const postgresBin = disk?.postgresBin ?? options.postgresBin;
+  const target = await startProxies({ nodes: NODES, postgresBin, env: disk?.env, main }).catch((error: unknown) => {
+    disk?.remove();
+    throw error;
+  });
   const clients = new Clients(target, interrupts);
   const table: string[][] = [];
   try {
@@ -38,6 +47,7 @@ export async function sizes(name: SizeName, options: SizesOptions): Promise<void
     if (table.length > 1) console.log(`${aligned(table).join('\n')}\n`);
     await clients.end();
     await target.stop();
+    disk?.remove();
     interrupts.end();
   }
 }
