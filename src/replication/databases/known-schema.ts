@@ -34,10 +34,12 @@ const analysisDelay = (relations: number): number => Math.max(500, relations / 4
 const MAX_ROLES_AGE = 5000;
 
 /**
- * Changes form a series if they are less than `SERIES_GAP` milliseconds apart. Their refresh waits for
- * the end of the series, unless a session asks for the model, or has done so within `RECENT_USE` milliseconds.
+ * Changes form a series if they are less than so many milliseconds apart. A node sees only the commit of a change,
+ * which is a small part of its time, so the duration of the commit stands for the speed of the machine.
  */
-const [SERIES_GAP, RECENT_USE] = [250, 5000];
+const seriesGap = (commitDuration: number): number => Math.min(Math.max(250, 8 * commitDuration), 2000);
+/** A refresh waits for the end of its series, unless a session has asked for the model within so many milliseconds. */
+const RECENT_USE = 5000;
 /** The most changes that wait, which limits the work for a session that asks. */
 const MAX_DEFERRED = 50;
 
@@ -53,7 +55,7 @@ const UNKNOWN: Candidates = Promise.resolve(undefined);
 export class KnownSchema {
   readonly #options: KnownSchemaOptions;
   /** The transactions that change the schema and are not yet committed locally. */
-  readonly #ddl = new Map<Gid, Candidates>();
+  readonly #ddl = new Map<Gid, { readonly candidates: Candidates; readonly addedAt: number }>();
   readonly #committingDdl = new Set<Gid>();
   readonly #roleChanges = new Set<Gid>();
   /** The committed changes that no refresh of the model has begun to read. */
@@ -74,6 +76,8 @@ export class KnownSchema {
   #analysisTimer: NodeJS.Timeout | undefined;
   #seriesTimer: NodeJS.Timeout | undefined;
   #changedAt = -Infinity;
+  /** The gap that ends the current series, or 0 if there is none. */
+  #seriesGap = 0;
   #askedAt = -Infinity;
 
   constructor(options: KnownSchemaOptions) {
@@ -105,7 +109,7 @@ export class KnownSchema {
 
   /** Registers a transaction that may change the schema. */
   add(gid: Gid): void {
-    this.#ddl.set(gid, UNKNOWN);
+    this.#ddl.set(gid, { addedAt: performance.now(), ...this.#ddl.get(gid), candidates: UNKNOWN });
   }
 
   /** Registers a transaction that may change roles, or relations that it does not lock. */
@@ -118,12 +122,13 @@ export class KnownSchema {
    * can affect. The commit does not wait until they are read.
    */
   prepared(gid: Gid): void {
-    if (!this.#ddl.has(gid) || this.#roleChanges.has(gid)) return;
+    const change = this.#ddl.get(gid);
+    if (change === undefined || this.#roleChanges.has(gid)) return;
     const locked = this.#options.lockedRelations(gid).catch((error: unknown) => {
       this.#warn(error, 'could not read the locks of a schema change, so all tables are checked for changes');
       return undefined;
     });
-    this.#ddl.set(gid, locked);
+    this.#ddl.set(gid, { ...change, candidates: locked });
   }
 
   /**
@@ -164,23 +169,27 @@ export class KnownSchema {
       this.#pending.add(UNKNOWN);
       this.#options.rolesChanged();
     }
-    const candidates = this.#ddl.get(gid);
-    if (candidates === undefined) return;
+    const change = this.#ddl.get(gid);
+    if (change === undefined) return;
     this.#ddl.delete(gid);
     this.#committingDdl.delete(gid);
-    await this.changed(candidates, true);
+    await this.changed(change.candidates, seriesGap(performance.now() - change.addedAt));
   }
 
-  /** Refreshes the model after a transaction or a job has changed the schema. */
-  async changed(candidates: Candidates = UNKNOWN, mayDefer = false): Promise<void> {
+  /**
+   * Refreshes the model after a transaction or a job has changed the schema. The change continues a series if the
+   * previous one was less than `gap` milliseconds ago.
+   */
+  async changed(candidates: Candidates = UNKNOWN, gap = 0): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
     this.#pending.add(candidates);
-    this.#markStale();
     const now = performance.now();
-    const isUnusedSeries = now - this.#changedAt < SERIES_GAP && now - this.#askedAt > RECENT_USE;
+    this.#seriesGap = now - this.#changedAt < gap ? gap : 0;
     this.#changedAt = now;
-    if (mayDefer && isUnusedSeries && this.#pending.size < MAX_DEFERRED) this.#refreshAfterSeries();
+    this.#markStale();
+    const isUnusedSeries = this.#seriesGap > 0 && now - this.#askedAt > RECENT_USE;
+    if (isUnusedSeries && this.#pending.size < MAX_DEFERRED) this.#refreshAfterSeries();
     else await this.#refresh();
   }
 
@@ -188,9 +197,10 @@ export class KnownSchema {
     if (this.#safety.isDeferred !== true) this.#setSafety({ ...this.#safety, isDeferred: true });
     clearTimeout(this.#seriesTimer);
     this.#seriesTimer = setTimeout(() => {
+      this.#seriesGap = 0;
       if (this.#options.isClosed()) return;
       this.#refresh().catch((error: unknown) => this.#warn(error, 'could not read the changed schema'));
-    }, SERIES_GAP).unref();
+    }, this.#seriesGap).unref();
   }
 
   #markStale(): void {
@@ -207,7 +217,7 @@ export class KnownSchema {
 
   #scheduleAnalysis(): void {
     clearTimeout(this.#analysisTimer);
-    const delay = analysisDelay(this.#options.model.relationCount);
+    const delay = Math.max(analysisDelay(this.#options.model.relationCount), 1.5 * this.#seriesGap);
     this.#analysisTimer = setTimeout(() => void this.#analyze(), delay).unref();
   }
 

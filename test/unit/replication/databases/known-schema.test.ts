@@ -76,6 +76,23 @@ it('reads a series of changes at its end, or when a session asks', async () => {
   expect(await series()).toEqual([14, undefined]);
 });
 
+it('reads a series only at its start and its end on a slow machine too', async () => {
+  const { schema, model } = await knownSchema();
+  await vi.runAllTimersAsync();
+  model.refresh.mockClear();
+  for (let count = 0; count < 20; count++) {
+    await vi.advanceTimersByTimeAsync(700);
+    schema.add(GID);
+    await vi.advanceTimersByTimeAsync(200);
+    schema.committing(GID);
+    await schema.committed(GID);
+  }
+  // The first change is not known to begin a series, so the full comparison follows it.
+  expect(model.refresh).toHaveBeenCalledTimes(2);
+  await vi.advanceTimersByTimeAsync(3000);
+  expect([schema.safety.changingSince, schema.safety.sideEffects?.sequences]).toEqual([undefined, []]);
+});
+
 it('discards side effects that were analyzed while the schema changed, and analyzes them again', async () => {
   const { schema, model } = await knownSchema();
   const { calls } = model.sideEffects.mock;
