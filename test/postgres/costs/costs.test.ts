@@ -9,7 +9,9 @@ let clients: pg.Client[];
 beforeAll(async () => {
   const settings = { election: { follow_writer: '200ms' } };
   const env = { PGMM_WAL_AUDIT: 'auto' };
-  cluster = await (await startCluster({ relays: false, settings, env, serverSettings: ['autovacuum = off'] })).ready();
+  const counting = ['shared_preload_libraries = pg_stat_statements', 'pg_stat_statements.track = all'];
+  const serverSettings = ['autovacuum = off', ...counting];
+  cluster = await (await startCluster({ relays: false, settings, env, serverSettings })).ready();
   clients = await Promise.all(NODES.map((node) => connect(cluster.node(node).uri)));
   await clients[0].query(SCHEMA);
 });
@@ -78,3 +80,23 @@ it.each([
     await expect.poll(() => countCosts(cluster, clients[0], name)).toEqual({ messages, origin, peer });
   },
 );
+
+// These counts include those of the statements inside the proxy's functions. Some of those that name pg_locks read it
+// only under a condition.
+it.each([
+  ['CREATE TABLE with a serial key', (n: number) => `CREATE TABLE t${n} (id bigserial PRIMARY KEY, v text)`, 252, 10],
+  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 107, 8],
+])('%s in a migration costs a fixed number of nested statements', async (_name, statement, nested, namingLocks) => {
+  const server = await connect(cluster.node(1).postgresUri.replace(/\w+$/, 'template1'));
+  onTestFinished(() => server.end());
+  await server.query('CREATE EXTENSION IF NOT EXISTS pg_stat_statements');
+  let runs = 0;
+  const count = async () => {
+    await server.query('SELECT pg_stat_statements_reset()');
+    await clients[0].query(statement(runs++));
+    const sums = `SELECT sum(calls)::int AS nested, sum(calls) FILTER (WHERE query ~ 'pg_locks')::int AS "namingLocks"
+      FROM pg_stat_statements WHERE NOT toplevel`;
+    return (await server.query<object>(sums)).rows[0];
+  };
+  await expect.poll(count).toEqual({ nested, namingLocks });
+});

@@ -14,10 +14,12 @@ SET plan_cache_mode = auto
 
 -- @define relations_in_use
 -- An array with the OIDs of the relations that the transaction may have written, created or altered.
-ARRAY(
-  SELECT l.relation FROM pg_locks l
-  WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
-    AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock'))
+ARRAY(SELECT l.relation FROM pg_locks l WHERE {{is_in_use(l)}})
+
+-- @define is_in_use(lock)
+-- Whether a row of pg_locks shows such a relation.
+{{lock}}.pid = pg_backend_pid() AND {{lock}}.locktype = 'relation'
+  AND {{lock}}.mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')
 
 -- @define flush_counts
 -- PL/pgSQL for a transaction of the proxy that changes catalogs in a client's session. Unless its counts of changed

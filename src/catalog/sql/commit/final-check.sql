@@ -36,8 +36,8 @@ BEGIN
 END
 $function$;
 
--- Queues the final check if a deferred trigger may be pending, and returns null. The caller passes `is_known` as true
--- if it knows that the database has deferrable triggers, which saves a search of pg_locks.
+-- Queues the final check if a deferred trigger may be pending, and returns null if none can be. The caller passes
+-- `is_known` as true if it knows that the database has deferrable triggers, which saves a search of pg_locks.
 CREATE OR REPLACE FUNCTION multimaster.look_last(is_known boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
@@ -51,7 +51,7 @@ BEGIN
   SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
   PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, {{catalog_rows}},
     CASE WHEN current_setting('track_counts') = 'on' THEN multimaster.shared_rows() END));
-  RETURN NULL;
+  RETURN 'queued';
 END
 $function$;
 

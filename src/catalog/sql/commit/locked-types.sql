@@ -19,9 +19,11 @@ BEGIN
   IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
   FOR kept IN
     WITH RECURSIVE types (oid, locked) AS (
-      SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
-      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND c.reltype <> 0
-        AND l.database = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database() LIMIT 1)
+      SELECT c.reltype, c.oid FROM {{relations_of(ARRAY(
+        SELECT l.relation FROM pg_locks l
+        WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock'
+          AND l.database = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database() LIMIT 1)))}}
+      WHERE c.reltype <> 0
       UNION
       SELECT coalesce(c.reltype, d.objid), t.locked
       FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid

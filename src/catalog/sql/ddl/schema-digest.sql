@@ -98,17 +98,20 @@ DECLARE
   sees_all boolean := NOT ({{keeps_snapshot}} AND current_setting('transaction_read_only') = 'on');
   locked oid[];
   redefined oid[];
+  targets oid[];
   classes oid[];
   types oid[];
   functions oid[];
   schemas oid[];
   swapped regclass;
 BEGIN
-  -- Each of these lock modes conflicts with itself, so no other transaction can be changing the relation's definition.
-  SELECT array_agg(l.relation), array_agg(DISTINCT l.relation) FILTER (
-    WHERE l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'))
-  INTO locked, redefined FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation >= 16384;
-  SELECT * INTO classes, types, functions, schemas FROM multimaster.written_objects(locked);
+  SELECT array_agg(l.relation) FILTER (WHERE l.relation >= 16384),
+    -- Each of these modes conflicts with itself, so no other transaction can be changing the relation's definition.
+    array_agg(DISTINCT l.relation) FILTER (WHERE l.relation >= 16384
+      AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}')),
+    array_agg(l.relation) FILTER (WHERE l.mode = 'RowExclusiveLock')
+  INTO locked, redefined, targets FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation IS NOT NULL;
+  SELECT * INTO classes, types, functions, schemas FROM multimaster.written_objects(locked, targets);
   -- Detect two relations whose files were swapped, which pg_repack does but no SQL statement can. The sign is that one
   -- relation's relfilenode is the other's OID. After OID wraparound that can be a coincidence, so the two must also
   -- have the same relkind and number of columns.

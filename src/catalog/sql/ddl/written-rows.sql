@@ -41,9 +41,12 @@ BEGIN
 END
 $function$;
 
--- Returns the OIDs of the rows that the transaction has written. `locked` lists the relations that it has locked.
--- Indexes, TOAST tables, row types and built-in objects may be missing from the result.
-CREATE OR REPLACE FUNCTION multimaster.written_objects(locked oid[],
+DROP FUNCTION IF EXISTS multimaster.written_objects(oid[]);
+
+-- Returns the OIDs of the rows that the transaction has written. `locked` lists the users' relations that it has
+-- locked, and `targets` the relations, including catalogs, on which it holds the lock of a direct write. Indexes, TOAST
+-- tables, row types and built-in objects may be missing from the result.
+CREATE OR REPLACE FUNCTION multimaster.written_objects(locked oid[], targets oid[],
   OUT classes oid[], OUT types oid[], OUT functions oid[], OUT schemas oid[])
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
@@ -58,9 +61,8 @@ BEGIN
       locked_writes := '{0,0}';
     ELSE
       -- A direct write voids only the count of its own catalog. CREATE TYPE ends with such a write to pg_type.
-      SELECT ARRAY[CASE WHEN bool_or(l.relation = 'pg_class'::regclass) THEN 0 ELSE locked_writes[1] END,
-        CASE WHEN bool_or(l.relation = 'pg_type'::regclass) THEN 0 ELSE locked_writes[2] END]
-      INTO locked_writes FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock';
+      locked_writes := ARRAY[CASE WHEN 'pg_class'::regclass = ANY (targets) THEN 0 ELSE locked_writes[1] END,
+        CASE WHEN 'pg_type'::regclass = ANY (targets) THEN 0 ELSE locked_writes[2] END];
     END IF;
   END IF;
   {{find_written(classes, pg_class, locked || reported, locked_writes[1], repeated[1], true)}}

@@ -39,12 +39,11 @@ BEGIN
   IF names IS NULL THEN
     -- The proxy has no up-to-date result of the query session_dependence, so the query must run here. It is skipped if
     -- no user table was written, which is true of most transactions in a series of schema changes.
-    IF NOT EXISTS (
-      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
-        AND NOT EXISTS (SELECT FROM pg_class c
-          WHERE c.oid = l.relation AND c.relnamespace = 'multimaster'::regnamespace OFFSET 0)
-    ) THEN RETURN NULL; END IF;
-    tables := {{relations_in_use}};
+    SELECT array_agg(l.relation) INTO tables FROM pg_locks l WHERE {{is_in_use(l)}}
+    HAVING bool_or(CASE WHEN l.mode = 'RowExclusiveLock' AND l.relation >= 16384 THEN NOT EXISTS (
+      SELECT FROM pg_class c
+      WHERE c.oid = l.relation AND (c.relnamespace = 'multimaster'::regnamespace OR c.relkind = 'S') OFFSET 0) END);
+    IF NOT FOUND THEN RETURN NULL; END IF;
     tables := tables || ARRAY(SELECT pg_partition_ancestors(t)::oid FROM unnest(tables) t) || 0::oid;
     SELECT d.names, d.of_user INTO names, of_user
     FROM json_to_record(multimaster.ask_latest(format('SELECT multimaster.dependence_of(%L)', tables))::json)

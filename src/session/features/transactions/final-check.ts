@@ -25,11 +25,13 @@ export function finalCheckExpression({ classifier, commits, gate }: Context): st
   // At a procedure's gate, the deferred triggers have already run.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
-  const queue = `multimaster.look_last(${defers !== false && defers !== 'unknown'})`;
-  const check = commits.advisoryLocks === undefined ? queue : `coalesce(multimaster.record_advisory_locks(), ${queue})`;
-  const withTemporary = `coalesce(${EXPECT_OWN_KIND}, ${check})`;
+  const isQueued = `multimaster.look_last(${defers !== false && defers !== 'unknown'}) IS NOT NULL`;
+  // Both calls read pg_locks, and matter only if a deferred trigger may run.
+  const record = commits.advisoryLocks === undefined ? 'NULL' : 'multimaster.record_advisory_locks()';
+  const withTemporary = `CASE WHEN ${isQueued} THEN coalesce(${EXPECT_OWN_KIND}, ${record}) END`;
   if (typeof defers !== 'boolean') return withTemporary;
-  return `CASE WHEN ${HAS_UNKNOWN_TRIGGERS} THEN ${withTemporary} ELSE ${defers ? check : 'NULL'} END`;
+  const otherwise = defers ? `WHEN ${isQueued} THEN ${record} ` : '';
+  return `CASE WHEN ${HAS_UNKNOWN_TRIGGERS} THEN ${withTemporary} ${otherwise}END`;
 }
 
 /**
