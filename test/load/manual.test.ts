@@ -277,9 +277,16 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
     expect(await site.client.run(write)).toContain('INSERT 0 1');
   });
 
-  it('run the playground', async () => {
+  it('run the playground, and a router before it', async () => {
     await site.client.run(`pgmm dev up &>up.log &
       timeout 120 sh -c 'until curl -fs --fail-early "http://127.0.0.1:630[1-3]/readyz"; do sleep 0.2; done'`);
+    const sessions = await site.client.run(`pgmm router --metrics 6435 127.0.0.1:6001 &>router.log &
+      trap "kill $!" EXIT
+      timeout 120 sh -c 'until curl -fso /dev/null http://127.0.0.1:6435/readyz; do sleep 0.2; done'
+      ${fed('psql -h 127.0.0.1 -U postgres -q', `LISTEN changes;\n\\! ${block('how-to/router', '/sessions')}`)}`);
+    expect(JSON.parse(sessions)).toMatchObject([
+      { application: 'psql', reason: expect.stringMatching(/listen/i) as string },
+    ]);
     expect(await site.client.run(block('tutorial/playground', 'dev down'))).toContain('member');
   });
 
