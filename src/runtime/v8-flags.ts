@@ -10,11 +10,13 @@ const HEAP_GROWTH = '--heap-growing-percent=100';
 /**
  * The flags that make V8 optimize functions about four times sooner, by V8 version. By default, a function is optimized
  * after about 3,000 calls, which for most of the commit path means 3,000 commits. Optimizing even sooner would slow
- * down a migration, which ends before the compilation pays off. Node.js 24 has a mid-tier compiler, and needs no flags.
+ * down a migration, which ends before the compilation pays off. In Node.js 24, the flags are those of the mid-tier
+ * compiler, which by default waits for 400 calls, and for 500 more whenever a function meets a new type.
  */
 const EARLY_OPTIMIZATION: Readonly<Partial<Record<string, readonly string[]>>> = {
   '11.3': ['--interrupt-budget=16000'],
   '12.4': ['--invocation-count-for-turbofan=700', '--minimum-invocations-after-ic-update=150'],
+  '13.6': ['--invocation-count-for-maglev=100', '--minimum-invocations-after-ic-update=100'],
 };
 
 /** The opposite, for the proxies of tests. They end before the compilation pays off. */

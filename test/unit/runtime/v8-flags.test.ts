@@ -16,11 +16,12 @@ describe('the flags for V8', () => {
   it.each([
     ['11.3.244.8-node.38', /^--interrupt-budget=/],
     ['12.4.254.21-node.56', /^--invocation-count-for-turbofan=/],
+    ['13.6.233.17-node.49', /^--invocation-count-for-maglev=/],
   ])('make V8 %s optimize early', (version, flag) => {
     expect(v8Flags(version)).toContainEqual(expect.stringMatching(flag));
   });
 
-  it.each(['13.6.233.17-node.49', '11.30.1', '99.0.0'])('leave the compilers of V8 %s alone', (version) => {
+  it.each(['11.30.1', '99.0.0'])('leave the compilers of V8 %s alone', (version) => {
     expect(v8Flags(version)).toEqual(['--heap-growing-percent=100']);
   });
 });
