@@ -39,6 +39,12 @@ const UPDATE = 'UPDATE plain SET n = n + 1 WHERE id = 1';
 const block = (...statements: string[]): string[] => ['BEGIN', ...statements, 'COMMIT'];
 /** Only a transaction of more than 200 ms is checked for long rows. */
 const SLOW = 'SELECT pg_sleep(0.21)';
+/**
+ * The cases let PostgreSQL assign the OID of a large object. COMMIT searches for a chosen OID from the end of the
+ * catalog (docs/reference/known-problems.md), and so reads all of it if pruning has made room in an early block.
+ */
+const keepObject = (call: string): string => `SELECT set_config('test.object', ${call}::text, false)`;
+const KEPT_OBJECT = `current_setting('test.object')::oid`;
 
 /** The cases that change a catalog come last, because they discard the cached plans of other sessions. */
 export const CASES: readonly Case[] = [
@@ -58,9 +64,13 @@ export const CASES: readonly Case[] = [
   ['a new large object', `SELECT lo_from_bytea(0, 'new')`],
   [
     'a large object in pieces',
-    ...block('SELECT lo_create(#)', `SELECT lo_put(#, n, 'x') FROM generate_series(0, 3) n`),
+    ...block(keepObject('lo_create(0)'), `SELECT lo_put(${KEPT_OBJECT}, n, 'x') FROM generate_series(0, 3) n`),
   ],
-  ['a replaced large object', `SELECT lo_from_bytea(#, 'old')`, `SELECT lo_unlink(#), lo_from_bytea(0, 'new')`],
+  [
+    'a replaced large object',
+    keepObject(`lo_from_bytea(0, 'old')`),
+    `SELECT lo_unlink(${KEPT_OBJECT}), lo_from_bytea(0, 'new')`,
+  ],
   ['FOR UPDATE', ...block('SELECT FROM plain WHERE id IN (1, 2) FOR UPDATE', UPDATE)],
   ['an advisory lock', ...block('SELECT pg_advisory_xact_lock(1)', UPDATE)],
   ['NOTIFY', ...block(UPDATE, 'NOTIFY changed')],
