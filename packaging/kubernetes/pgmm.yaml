@@ -1,22 +1,3 @@
-# Three nodes. Not tried on a real cluster; see docs/tools/kubernetes.md.
-apiVersion: v1
-kind: ConfigMap
-metadata: { name: pgmm }
-data:
-  # Each pod prepends its own `node` setting to this file.
-  common.yaml: |
-    cluster: { name: app, secret_file: /secrets/secret }
-    data_dir: /var/lib/pgmm/data
-    admin: { host: 0.0.0.0, access: token }
-    postgres: { host: 127.0.0.1, password_file: /secrets/password }
-    databases: [app]
-    guard: 'on'
-    session: { drain_timeout: 60s, readmission_timeout: 5s, stored_transaction_ids: refuse }
-    nodes:
-      - { id: 1, peer: { host: pgmm-0.pgmm-peers, port: 6433 }, postgres: { host: pgmm-0.pgmm-peers, port: 5432 } }
-      - { id: 2, peer: { host: pgmm-1.pgmm-peers, port: 6433 }, postgres: { host: pgmm-1.pgmm-peers, port: 5432 } }
-      - { id: 3, peer: { host: pgmm-2.pgmm-peers, port: 6433 }, postgres: { host: pgmm-2.pgmm-peers, port: 5432 } }
----
 # Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
@@ -52,11 +33,10 @@ spec:
   minReadySeconds: 10
   selector: { matchLabels: { app: pgmm } }
   template:
-    metadata: { labels: { app: pgmm } }
+    metadata: { labels: { app: pgmm }, annotations: { kubectl.kubernetes.io/default-container: pgmm } }
     spec:
       # The proxy drains for up to 65 seconds and stops within another 9. The rest is for PostgreSQL's shutdown.
       terminationGracePeriodSeconds: 120
-      securityContext: { fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch }
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -66,53 +46,64 @@ spec:
         - name: postgres
           restartPolicy: Always
           image: postgres:18
-          # These limits leave room for five further databases.
-          args:
-            - --wal_level=logical
-            - --max_connections=200
-            - --max_prepared_transactions=300
-            - --max_replication_slots=20
-            - --max_wal_senders=20
-            - --max_active_replication_origins=40
-          env:
-            - { name: POSTGRES_DB, value: app }
-            - { name: POSTGRES_PASSWORD_FILE, value: /secrets/password }
-            # The connections that the proxy opens for its clients must not get `trust` authentication.
-            - { name: POSTGRES_INITDB_ARGS, value: --auth-host=scram-sha-256 }
+          command: [bash, /config/server.sh]
+          # Crash recovery can take long, and a restart would begin it again.
+          startupProbe: { exec: { command: [pg_isready, -h, 127.0.0.1] }, periodSeconds: 1, failureThreshold: 86400 }
+          resources: { requests: { cpu: 500m, memory: 1Gi } }
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
           volumeMounts:
             - { name: postgres, mountPath: /var/lib/postgresql }
+            - { name: backup, mountPath: /backup }
             - { name: shm, mountPath: /dev/shm }
-            - { name: secrets, mountPath: /secrets, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+            - { name: config, mountPath: /config }
+            - { name: secrets, mountPath: /secrets }
+            - { name: tls, mountPath: /tls }
       containers:
         - name: pgmm
           image: pg-multimaster
-          command:
-            - sh
-            - -ec
-            - |
-              cd /var/lib/pgmm
-              # Commands such as force-quorum edit pgmm.yaml, so only a changed ConfigMap replaces it.
-              if ! cmp -s /config/common.yaml applied.yaml; then
-                echo "node: $(expr "${HOSTNAME##*-}" + 1)" | cat - /config/common.yaml >pgmm.yaml
-                sync pgmm.yaml
-                cat /config/common.yaml >applied.yaml
-              fi
-              trap exit TERM
-              while [ -e hold ]; do sleep 1; done
-              exec pgmm run --config /var/lib/pgmm/pgmm.yaml
+          command: [bash, /config/proxy.sh]
+          ports:
+            - { name: postgresql, containerPort: 6432 }
+            - { name: peers, containerPort: 6433 }
+            - { name: admin, containerPort: 6434 }
           readinessProbe: { httpGet: { path: /readyz, port: 6434 }, periodSeconds: 1, failureThreshold: 2 }
           livenessProbe:
             exec: { command: [sh, -c, '[ -e /var/lib/pgmm/hold ] || curl -fs http://127.0.0.1:6434/healthz'] }
             periodSeconds: 10
             failureThreshold: 30
+          # A limit on the processor would stall the heartbeats, and so exclude the node.
+          resources: { requests: { cpu: 500m, memory: 512Mi } }
+          securityContext: *restricted
           volumeMounts:
             - { name: pgmm, mountPath: /var/lib/pgmm }
+            # Commands find the volume's pgmm.yaml at its default path.
+            - { name: pgmm, mountPath: /etc/pgmm }
+            - { name: backup, mountPath: /backup, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
             - { name: config, mountPath: /config }
-            - { name: secrets, mountPath: /secrets, readOnly: true }
+            - { name: secrets, mountPath: /secrets }
+            - { name: tls, mountPath: /tls }
       volumes:
+        - { name: backup, persistentVolumeClaim: { claimName: pgmm-backup } }
         - { name: shm, emptyDir: { medium: Memory, sizeLimit: 1Gi } }
+        - { name: tmp, emptyDir: {} }
         - { name: config, configMap: { name: pgmm } }
-        - { name: secrets, secret: { secretName: pgmm } }
+        - { name: secrets, secret: { secretName: pgmm, defaultMode: 288 } }
+        # The mode is 0440, because PostgreSQL refuses a key that everyone can read.
+        - { name: tls, secret: { secretName: pgmm-tls, defaultMode: 288 } }
+      automountServiceAccountToken: false
+      # All containers run as the user postgres of PostgreSQL's image, because a restore writes to both volumes.
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
   volumeClaimTemplates:
     - metadata: { name: postgres }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 20Gi } } }

@@ -12,9 +12,26 @@ spec:
         - name: router
           restartPolicy: Always
           image: pg-multimaster
-          args: [router, --metrics, '0.0.0.0:6435', pgmm-0.pgmm-peers, pgmm-1.pgmm-peers, pgmm-2.pgmm-peers]
+          args:
+            - router
+            - --metrics=0.0.0.0:6435
+            - --sslrootcert=/tls/ca.crt
+            - pgmm-0.pgmm-peers
+            - pgmm-1.pgmm-peers
+            - pgmm-2.pgmm-peers
           startupProbe: { httpGet: { path: /healthz, port: 6435 }, periodSeconds: 1, failureThreshold: 60 }
+          resources: { requests: { cpu: 100m, memory: 128Mi } }
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 999
+            seccompProfile: { type: RuntimeDefault }
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
+          volumeMounts: [{ name: authority, mountPath: /tls }]
       containers:
         - name: app
           image: your-application
           env: [{ name: PGHOST, value: 127.0.0.1 }, { name: PGPORT, value: '5432' }]
+      volumes:
+        - { name: authority, secret: { secretName: pgmm-tls, items: [{ key: ca.crt, path: ca.crt }] } }

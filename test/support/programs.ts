@@ -38,6 +38,7 @@ const NEEDS = {
   haproxy: () => existsSync('/usr/sbin/haproxy'),
   pgbouncer: () => existsSync('/usr/sbin/pgbouncer'),
   pgbackrest: onPath('pgbackrest'),
+  kubectl: onPath('kubectl'),
   openssl: () => /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)),
   'Node.js 24 or micromamba': () => process.version.startsWith('v24.') || onPath('micromamba')(),
   systemd: () => existsSync('/lib/systemd/systemd') && onPath('dbus-daemon')() && ownCgroup() !== undefined,

@@ -54,7 +54,9 @@ describe('docker/', () => {
   });
 });
 
-it.each(['docker/compose.yaml', 'packaging/kubernetes/pgmm.yaml'])('%s has room for five more databases', (file) => {
+const SERVER_SETTINGS = ['docker/compose.yaml', 'packaging/kubernetes/config/postgresql.conf'];
+
+it.each(SERVER_SETTINGS)('%s has room for five more databases', (file) => {
   const need = requiredResources(nodes[0].config, 5);
   const limits = {
     connections: need.connections + 10,
@@ -64,7 +66,7 @@ it.each(['docker/compose.yaml', 'packaging/kubernetes/pgmm.yaml'])('%s has room 
     active_replication_origins: need.replicationOrigins,
   };
   for (const [name, least] of Object.entries(limits))
-    expect(Number(new RegExp(`--max_${name}=(\\d+)`).exec(read(file))?.[1]), name).toBeGreaterThanOrEqual(least);
+    expect(Number(new RegExp(`max_${name} ?= ?(\\d+)`).exec(read(file))?.[1]), name).toBeGreaterThanOrEqual(least);
 });
 
 it('pins each dependency to the tested version, and bundles all that have no native code', () => {
@@ -83,32 +85,29 @@ it('pins each dependency to the tested version, and bundles all that have no nat
 
 interface Manifest {
   kind: string;
-  data: Record<string, string>;
   metadata: { name: string };
   spec: { replicas: number; serviceName: string };
 }
 
 it('has a Kubernetes manifest whose configuration names the pods', () => {
   const objects = parseAllDocuments(read('packaging/kubernetes/pgmm.yaml')).map((one) => one.toJS() as Manifest);
-  const { data } = objects.find(({ kind }) => kind === 'ConfigMap')!;
   const { metadata, spec } = objects.find(({ kind }) => kind === 'StatefulSet')!;
-  // The files of the Secret exist only in a pod.
-  const text = data['common.yaml'].replaceAll(/_file: \/secrets\/\w+/g, `: ${'s'.repeat(16)}`);
+  const { nodes: named } = parse(read('packaging/kubernetes/config/common.yaml')) as {
+    nodes: { peer: { host: string } }[];
+  };
   const pods = Array.from({ length: spec.replicas }, (_, at) => `${metadata.name}-${at}.${spec.serviceName}`);
-  expect(parseConfig(`node: 1\n${text}`, 'pgmm.yaml').nodes.map(({ peer }) => peer.host)).toEqual(pods);
+  expect(named.map(({ peer }) => peer.host)).toEqual(pods);
 });
 
-it.runIf(process.platform === 'linux')("keeps a pod's edited configuration, and can hold its proxy back", () => {
+it.runIf(process.platform === 'linux')("keeps a pod's edited configuration until the common settings change", () => {
   const cwd = makeTempDir('pod');
   onTestFinished(() => removeTempDir(cwd));
-  const script = /- \|\n(.*?)exec pgmm/s.exec(read('packaging/kubernetes/pgmm.yaml'))![1];
-  const start = (before: string): string => {
-    const lines = [before, 'sleep() { echo held; rm hold; }', script.replaceAll(/\/var\/lib\/pgmm|\/config/g, cwd)];
-    return execFileSync('sh', ['-ec', `HOSTNAME=pgmm-1; ${lines.join('\n')} cat pgmm.yaml`], { cwd, encoding: 'utf8' });
-  };
-  expect(start('echo first >common.yaml')).toBe('node: 2\nfirst\n');
-  expect(start('echo edited >pgmm.yaml; touch hold')).toBe('held\nedited\n');
-  expect(start('echo second >common.yaml')).toBe('node: 2\nsecond\n');
+  const functions = read('packaging/kubernetes/config/functions.sh').replaceAll(/\/etc\/pgmm|\/config(?=\/)/g, cwd);
+  const start = (before: string): string =>
+    execFileSync('bash', ['-c', `${before}\n${functions}\nwrite_config 2; cat pgmm.yaml`], { cwd, encoding: 'utf8' });
+  expect(start('echo first >common.yaml')).toMatch(/^node: 2\npostgres: .*\nfirst\n$/);
+  expect(start('echo edited >pgmm.yaml')).toBe('edited\n');
+  expect(start('echo second >common.yaml')).toMatch(/^node: 2\npostgres: .*\nsecond\n$/);
 });
 
 describe('docs', () => {

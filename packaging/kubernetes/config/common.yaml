@@ -1,0 +1,22 @@
+# The settings of all proxies. functions.sh adds `node` and `postgres`.
+cluster:
+  name: app
+  secret_file: /secrets/secret
+data_dir: /var/lib/pgmm/data
+listen:
+  tls: { cert_file: /tls/tls.crt, key_file: /tls/tls.key }
+access:
+  - { action: require-tls }
+peer_tls: { mode: require, ca_file: /tls/ca.crt, cert_file: /tls/tls.crt, key_file: /tls/tls.key }
+admin:
+  host: 0.0.0.0
+  access: token
+  tls: { cert_file: /tls/tls.crt, key_file: /tls/tls.key }
+databases: [app]
+guard: 'on'
+session: { drain_timeout: 60s, readmission_timeout: 5s, stored_transaction_ids: refuse }
+reclone: { mode: automatic }
+nodes:
+  - { id: 1, peer: { host: pgmm-0.pgmm-peers, port: 6433 } }
+  - { id: 2, peer: { host: pgmm-1.pgmm-peers, port: 6433 } }
+  - { id: 3, peer: { host: pgmm-2.pgmm-peers, port: 6433 } }

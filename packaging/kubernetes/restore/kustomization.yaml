@@ -1,0 +1,5 @@
+# Three Jobs that restore the volumes of the stopped nodes; see docs/tools/kubernetes.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources: [jobs.yaml]
+patches: [{ path: pod.yaml, target: { kind: Job } }]

@@ -1,0 +1,243 @@
+/** Follows docs/tools/kubernetes.md, with the manifests' commands in namespaces. */
+import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { canHaveHosts, Site } from '../support/hosts.ts';
+import { Kubelet } from '../support/kubernetes/kubelet.ts';
+import { containersOf, kustomize, podOf } from '../support/kubernetes/manifests.ts';
+import { has } from '../support/programs.ts';
+import { waitFor } from '../support/wait-for.ts';
+import { blocksOf, read } from '../unit/docs/pages.ts';
+
+const BIN = process.env['PGMM_TEST_POSTGRES_BIN'] ?? '';
+const ORDINALS = [0, 1, 2];
+const block = (language: string, words: string): string =>
+  blocksOf('docs/tools/kubernetes.md', language).find((text) => text.includes(words))!;
+
+describe.runIf(has('kubectl'))('the manifests', () => {
+  it.each(['.', 'restore'])('in %s follow the restricted policy, and request resources', (directory) => {
+    const pods = kustomize(join('packaging/kubernetes', directory)).flatMap((resource) => podOf(resource) ?? []);
+    expect(pods).toHaveLength(3);
+    for (const pod of pods) {
+      expect(pod.securityContext).toMatchObject({ runAsNonRoot: true, seccompProfile: { type: 'RuntimeDefault' } });
+      for (const volume of pod.volumes)
+        expect(Object.keys(volume).sort().join()).toMatch(/^((configMap|emptyDir),name|name,(secret|persistent\w+))$/);
+      for (const { securityContext, resources } of containersOf(pod)) {
+        const capabilities = { drop: ['ALL'] };
+        expect(securityContext).toEqual({
+          allowPrivilegeEscalation: false,
+          capabilities,
+          readOnlyRootFilesystem: true,
+        });
+        expect(Object.keys(resources.requests)).toEqual(['cpu', 'memory']);
+      }
+    }
+  });
+
+  it('have a PodMonitor', () => {
+    expect(kustomize('packaging/kubernetes/monitoring').map(({ kind }) => kind)).toEqual(['PodMonitor']);
+  });
+});
+
+const canRun = canHaveHosts && has('kubectl') && existsSync(join(BIN, 'pg_dump'));
+
+describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
+  let site: Site;
+  let kubelet: Kubelet;
+  let service: ChildProcess | undefined;
+  let overlay: string;
+  let backup: string;
+
+  const proxy = (ordinal: number) => kubelet.pods.get(`pgmm-${ordinal}`)!.containers.get('pgmm')!;
+  const address = (ordinal: number) => kubelet.pods.get(`pgmm-${ordinal}`)!.host.address;
+  const start = (...ordinals: number[]) => Promise.all(ordinals.map((ordinal) => kubelet.start('pgmm', ordinal)));
+  const stopAll = () => Promise.all(ORDINALS.map((ordinal) => kubelet.delete(`pgmm-${ordinal}`)));
+
+  /** Runs SQL as the application, through one pod. */
+  async function ask(ordinal: number, sql: string, sslmode = 'verify-full'): Promise<string> {
+    const server = `host=pgmm hostaddr=${address(ordinal)} port=6432 sslmode=${sslmode} sslrootcert=${overlay}/ca.crt`;
+    const psql = `PGPASSWORD=$(<${overlay}/role-password) psql -qAtX -v ON_ERROR_STOP=1 '${server}' app`;
+    return (await site.client.run(`PGDATABASE=app ${psql} <<'END'\n${sql}\nEND`)).trim();
+  }
+  const names = (ordinal: number) => ask(ordinal, `SELECT string_agg(name, ' ' ORDER BY at) FROM events`);
+  const record = (ordinal: number, name: string) => ask(ordinal, `INSERT INTO events (name) VALUES ('${name}')`);
+
+  async function untilReady(): Promise<void> {
+    for (const ordinal of ORDINALS) {
+      const { readinessProbe, livenessProbe } = kubelet.pods.get(`pgmm-${ordinal}`)!.spec.containers[0];
+      const { port, path } = readinessProbe!.httpGet;
+      const isReady = () => site.client.run(`curl -fsS http://${address(ordinal)}:${port}${path}`).then(() => true);
+      await waitFor(`pgmm-${ordinal} is ready`, async () => !proxy(ordinal).isRunning || (await isReady()));
+      await proxy(ordinal).exec(...livenessProbe!.exec.command);
+    }
+  }
+
+  /** Forwards the Service's port to a pod. */
+  async function serve(ordinal: number): Promise<void> {
+    const [{ port, targetPort }] = kubelet.get('Service', 'pgmm').spec!.ports!;
+    const forwarder = [process.execPath, '--import', 'tsx', 'test/support/forwarder.ts'];
+    const ends = ['0.0.0.0', port, address(ordinal), targetPort].map(String);
+    service = spawn('nsenter', ['--target', site.client.pid, '--net', ...forwarder, ...ends]);
+    await once(service.stdout!, 'data');
+    kubelet.name('pgmm', site.client.address);
+  }
+
+  async function takeBackup(keep: number): Promise<string> {
+    return /set BACKUP to (\S+)/.exec(await kubelet.runJob('CronJob', 'pgmm-backup', { KEEP: String(keep) }))![1];
+  }
+
+  function applyRestore(name: string, target: string): void {
+    const text = block('yaml', 'BACKUP=').replace(/BACKUP=.*\]/, `BACKUP=${name}, TARGET=${target}]`);
+    writeFileSync(join(site.dir, 'restore/kustomization.yaml'), text);
+    kubelet.apply(kustomize(join(site.dir, 'restore')));
+  }
+
+  async function restore(name: string, target: string): Promise<void> {
+    applyRestore(name, target);
+    const logs = await Promise.all(ORDINALS.map((ordinal) => kubelet.runJob('Job', `pgmm-restore-${ordinal}`)));
+    const clusters = new Set(logs.map((log) => /is restored .* as cluster "(.*)"/.exec(log)![1]));
+    expect(clusters.size).toBe(1);
+    const common = read('packaging/kubernetes/config/common.yaml');
+    if (!existsSync(join(overlay, 'common.yaml')))
+      appendFileSync(join(overlay, 'kustomization.yaml'), block('yaml', 'behavior: merge'));
+    writeFileSync(join(overlay, 'common.yaml'), common.replace('name: app', `name: ${[...clusters][0]}`));
+    kubelet.apply(kustomize(overlay));
+    await start(...ORDINALS);
+    await untilReady();
+  }
+
+  beforeAll(async () => {
+    site = await Site.create();
+    overlay = join(site.dir, 'overlay');
+    for (const directory of [overlay, join(site.dir, 'restore')]) mkdirSync(directory);
+    symlinkSync(resolve('.'), join(site.dir, 'pg-multimaster'));
+    execFileSync('bash', ['-c', block('sh', 'openssl req')], { cwd: overlay, stdio: 'pipe' });
+    writeFileSync(join(overlay, 'kustomization.yaml'), block('yaml', 'secretGenerator'));
+    kubelet = new Kubelet(site, BIN);
+    kubelet.apply(kustomize(overlay));
+  }, 300_000);
+
+  beforeEach(({ onTestFailed }) => onTestFailed(() => console.log(kubelet.logs)));
+
+  afterAll(async () => {
+    service?.kill();
+    for (const name of kubelet.pods.keys()) await kubelet.delete(name, { kill: true });
+    await site.remove();
+  });
+
+  it('form a cluster at their first start, as process 1 and not as root', async () => {
+    await start(...ORDINALS);
+    await untilReady();
+    expect(await proxy(0).exec('cat', '/proc/1/status', '/proc/1/cmdline')).toMatch(/Uid:\t999\t.*pgmm\0run/s);
+    expect(await proxy(1).exec('pgmm', 'status')).toContain('accepts writes');
+    await proxy(2).exec('pgmm', 'check');
+  });
+
+  it('get an ordinary role, which needs TLS', async () => {
+    await serve(1);
+    // The second run finds the role.
+    for (let run = 0; run < 2; run++) await kubelet.runJob('Job', 'pgmm-role');
+    await ask(0, 'CREATE TABLE events (id serial PRIMARY KEY, name text, at timestamptz DEFAULT clock_timestamp())');
+    await record(1, 'first');
+    expect(await names(2)).toBe('first');
+    expect(await ask(2, 'SHOW is_superuser')).toBe('off');
+    await expect(ask(2, 'SELECT', 'disable')).rejects.toThrow(/TLS|SSL/);
+  });
+
+  it('serve their metrics with TLS and the token', async () => {
+    const token = (await proxy(0).exec('pgmm', 'token')).trim();
+    for (const ordinal of ORDINALS) {
+      const curl = `curl -fsS --cacert ${overlay}/ca.crt --resolve pgmm:6434:${address(ordinal)} https://pgmm:6434/metrics`;
+      expect(await site.client.run(`${curl} --oauth2-bearer ${token}`)).toMatch(/^pgmm_writable.* 1$/m);
+      await expect(site.client.run(curl)).rejects.toThrow('401');
+    }
+  });
+
+  it('return with new addresses, after a drain and after a crash', async () => {
+    expect(await kubelet.delete('pgmm-1')).toEqual([0, 0]);
+    await start(1);
+    await untilReady();
+    await Promise.all(ORDINALS.map((ordinal) => kubelet.delete(`pgmm-${ordinal}`, { kill: true })));
+    await start(...ORDINALS);
+    await untilReady();
+    await record(1, 'moved');
+    expect(await names(0)).toBe('first moved');
+  });
+
+  it("keep an edited configuration, hold a proxy back, and use the files of 0.9's user", async () => {
+    await proxy(1).exec('sh', '-c', 'echo "# edited" >>/etc/pgmm/pgmm.yaml; touch /var/lib/pgmm/hold');
+    await kubelet.delete('pgmm-1');
+    execFileSync('chown', ['-R', '1000:1000', kubelet.claim('pgmm-pgmm-1')]);
+    execFileSync('chgrp', ['-R', '1000', kubelet.claim('postgres-pgmm-1')]);
+    await start(1);
+    await waitFor('the script sleeps', () => proxy(1).exec('pgrep', '--exact', 'sleep'));
+    await proxy(1).exec(...kubelet.pods.get('pgmm-1')!.spec.containers[0].livenessProbe!.exec.command);
+    await proxy(1).exec('rm', '/var/lib/pgmm/hold');
+    await untilReady();
+    expect(await proxy(1).exec('cat', '/etc/pgmm/pgmm.yaml')).toContain('# edited');
+  });
+
+  it.each([
+    ['both', 2, ['postgres', 'pgmm']],
+    ['server', 0, ['postgres']],
+    ['proxy', 1, ['pgmm']],
+  ])('replace lost volumes: %s', async (name, ordinal, volumes) => {
+    await kubelet.delete(`pgmm-${ordinal}`, { kill: true });
+    for (const volume of volumes) kubelet.deleteClaim(`${volume}-pgmm-${ordinal}`);
+    await waitFor('the others commit', () => ask((ordinal + 1) % 3, 'UPDATE events SET name = name RETURNING 1'));
+    await record((ordinal + 1) % 3, name);
+    await start(ordinal);
+    await untilReady();
+    await record(ordinal, 'back');
+    expect(await names(ordinal)).toMatch(new RegExp(`^first moved .*${name} back$`));
+    await proxy(ordinal).exec('pgmm', 'verify');
+  });
+
+  it('are backed up, and only the newest backups and their WAL are kept', async () => {
+    const archives = () => readdirSync(kubelet.claim('pgmm-backup')).filter((name) => name !== 'lock');
+    await takeBackup(2);
+    const second = await takeBackup(2);
+    backup = await takeBackup(2);
+    const [archive] = archives().map((name) => join(kubelet.claim('pgmm-backup'), name));
+    expect(archives()).toEqual([backup.split('/')[0]]);
+    expect(readdirSync(archive)).toEqual([second.split('/')[1], backup.split('/')[1], 'wal']);
+    const label = readFileSync(join(kubelet.claim('pgmm-backup'), second, 'data/backup_label'), 'utf8');
+    expect(readdirSync(join(archive, 'wal'))[0]).toBe(/\(file (\w+)\)/.exec(label)![1]);
+    backup = second;
+  });
+
+  it('are not restored while they run', async () => {
+    applyRestore(backup, '');
+    await expect(kubelet.runJob('Job', 'pgmm-restore-1')).rejects.toThrow('scale the StatefulSet to 0');
+  });
+
+  it('are restored to a point, also on empty volumes', async () => {
+    await ask(1, 'DELETE FROM events');
+    await record(2, 'wanted');
+    await proxy(0).exec('pgmm', 'backup', '--point', 'before');
+    await ask(1, 'DROP TABLE events');
+    await proxy(0).exec(...block('sh', '--point now').split('-- ')[1].trim().split(' '));
+    const wal = `/backup/${backup.split('/')[0]}/wal`;
+    const list = await proxy(0).exec('pgmm', 'restore', '--list', '--from', `/backup/${backup}`, '--wal', wal);
+    expect(list).toContain('DROP TABLE events');
+    await kubelet.delete('pgmm-1', { kill: true });
+    await Promise.all([0, 2].map((ordinal) => kubelet.delete(`pgmm-${ordinal}`)));
+    for (const volume of ['postgres', 'pgmm']) kubelet.deleteClaim(`${volume}-pgmm-2`);
+    await restore(backup, '--to-point before');
+    for (const ordinal of ORDINALS) await record(ordinal, `after-${ordinal}`);
+    expect(await names(0)).toBe('wanted after-0 after-1 after-2');
+    await proxy(0).exec('pgmm', 'verify');
+  });
+
+  it('are backed up and restored again, to the end of a new archive', async () => {
+    const newer = await takeBackup(2);
+    expect(newer.split('/')[0]).not.toBe(backup.split('/')[0]);
+    await record(2, 'last');
+    await proxy(0).exec('pgmm', 'backup', '--point', 'now');
+    await stopAll();
+    await restore(newer, '');
+    expect(await names(1)).toBe('wanted after-0 after-1 after-2 last');
+  });
+});
