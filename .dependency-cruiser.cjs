@@ -1,21 +1,7 @@
 /** The layers of src/, from the top. A folder may import from its own layer and from those below it. */
 const LAYERS = [
   ['main\\.ts', 'cli/', 'proxy/'],
-  [
-    'activity/',
-    'admin/',
-    'reclone/',
-    'sequences/',
-    'subscriptions/',
-    'workers/',
-    'jobs/',
-    'join/',
-    'backup/',
-    'comparison/',
-    'repair/',
-    'standby/',
-    'router/',
-  ],
+  ['features/', 'admin/', 'workers/', 'router/'],
   ['cluster/'],
   ['session/'],
   ['replication/'],
@@ -44,10 +30,10 @@ module.exports = {
       name: 'core-is-pure',
       comment: 'A core does no I/O. It imports only types, other cores, and pure helpers in runtime, wire and gid.ts.',
       severity: 'error',
-      from: { path: '^src/[^/]+/core/' },
+      from: { path: '^src/(features/)?[^/]+/core/' },
       to: {
         pathNot: [
-          '^src/[^/]+/core/',
+          '^src/(features/)?[^/]+/core/',
           '^src/runtime/(ids|assert|errors|hybrid-clock)\\.ts$',
           '^src/commit/gid\\.ts$',
           '^src/wire/(codes|backend-messages|frontend-fields|message-splitter|server-stream|router-messages)\\.ts$',
@@ -60,7 +46,7 @@ module.exports = {
       name: 'core-has-no-packages',
       comment: 'A core must not import even a type from net or pg, which would make I/O part of its interface.',
       severity: 'error',
-      from: { path: '^src/[^/]+/core/' },
+      from: { path: '^src/(features/)?[^/]+/core/' },
       to: { dependencyTypes: ['core', 'npm', 'npm-dev', 'npm-optional', 'npm-peer', 'npm-unknown'] },
     },
     {

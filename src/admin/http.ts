@@ -6,7 +6,7 @@ import type { TlsFiles } from '../runtime/tls-files.ts';
 import { buildStatusResponse } from './answer.ts';
 import type { EventLog } from './events.ts';
 import { NEEDS_OPERATOR, NeedsOperator } from './needs-operator.ts';
-import type { Invitations } from '../join/invitation.ts';
+import type { Invitations } from '../features/join/invitation.ts';
 import type { Metrics } from './metrics.ts';
 import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';

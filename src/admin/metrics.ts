@@ -1,6 +1,6 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
-import type { ComparisonStatus } from '../comparison/types.ts';
+import type { ComparisonStatus } from '../features/comparison/types.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
 import { registerProcessMetrics } from './process-metrics.ts';

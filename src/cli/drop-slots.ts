@@ -1,6 +1,6 @@
 import { Option } from 'commander';
 import type { Config } from '../config/schema.ts';
-import { describeSlots, foreignSlots } from '../reclone/foreign-slots.ts';
+import { describeSlots, foreignSlots } from '../features/reclone/foreign-slots.ts';
 import { ask, type Print } from './progress.ts';
 
 export interface SlotOptions {

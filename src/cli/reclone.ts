@@ -2,7 +2,7 @@ import { chmodSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command, Option } from 'commander';
 import { readBypasses } from '../cluster/bypass-record.ts';
-import { REQUEST_FILE } from '../reclone/recloner.ts';
+import { REQUEST_FILE } from '../features/reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { otherNodes } from '../proxy/parts.ts';

@@ -1,11 +1,11 @@
 import { resolve } from 'node:path';
 import { Command, InvalidArgumentError, Option } from 'commander';
-import { ArchivedWal } from '../backup/archived-wal.ts';
-import { readDescription } from '../backup/description.ts';
-import { indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
-import { readLimits } from '../backup/server-limits.ts';
-import { indexAtTime } from '../backup/time-target.ts';
-import { walEvents, type WalEvent } from '../backup/wal-events.ts';
+import { ArchivedWal } from '../features/backup/archived-wal.ts';
+import { readDescription } from '../features/backup/description.ts';
+import { indexOfPoint, planRecovery } from '../features/backup/recovery-plan.ts';
+import { readLimits } from '../features/backup/server-limits.ts';
+import { indexAtTime } from '../features/backup/time-target.ts';
+import { walEvents, type WalEvent } from '../features/backup/wal-events.ts';
 import { knownSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';

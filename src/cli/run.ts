@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import { Command } from 'commander';
 import { diagnose } from '../admin/diagnosis/diagnose.ts';
 import { asParagraph } from '../admin/diagnosis/text.ts';
-import { Invitations } from '../join/invitation.ts';
+import { Invitations } from '../features/join/invitation.ts';
 import { copiedSettings } from '../config/copied-settings.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { PASSWORDS } from '../config/own-passwords.ts';

@@ -165,7 +165,7 @@ export type TableUsersMessage =
 export type OpenSchemaMessage =
   ({ readonly t: 'schema-statement' } & SchemaStatement) | { readonly t: 'schema-end'; readonly gid: Gid };
 
-/** The messages that hand over a sequence block (sequences/handovers.ts). Sent from protocol version 8 on. */
+/** The messages that hand over a sequence block (features/sequences/handovers.ts). Sent from protocol version 8 on. */
 export type HandoverMessage =
   /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
@@ -194,7 +194,7 @@ export interface ActivityAnswer {
   readonly error?: ErrorReport;
 }
 
-/** Lists or signals the receiver's sessions (activity/local-activity.ts). Sent from protocol version 17 on. */
+/** Lists or signals the receiver's sessions (features/activity/local-activity.ts). Sent from protocol version 17 on. */
 export type ActivityMessage =
   | ({ readonly t: 'want-activity'; readonly id: number } & ActivityRequest)
   | ({ readonly t: 'activity'; readonly id: number } & ActivityAnswer);
@@ -223,7 +223,7 @@ export interface ReportedProblem {
 
 /**
  * The request for digests of a range of rows, and its reply, with which nodes compare their data
- * (comparison/peer-digests.ts). Sent from protocol version 9 on.
+ * (features/comparison/peer-digests.ts). Sent from protocol version 9 on.
  */
 export type ComparisonMessage =
   | {

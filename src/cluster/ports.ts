@@ -106,7 +106,7 @@ export interface PeerSender {
   sendBulk(to: NodeId, message: BulkMessage): Promise<boolean>;
 }
 
-/** The part of a node that receives a copy of another node's data; see reclone/clone-client.ts. */
+/** The part of a node that receives a copy of another node's data; see features/reclone/clone-client.ts. */
 export interface CloneReceiver {
   onAnswer(from: NodeId, answer: CloneMessage): void;
   /** The link to a node is down, so no answer will come from it. */
@@ -122,7 +122,7 @@ export interface CloneRequest {
   readonly copy: Partial<CopyRequest>;
 }
 
-/** The part of a node that sends a copy of its data to another node; see reclone/clone-server.ts. */
+/** The part of a node that sends a copy of its data to another node; see features/reclone/clone-server.ts. */
 export interface CloneSender {
   /** Rejects if this node cannot send a copy, or not from that offset. */
   read(reader: NodeId, request: CloneRequest): Promise<Pick<CloneMessage, 'end' | 'total'> & { bytes: Uint8Array }>;

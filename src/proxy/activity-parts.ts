@@ -1,7 +1,7 @@
-import { Cancels } from '../activity/cancels.ts';
-import { ClusterActivity } from '../activity/cluster-activity.ts';
-import type { ProxyWaits } from '../activity/local-activity.ts';
-import { SharedConnection } from '../activity/shared-connection.ts';
+import { Cancels } from '../features/activity/cancels.ts';
+import { ClusterActivity } from '../features/activity/cluster-activity.ts';
+import type { ProxyWaits } from '../features/activity/local-activity.ts';
+import { SharedConnection } from '../features/activity/shared-connection.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { PeerMessage } from '../cluster/messages.ts';
 import { ACTIVITY_SINCE, FIRST_VERSION } from '../commit/core/protocol-version.ts';

@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import type { Refusal } from '../cluster/identity/identity.ts';
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
 import { connect } from '../postgres/connect.ts';
-import { REQUEST_FILE } from '../reclone/recloner.ts';
+import { REQUEST_FILE } from '../features/reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { ServerCheck } from '../replication/databases/database-options.ts';
 import { MissingDatabase } from '../replication/databases/known-databases.ts';
-import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
+import { maintenanceDatabase } from '../features/reclone/logical-copy/names.ts';
 import {
   isUntouched,
   markPostgres,

@@ -1,11 +1,11 @@
 import { hasEscapes } from '../postgres/encoding/codec.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import { Bookmark } from '../comparison/bookmark.ts';
+import { Bookmark } from '../features/comparison/bookmark.ts';
 import { COMPARISON_SINCE, ESCAPES_SINCE } from '../commit/core/protocol-version.ts';
-import { ChunkReader } from '../comparison/chunk-reader.ts';
-import { Comparison } from '../comparison/comparison.ts';
-import { PeerDigests } from '../comparison/peer-digests.ts';
-import { VERIFY_SERVICE, VerifyService } from '../comparison/verify/service.ts';
+import { ChunkReader } from '../features/comparison/chunk-reader.ts';
+import { Comparison } from '../features/comparison/comparison.ts';
+import { PeerDigests } from '../features/comparison/peer-digests.ts';
+import { VERIFY_SERVICE, VerifyService } from '../features/comparison/verify/service.ts';
 import type { Config } from '../config/schema.ts';
 import { clientConfig } from '../postgres/client-config.ts';
 import { connect } from '../postgres/connect.ts';

@@ -1,7 +1,7 @@
 import { fragment } from '../catalog/sql/library.ts';
 import { firstDatabase, isPattern } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
-import type { ServerObjects } from '../jobs/server-objects.ts';
+import type { ServerObjects } from '../features/jobs/server-objects.ts';
 import { connect } from '../postgres/connect.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { errorCode } from '../postgres/errors.ts';
@@ -23,7 +23,7 @@ import type { LocalReplica } from '../replication/local-replica.ts';
 import { dropUnusedOrigins, dropUnusedSlots, removeUnusedStateFiles } from '../replication/slots/leftovers.ts';
 import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
+import type { FoundSubscription } from '../features/subscriptions/subscriptions.ts';
 import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
 import { readUsage, type ServerUsage } from '../postgres/server-usage.ts';
 

@@ -4,10 +4,10 @@ import type { ClusterNode } from '../cluster/node.ts';
 import { clientConfig } from '../postgres/client-config.ts';
 import { firstDatabase } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
-import { JobCenter } from '../jobs/job-center.ts';
+import { JobCenter } from '../features/jobs/job-center.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
-import { Subscriptions, type SubscriptionsOptions } from '../subscriptions/subscriptions.ts';
+import { Subscriptions, type SubscriptionsOptions } from '../features/subscriptions/subscriptions.ts';
 import type { ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
 

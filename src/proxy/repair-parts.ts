@@ -1,8 +1,8 @@
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
-import type { Recloner } from '../reclone/recloner.ts';
-import { REPAIR_SERVICE, RepairService, type RepairNode } from '../repair/service.ts';
+import type { Recloner } from '../features/reclone/recloner.ts';
+import { REPAIR_SERVICE, RepairService, type RepairNode } from '../features/repair/service.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import type { JobParts } from './job-parts.ts';
 import { dataNodes } from './parts.ts';

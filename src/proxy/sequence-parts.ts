@@ -6,8 +6,8 @@ import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import { SEQUENCE_WRITER } from '../replication/apply/locks/process-kinds.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import { SequenceKeeper } from '../sequences/sequence-keeper.ts';
-import { SequenceOrder } from '../sequences/sequence-order.ts';
+import { SequenceKeeper } from '../features/sequences/sequence-keeper.ts';
+import { SequenceOrder } from '../features/sequences/sequence-order.ts';
 import type { JobParts } from './job-parts.ts';
 import { dataNodes } from './parts.ts';
 

@@ -1,4 +1,4 @@
-import type { Invitations } from '../join/invitation.ts';
+import type { Invitations } from '../features/join/invitation.ts';
 
 /**
  * The interface through which a Proxy or Witness calls the code that started it. That code can replace the instance

@@ -4,7 +4,7 @@ import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
-import { CloneServer } from '../reclone/clone-server.ts';
+import { CloneServer } from '../features/reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
 import { IdentityFile, type Identity, validateLog, voterStateOf, newIdentity } from '../cluster/identity/identity.ts';
 import { refuseForeignLog } from '../cluster/identity/node-identity.ts';

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import { joinToken } from '../../src/join/welcome.ts';
+import { joinToken } from '../../src/features/join/welcome.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { loadConfig } from '../../src/config/load.ts';
 import { editedConfig } from '../../src/proxy/operations/config-file.ts';

@@ -1,7 +1,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { joinToken } from '../../src/join/welcome.ts';
+import { joinToken } from '../../src/features/join/welcome.ts';
 import { fetchWelcome } from '../../src/cli/join/members.ts';
 import { Inserters } from '../support/inserters.ts';
 import { Machine, SECRET, startAll } from '../support/machine.ts';

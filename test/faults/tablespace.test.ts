@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { REQUEST_FILE } from '../../src/reclone/recloner.ts';
+import { REQUEST_FILE } from '../../src/features/reclone/recloner.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';

@@ -4,7 +4,7 @@ import { confirmedBy, SchemaReadings } from '../../src/cli/verify/confirmation.t
 import type { Difference } from '../../src/cli/verify/report.ts';
 import { confirmSchema } from '../../src/cli/verify/schema.ts';
 import type { Snapshot } from '../../src/cli/verify/snapshot.ts';
-import { pacedParts } from '../../src/comparison/verify/scan-pace.ts';
+import { pacedParts } from '../../src/features/comparison/verify/scan-pace.ts';
 
 const pauses = vi.hoisted((): number[] => []);
 vi.mock('node:timers/promises', () => ({ setTimeout: (delay: number) => Promise.resolve(pauses.push(delay)) }));

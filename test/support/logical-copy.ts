@@ -1,6 +1,6 @@
-import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
-import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
-import type { TargetServer } from '../../src/reclone/logical-copy/target-server.ts';
+import { CopyLoader } from '../../src/features/reclone/logical-copy/loader.ts';
+import { LogicalCopy } from '../../src/features/reclone/logical-copy/logical-copy.ts';
+import type { TargetServer } from '../../src/features/reclone/logical-copy/target-server.ts';
 import { logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { installedBin, type TestPostgres } from './postgres.ts';
 

@@ -17,7 +17,7 @@ import type { Print } from '../../src/cli/progress.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { restoreCommand } from '../../src/cli/restore.ts';
 import { secretCommand } from '../../src/cli/secret.ts';
-import { DataDirectory } from '../../src/reclone/data-directory.ts';
+import { DataDirectory } from '../../src/features/reclone/data-directory.ts';
 import { program, patientFor } from './cluster.ts';
 import { freePort } from './free-ports.ts';
 import { testedBin } from './postgres.ts';

@@ -1,4 +1,4 @@
-import { pointLabel } from '../../backup/wal-events.ts';
+import { pointLabel } from '../../features/backup/wal-events.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { poll } from '../dev/poll.ts';

@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import type { Config } from '../../config/schema.ts';
-import { findTools, toolPaths } from '../../reclone/logical-copy/tools.ts';
+import { findTools, toolPaths } from '../../features/reclone/logical-copy/tools.ts';
 import { ok, warning, type CheckResult } from './result.ts';
 
 /** Checks for a pg_dump of this server's version, which is needed when another node requests a logical copy. */

@@ -4,7 +4,7 @@ import { errorCode } from '../../postgres/errors.ts';
 import { NOT_READY } from '../../proxy/operations/install-copy.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { PRINT_INTERVAL_MS, type Print } from '../progress.ts';
-import { stopWaitingForStandbys } from '../../standby/senders.ts';
+import { stopWaitingForStandbys } from '../../features/standby/senders.ts';
 
 interface Recovery {
   readonly recovers: boolean;

@@ -3,7 +3,7 @@ import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as z from 'zod';
 import { FORMER_OUTCOMES } from '../../cluster/clients/former-outcomes.ts';
-import { sync } from '../../reclone/files.ts';
+import { sync } from '../../features/reclone/files.ts';
 import { commandText } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';

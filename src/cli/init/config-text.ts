@@ -1,5 +1,5 @@
 import { stringify } from 'yaml';
-import type { PoolTimes } from '../../join/invitation.ts';
+import type { PoolTimes } from '../../features/join/invitation.ts';
 import type { Config } from '../../config/schema.ts';
 import type { NodeAddresses } from './addresses.ts';
 import { DEFAULTS } from '../../config/defaults.ts';

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { Invitation } from '../../join/invitation.ts';
+import type { Invitation } from '../../features/join/invitation.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import type { NodeConfig } from '../../config/schema.ts';
 import { nodeId } from '../../runtime/ids.ts';
@@ -7,8 +7,8 @@ import { addressesOf, ownAddress } from '../init/addresses.ts';
 import type { WrittenConfig } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
 import { fetchWelcome, fetchInvitation } from './members.ts';
-import { joinToken, type Welcome } from '../../join/welcome.ts';
-import type { Limits } from '../../standby/limits.ts';
+import { joinToken, type Welcome } from '../../features/join/welcome.ts';
+import type { Limits } from '../../features/standby/limits.ts';
 
 export interface JoinOptions extends MachineOptions {
   readonly member?: string;

@@ -6,14 +6,14 @@ import {
   addNodeQuery,
   type Invitation,
   type SignedInvitation,
-} from '../../join/invitation.ts';
+} from '../../features/join/invitation.ts';
 import { formatNodeIds } from '../../cluster/messages.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
 import { adminOf } from '../status/ask.ts';
-import { welcomeQuery, unseal, type Welcome, type SealedWelcome } from '../../join/welcome.ts';
+import { welcomeQuery, unseal, type Welcome, type SealedWelcome } from '../../features/join/welcome.ts';
 import { NEEDS_OPERATOR } from '../../admin/needs-operator.ts';
 
 const TIMEOUT = 5000;

@@ -1,6 +1,6 @@
 import { copyFileSync, readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
-import type { Welcome } from '../../join/welcome.ts';
+import type { Welcome } from '../../features/join/welcome.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';

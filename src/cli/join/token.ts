@@ -1,4 +1,4 @@
-import { joinToken } from '../../join/welcome.ts';
+import { joinToken } from '../../features/join/welcome.ts';
 import type { Config } from '../../config/schema.ts';
 import { httpAddress } from '../status/ask.ts';
 

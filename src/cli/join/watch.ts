@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClusterStatus } from '../../admin/status.ts';
-import { REQUEST_FILE } from '../../reclone/recloner.ts';
+import { REQUEST_FILE } from '../../features/reclone/recloner.ts';
 import type { Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
 import { tryAskOwnStatus } from '../status/ask.ts';

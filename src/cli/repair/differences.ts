@@ -1,7 +1,7 @@
-import { MAX_ROWS, PAGE_ROWS, TOO_LARGE, type Row, type Table } from '../../repair/protocol.ts';
-import type { Bucket, RowHash } from '../../repair/row-queries.ts';
+import { MAX_ROWS, PAGE_ROWS, TOO_LARGE, type Row, type Table } from '../../features/repair/protocol.ts';
+import type { Bucket, RowHash } from '../../features/repair/row-queries.ts';
 import type { Member } from './members.ts';
-import { differingBuckets } from '../../comparison/buckets.ts';
+import { differingBuckets } from '../../features/comparison/buckets.ts';
 
 /** The approximate number of row hashes that one scan returns. It limits the size of a reply. */
 const HASHES_PER_SCAN = 100_000;

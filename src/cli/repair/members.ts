@@ -2,7 +2,7 @@ import { CommandError, UNREACHABLE, type CommandService } from '../../cluster/li
 import type { Config } from '../../config/schema.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { dataNodes } from '../../proxy/parts.ts';
-import { REPAIR_SERVICE, type RepairService } from '../../repair/service.ts';
+import { REPAIR_SERVICE, type RepairService } from '../../features/repair/service.ts';
 import { openNodeService } from '../node-service.ts';
 
 type Operations = RepairService['operations'];

@@ -1,7 +1,7 @@
 import { CommandError, UNREACHABLE } from '../../cluster/links/command-channel.ts';
-import { INTERRUPTED } from '../../comparison/verify/snapshot.ts';
+import { INTERRUPTED } from '../../features/comparison/verify/snapshot.ts';
 import { errorCode } from '../../postgres/errors.ts';
-import { RETRY, type Applied, type Table } from '../../repair/protocol.ts';
+import { RETRY, type Applied, type Table } from '../../features/repair/protocol.ts';
 import { plural } from '../../runtime/plural.ts';
 import { agree, closeSnapshots, openSnapshots } from '../verify/snapshot.ts';
 import type { Target } from '../verify/targets.ts';

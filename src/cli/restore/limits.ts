@@ -1,6 +1,6 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { ORIGIN_LIMITS, type ServerLimits } from '../../backup/server-limits.ts';
+import { ORIGIN_LIMITS, type ServerLimits } from '../../features/backup/server-limits.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Print } from '../progress.ts';
 

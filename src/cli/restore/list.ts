@@ -1,6 +1,6 @@
-import type { BackupDescription } from '../../backup/description.ts';
-import { isPostdated } from '../../backup/time-target.ts';
-import type { WalEvent, WalStatement } from '../../backup/wal-events.ts';
+import type { BackupDescription } from '../../features/backup/description.ts';
+import { isPostdated } from '../../features/backup/time-target.ts';
+import type { WalEvent, WalStatement } from '../../features/backup/wal-events.ts';
 import type { Print } from '../progress.ts';
 
 /** The maximum number of characters to print of each statement. */

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import * as z from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { formatNodeIds } from '../../cluster/messages.ts';
-import { sync } from '../../reclone/files.ts';
+import { sync } from '../../features/reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';

@@ -2,8 +2,8 @@
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { NODE_LIMITS } from '../../standby/limits.ts';
-import { readSenders, setSynchronousNames, withoutWildcard } from '../../standby/senders.ts';
+import { NODE_LIMITS } from '../../features/standby/limits.ts';
+import { readSenders, setSynchronousNames, withoutWildcard } from '../../features/standby/senders.ts';
 import type { MachineOptions } from '../init/options.ts';
 import { examineServer } from '../init/server-settings.ts';
 import type { Print } from '../progress.ts';

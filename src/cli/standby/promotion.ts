@@ -1,7 +1,7 @@
 // Makes a streaming standby of a node's server a node itself (docs/internals/recovery.md).
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Welcome } from '../../join/welcome.ts';
+import type { Welcome } from '../../features/join/welcome.ts';
 import { IdentityFile, newIdentity } from '../../cluster/identity/identity.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
@@ -12,8 +12,8 @@ import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../../runtime/durable-file.ts';
 import { parseLsn } from '../../runtime/ids.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
-import { stopWaitingForStandbys } from '../../standby/senders.ts';
-import { STANDBY_SERVICE, type StandbyService } from '../../standby/service.ts';
+import { stopWaitingForStandbys } from '../../features/standby/senders.ts';
+import { STANDBY_SERVICE, type StandbyService } from '../../features/standby/service.ts';
 import { poll } from '../dev/poll.ts';
 import type { MachineOptions } from '../init/options.ts';
 import { openPeerService } from '../node-service.ts';

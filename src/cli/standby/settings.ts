@@ -2,7 +2,7 @@ import { InvalidArgumentError } from 'commander';
 import type { Config } from '../../config/schema.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
-import { NODE_LIMITS, readNodeLimits, type Limits } from '../../standby/limits.ts';
+import { NODE_LIMITS, readNodeLimits, type Limits } from '../../features/standby/limits.ts';
 import type { MachineOptions } from '../init/options.ts';
 import type { Print } from '../progress.ts';
 import { controlService } from '../service.ts';

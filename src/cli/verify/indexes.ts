@@ -1,4 +1,4 @@
-import { INTERRUPTED } from '../../comparison/verify/snapshot.ts';
+import { INTERRUPTED } from '../../features/comparison/verify/snapshot.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { Print } from '../progress.ts';

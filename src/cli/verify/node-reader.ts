@@ -1,5 +1,5 @@
 import { UNREACHABLE, type CommandService } from '../../cluster/links/command-channel.ts';
-import { VerifyService, type Lists } from '../../comparison/verify/service.ts';
+import { VerifyService, type Lists } from '../../features/comparison/verify/service.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import type { Target } from './targets.ts';
 

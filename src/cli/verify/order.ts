@@ -1,5 +1,5 @@
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
-import type { Commit } from '../../comparison/verify/commits.ts';
+import type { Commit } from '../../features/comparison/verify/commits.ts';
 import { withReader, type NodeReader } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Target } from './targets.ts';

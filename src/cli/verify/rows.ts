@@ -1,7 +1,7 @@
-import type { FoundRow, Selection } from '../../comparison/verify/table-reader.ts';
+import type { FoundRow, Selection } from '../../features/comparison/verify/table-reader.ts';
 import { byNode, type NodeReader } from './node-reader.ts';
 import type { Difference, RowDifference } from './report.ts';
-import { differingBuckets } from '../../comparison/buckets.ts';
+import { differingBuckets } from '../../features/comparison/buckets.ts';
 
 /** The target number of rows per hash bucket in the search for differing rows. */
 const BUCKET_ROWS = 1000;

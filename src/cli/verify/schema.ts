@@ -1,5 +1,5 @@
 import { DESCRIPTION_FORMAT } from '../../catalog/descriptions/catalogs.ts';
-import type { SchemaObject } from '../../comparison/verify/catalogs.ts';
+import type { SchemaObject } from '../../features/comparison/verify/catalogs.ts';
 import { byNode, readList, unlessOlder } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';

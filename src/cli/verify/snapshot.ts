@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { MAX_SNAPSHOT_WAIT } from '../../comparison/verify/service.ts';
-import type { Committed, SnapshotPosition } from '../../comparison/verify/snapshot.ts';
+import { MAX_SNAPSHOT_WAIT } from '../../features/comparison/verify/service.ts';
+import type { Committed, SnapshotPosition } from '../../features/comparison/verify/snapshot.ts';
 import { openReader, type NodeReader } from './node-reader.ts';
 import type { Target } from './targets.ts';
 

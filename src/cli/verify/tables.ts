@@ -1,6 +1,6 @@
-import { UNSAFE_TABLE } from '../../comparison/verify/read-table.ts';
-import { INTERRUPTED } from '../../comparison/verify/snapshot.ts';
-import type { Table } from '../../comparison/verify/table-reader.ts';
+import { UNSAFE_TABLE } from '../../features/comparison/verify/read-table.ts';
+import { INTERRUPTED } from '../../features/comparison/verify/snapshot.ts';
+import type { Table } from '../../features/comparison/verify/table-reader.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { megabytes, type Print } from '../progress.ts';
 import { byNode, readList } from './node-reader.ts';

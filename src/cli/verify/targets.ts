@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { ClientConfig } from 'pg';
 import type { CommandService } from '../../cluster/links/command-channel.ts';
-import { VERIFY_SERVICE } from '../../comparison/verify/service.ts';
+import { VERIFY_SERVICE } from '../../features/comparison/verify/service.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';

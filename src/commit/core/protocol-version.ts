@@ -49,7 +49,7 @@ export const MIGRATIONS_SINCE = 10;
 /** The first version in which a proxy relays commands to its peers (cluster/links/command-links.ts). */
 export const COMMANDS_SINCE = 15;
 
-/** The first version in which nodes compare their data in the background (comparison/comparison.ts). */
+/** The first version in which nodes compare their data in the background (features/comparison/comparison.ts). */
 export const COMPARISON_SINCE = 9;
 
 /** The first version in which nodes send status reports to each other (cluster/node-reports.ts). */
@@ -76,7 +76,10 @@ export const LEASE_MOVES_SINCE = 4;
 /** The first version in which clients may run PREPARE TRANSACTION (client-prepared.ts). */
 export const CLIENT_PREPARED_SINCE = 5;
 
-/** The first version in which every node keeps the invalid index that a failed job leaves (jobs/invalid-indexes.ts). */
+/**
+ * The first version in which every node keeps the invalid index that a failed job leaves
+ * (features/jobs/invalid-indexes.ts).
+ */
 export const INVALID_INDEXES_SINCE = 6;
 
 /** The first version in which every node suppresses ENABLE ALWAYS and ENABLE REPLICA triggers during replay. */

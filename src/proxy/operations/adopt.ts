@@ -8,7 +8,7 @@ import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { nodeDisk } from '../../consensus/disk.ts';
-import { copyName } from '../../reclone/logical-copy/names.ts';
+import { copyName } from '../../features/reclone/logical-copy/names.ts';
 import { connect } from '../../postgres/connect.ts';
 import { forgetSlots } from '../../replication/slots/database-slots.ts';
 import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replication/databases/known-databases.ts';
@@ -17,7 +17,7 @@ import { commandText, FENCED } from '../../runtime/command-text.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { SavedSequencePositions } from '../../sequences/saved-positions.ts';
+import { SavedSequencePositions } from '../../features/sequences/saved-positions.ts';
 import { doubtBypasses, findDamaged, moveAside, recordsBypasses } from './damaged-files.ts';
 import { inDatabase } from './own-connection.ts';
 

@@ -2,7 +2,7 @@ import { accessSync, constants, readFileSync, realpathSync } from 'node:fs';
 import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
-import { sync } from '../../reclone/files.ts';
+import { sync } from '../../features/reclone/files.ts';
 import { readText } from '../../config/file-text.ts';
 import { parseConfig } from '../../config/load.ts';
 

@@ -10,10 +10,10 @@ import { nodeDisk } from '../../consensus/disk.ts';
 import { LogCorruption, recover } from '../../consensus/log-recovery.ts';
 import { RefereeRecordFile } from '../../consensus/referee/record-file.ts';
 import { readSnapshot } from '../../consensus/snapshot-file.ts';
-import { sync } from '../../reclone/files.ts';
+import { sync } from '../../features/reclone/files.ts';
 import { createLogger } from '../../runtime/log.ts';
 import { StateFileDamaged } from '../../runtime/state-file.ts';
-import { readSavedPositions } from '../../sequences/saved-positions.ts';
+import { readSavedPositions } from '../../features/sequences/saved-positions.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 
 /** The readers of those entries of `data_dir` that a proxy does not re-create by itself when they are damaged. */

@@ -1,8 +1,8 @@
-import type { Welcome } from '../../join/welcome.ts';
+import type { Welcome } from '../../features/join/welcome.ts';
 import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import { readPortableSettings } from '../../postgres/server-profile.ts';
-import { readNodeLimits } from '../../standby/limits.ts';
+import { readNodeLimits } from '../../features/standby/limits.ts';
 
 interface HostRule {
   readonly type: string;

@@ -109,7 +109,7 @@ export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise
 
 /**
  * Matches the names of the extra databases that a logical reclone produces: the copies being loaded, and the replaced
- * originals. See reclone/logical-copy/names.ts.
+ * originals. See features/reclone/logical-copy/names.ts.
  */
 const COPY = /_pgmm_(?:copy|old_\w+)$/;
 

@@ -13,9 +13,9 @@ import { quote } from '../../runtime/sql-text.ts';
 import { objectName, quotedName, stringOf, stringsOf, unwrap, unwrapAll } from '../text/tree.ts';
 
 /**
- * The kinds of job. A job is a statement that each node runs separately (src/jobs). It cannot be replicated in a
- * prepared transaction, because it is not allowed in a transaction block, commits internally, or rewrites tables. These
- * names are stored in tables of schema multimaster, so existing names must not change.
+ * The kinds of job. A job is a statement that each node runs separately (src/features/jobs). It cannot be replicated in
+ * a prepared transaction, because it is not allowed in a transaction block, commits internally, or rewrites tables.
+ * These names are stored in tables of schema multimaster, so existing names must not change.
  */
 export type JobAction =
   /** CREATE INDEX CONCURRENTLY. */
@@ -68,7 +68,7 @@ export interface SharedObject {
 
 /**
  * A statement that starts a subscription or contacts its publisher. The client's proxy does that work instead of
- * PostgreSQL (src/subscriptions).
+ * PostgreSQL (src/features/subscriptions).
  */
 export interface SubscriptionStatement {
   readonly verb: 'create' | 'enable' | 'refresh' | 'drop';

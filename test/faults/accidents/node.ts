@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
-import { DataDirectory } from '../../../src/reclone/data-directory.ts';
+import { DataDirectory } from '../../../src/features/reclone/data-directory.ts';
 import { shellWord } from '../../../src/runtime/command-text.ts';
 import { program } from '../../support/cluster.ts';
 import type { Machine } from '../../support/machine.ts';

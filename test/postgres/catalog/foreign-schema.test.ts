@@ -1,7 +1,7 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
-import { OWN_TABLE } from '../../../src/comparison/verify/read-table.ts';
+import { OWN_TABLE } from '../../../src/features/comparison/verify/read-table.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
 import { readUncommittedOrigins } from '../../../src/replication/commit/lent-origins.ts';
 import { startPostgres, type TestPostgres } from '../../support/postgres.ts';

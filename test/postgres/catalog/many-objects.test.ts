@@ -7,12 +7,12 @@ import { compareSchemas } from '../../../src/cli/verify/schema.ts';
 import { closeSnapshots, openSnapshots } from '../../../src/cli/verify/snapshot.ts';
 import type { Config } from '../../../src/config/schema.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
-import { takeCut } from '../../../src/reclone/logical-copy/cut.ts';
-import { CopyLoader } from '../../../src/reclone/logical-copy/loader.ts';
-import { LogicalCopy } from '../../../src/reclone/logical-copy/logical-copy.ts';
-import { copyName } from '../../../src/reclone/logical-copy/names.ts';
+import { takeCut } from '../../../src/features/reclone/logical-copy/cut.ts';
+import { CopyLoader } from '../../../src/features/reclone/logical-copy/loader.ts';
+import { LogicalCopy } from '../../../src/features/reclone/logical-copy/logical-copy.ts';
+import { copyName } from '../../../src/features/reclone/logical-copy/names.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
-import { SavedSequencePositions } from '../../../src/sequences/saved-positions.ts';
+import { SavedSequencePositions } from '../../../src/features/sequences/saved-positions.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 

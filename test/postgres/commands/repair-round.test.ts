@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
-import { Round } from '../../../src/repair/round.ts';
+import { Round } from '../../../src/features/repair/round.ts';
 import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
 import { waitFor } from '../../support/wait-for.ts';
 

@@ -7,7 +7,7 @@ import { formatReport } from '../../../src/cli/verify/report.ts';
 import { agree, closeSnapshots, openSnapshots } from '../../../src/cli/verify/snapshot.ts';
 import { compareTables } from '../../../src/cli/verify/tables.ts';
 import { useCluster } from '../../support/fixture.ts';
-import { pacedParts } from '../../../src/comparison/verify/scan-pace.ts';
+import { pacedParts } from '../../../src/features/comparison/verify/scan-pace.ts';
 import { openClient } from '../../support/clients.ts';
 import { NO_PAUSE } from '../../support/writers.ts';
 

@@ -6,10 +6,10 @@ import type pg from 'pg';
 import { installCatalog } from '../../../src/catalog/install.ts';
 import { targetsOfPlayground, targetsOfUris, verify, verifyCommand } from '../../../src/cli/verify.ts';
 import type { VerifyReport } from '../../../src/cli/verify.ts';
-import { VerifyService } from '../../../src/comparison/verify/service.ts';
+import { VerifyService } from '../../../src/features/comparison/verify/service.ts';
 import { installedBin, startPostgres } from '../../support/postgres.ts';
 import type { TestPostgres } from '../../support/postgres.ts';
-import { CommitPages } from '../../../src/comparison/verify/commits.ts';
+import { CommitPages } from '../../../src/features/comparison/verify/commits.ts';
 
 /** Creates one object of nearly every kind. */
 const SCHEMA = `

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { MODULES } from '../../../src/catalog/sql/library.ts';
 import { ServerConnection, type ConnectionOptions } from '../../../src/postgres/connection.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
-import { copyIn } from '../../../src/reclone/logical-copy/copy-stream.ts';
+import { copyIn } from '../../../src/features/reclone/logical-copy/copy-stream.ts';
 import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
 
 let postgres: TestPostgres;

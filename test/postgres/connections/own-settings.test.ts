@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { STATEMENT_SETTINGS } from '../../../src/catalog/statement-settings.ts';
-import { WorkSession, type WorkSessionOptions } from '../../../src/jobs/work-session.ts';
+import { WorkSession, type WorkSessionOptions } from '../../../src/features/jobs/work-session.ts';
 import { ServerConnection } from '../../../src/postgres/connection.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
 import { NEWER_PINNED_SETTINGS, PINNED_SETTINGS } from '../../../src/postgres/own-session.ts';

@@ -1,9 +1,9 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { ServerConnection } from '../../../src/postgres/connection.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
-import { readGlobals } from '../../../src/reclone/logical-copy/contents.ts';
-import { findRoles, PARAMETER_ACLS } from '../../../src/reclone/logical-copy/found-roles.ts';
-import { alignParameters, alignRoles, type ParameterAcl } from '../../../src/reclone/logical-copy/roles.ts';
+import { readGlobals } from '../../../src/features/reclone/logical-copy/contents.ts';
+import { findRoles, PARAMETER_ACLS } from '../../../src/features/reclone/logical-copy/found-roles.ts';
+import { alignParameters, alignRoles, type ParameterAcl } from '../../../src/features/reclone/logical-copy/roles.ts';
 import { startPostgres } from '../../support/postgres.ts';
 
 const ROLES = 'CREATE ROLE team; CREATE ROLE z; CREATE ROLE y; CREATE ROLE x';

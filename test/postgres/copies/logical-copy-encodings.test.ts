@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
-import { copyName } from '../../../src/reclone/logical-copy/names.ts';
+import { copyName } from '../../../src/features/reclone/logical-copy/names.ts';
 import { literal } from '../../../src/runtime/sql-text.ts';
 import { loadCopy } from '../../support/logical-copy.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../../support/postgres.ts';

@@ -1,8 +1,8 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
-import { WRITER_SETTINGS } from '../../../src/sequences/allocation-writer.ts';
-import { LAGGING } from '../../../src/sequences/lagging-blocks.ts';
+import { WRITER_SETTINGS } from '../../../src/features/sequences/allocation-writer.ts';
+import { LAGGING } from '../../../src/features/sequences/lagging-blocks.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../../support/postgres.ts';
 
 const SEQUENCES = 1700;

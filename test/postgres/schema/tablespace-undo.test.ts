@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest';
-import type { JobCommand } from '../../../src/jobs/job.ts';
-import { dropTablespace } from '../../../src/jobs/tablespace-actions.ts';
-import type { WorkSession } from '../../../src/jobs/work-session.ts';
+import type { JobCommand } from '../../../src/features/jobs/job.ts';
+import { dropTablespace } from '../../../src/features/jobs/tablespace-actions.ts';
+import type { WorkSession } from '../../../src/features/jobs/work-session.ts';
 import { startPostgres } from '../../support/postgres.ts';
 
 it('undoing DROP TABLESPACE restores an empty ACL in a form that PostgreSQL accepts', async () => {

@@ -1,12 +1,12 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
-import { actionOf } from '../../../src/jobs/actions.ts';
-import { checkDetach } from '../../../src/jobs/detach.ts';
-import { nameIndex } from '../../../src/jobs/index-name.ts';
-import { ensureInvalidIndex } from '../../../src/jobs/invalid-indexes.ts';
-import type { JobCommand } from '../../../src/jobs/job.ts';
-import { WorkSession, type WorkSessionOptions } from '../../../src/jobs/work-session.ts';
+import { actionOf } from '../../../src/features/jobs/actions.ts';
+import { checkDetach } from '../../../src/features/jobs/detach.ts';
+import { nameIndex } from '../../../src/features/jobs/index-name.ts';
+import { ensureInvalidIndex } from '../../../src/features/jobs/invalid-indexes.ts';
+import type { JobCommand } from '../../../src/features/jobs/job.ts';
+import { WorkSession, type WorkSessionOptions } from '../../../src/features/jobs/work-session.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
 import { classify } from '../../../src/sql/classify.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { REQUEST_FILE } from '../../../src/reclone/recloner.ts';
+import { REQUEST_FILE } from '../../../src/features/reclone/recloner.ts';
 import { startCluster } from '../../support/cluster.ts';
 import type { TestCluster } from '../../support/cluster.ts';
 import { installedBin } from '../../support/postgres.ts';

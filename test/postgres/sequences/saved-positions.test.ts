@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
-import { SavedSequencePositions } from '../../../src/sequences/saved-positions.ts';
+import { SavedSequencePositions } from '../../../src/features/sequences/saved-positions.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
 import { startPostgres } from '../../support/postgres.ts';
 import type { TestPostgres } from '../../support/postgres.ts';

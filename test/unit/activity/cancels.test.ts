@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest';
-import { Cancels } from '../../../src/activity/cancels.ts';
+import { Cancels } from '../../../src/features/activity/cancels.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 
 it('forwards a burst of cancel requests, warns once of the rest, and resumes later', async () => {

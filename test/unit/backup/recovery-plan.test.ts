@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { planRecovery } from '../../../src/backup/recovery-plan.ts';
-import { indexAtTime } from '../../../src/backup/time-target.ts';
-import type { WalCommit, WalEntry, WalEvent } from '../../../src/backup/wal-events.ts';
+import { planRecovery } from '../../../src/features/backup/recovery-plan.ts';
+import { indexAtTime } from '../../../src/features/backup/time-target.ts';
+import type { WalCommit, WalEntry, WalEvent } from '../../../src/features/backup/wal-events.ts';
 import { lsn } from '../../../src/runtime/ids.ts';
 
 const commits = (places: number[]): WalCommit[] => places.map((at) => ({ gid: `g${at}`, previous: lsn(BigInt(at)) }));

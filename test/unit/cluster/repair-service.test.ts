@@ -1,7 +1,7 @@
 import { pino } from 'pino';
 import { expect, it, onTestFinished } from 'vitest';
 import { BypassRecord } from '../../../src/cluster/bypass-record.ts';
-import { RepairService } from '../../../src/repair/service.ts';
+import { RepairService } from '../../../src/features/repair/service.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 it('begins no round of a repair on a member that is being recloned', async () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { Chunk, Digests } from '../../../src/comparison/chunk.ts';
-import { compareChunk } from '../../../src/comparison/compare-chunk.ts';
+import type { Chunk, Digests } from '../../../src/features/comparison/chunk.ts';
+import { compareChunk } from '../../../src/features/comparison/compare-chunk.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 
 const RANGE = { database: 'app', table: 'public.t', after: null, through: null };

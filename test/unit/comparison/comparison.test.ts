@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { Bookmark } from '../../../src/comparison/bookmark.ts';
-import { Comparison } from '../../../src/comparison/comparison.ts';
+import { Bookmark } from '../../../src/features/comparison/bookmark.ts';
+import { Comparison } from '../../../src/features/comparison/comparison.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';

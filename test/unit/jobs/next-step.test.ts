@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { drivesJob, nextStep, type JobGoal, type JobProgress } from '../../../src/jobs/core/next-step.ts';
+import { drivesJob, nextStep, type JobGoal, type JobProgress } from '../../../src/features/jobs/core/next-step.ts';
 import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const nodes = (...ids: number[]): Set<NodeId> => new Set(ids.map(nodeId));

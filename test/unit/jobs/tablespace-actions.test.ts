@@ -1,7 +1,7 @@
 import { beforeAll, expect, it, vi } from 'vitest';
-import type { JobCommand } from '../../../src/jobs/job.ts';
-import { createTablespace } from '../../../src/jobs/tablespace-actions.ts';
-import type { WorkSession } from '../../../src/jobs/work-session.ts';
+import type { JobCommand } from '../../../src/features/jobs/job.ts';
+import { createTablespace } from '../../../src/features/jobs/tablespace-actions.ts';
+import type { WorkSession } from '../../../src/features/jobs/work-session.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 
 beforeAll(() => loadParser());

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { acceptInvitation, invitationQuery, addNodeQuery, Invitations } from '../../../src/join/invitation.ts';
+import { acceptInvitation, invitationQuery, addNodeQuery, Invitations } from '../../../src/features/join/invitation.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { exampleConfig } from '../docs/pages.ts';
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { welcomeQuery, joinToken, verifyWelcomeQuery, seal, unseal } from '../../../src/join/welcome.ts';
+import { welcomeQuery, joinToken, verifyWelcomeQuery, seal, unseal } from '../../../src/features/join/welcome.ts';
 
 const NOW = Date.UTC(2026, 0, 1);
 const DAY = 24 * 3600 * 1000;

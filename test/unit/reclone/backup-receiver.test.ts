@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 
 import { join } from 'node:path';
 import { create } from 'tar';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { BackupReceiver } from '../../../src/reclone/base-backup/backup-receiver.ts';
+import { BackupReceiver } from '../../../src/features/reclone/base-backup/backup-receiver.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 const frame = (type: string, body: Buffer | string): Buffer => {

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { CopyRequest } from '../../../src/cluster/messages.ts';
-import { CloneClient } from '../../../src/reclone/clone-client.ts';
-import { CloneServer } from '../../../src/reclone/clone-server.ts';
+import { CloneClient } from '../../../src/features/reclone/clone-client.ts';
+import { CloneServer } from '../../../src/features/reclone/clone-server.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 
 const DONOR = nodeId(1);

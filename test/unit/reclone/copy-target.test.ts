@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { chooseCopy, type Choice } from '../../../src/reclone/copy-target.ts';
+import { chooseCopy, type Choice } from '../../../src/features/reclone/copy-target.ts';
 import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const [ONE, TWO] = [nodeId(1), nodeId(2)];

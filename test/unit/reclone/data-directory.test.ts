@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { DataDirectory } from '../../../src/reclone/data-directory.ts';
+import { DataDirectory } from '../../../src/features/reclone/data-directory.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 const NOW = new Date('2026-01-02T03:04:05.678Z');

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Heartbeat } from '../../../src/cluster/messages.ts';
-import { donorsAmong, type Cluster } from '../../../src/reclone/donors.ts';
+import { donorsAmong, type Cluster } from '../../../src/features/reclone/donors.ts';
 import { nodeId, type Epoch, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
 
 const [TWO, THREE, FOUR] = [2, 3, 4].map(nodeId);

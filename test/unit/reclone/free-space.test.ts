@@ -1,6 +1,6 @@
 import { statfs } from 'node:fs/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { checkFreeSpace } from '../../../src/reclone/free-space.ts';
+import { checkFreeSpace } from '../../../src/features/reclone/free-space.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 describe('free space for a copy', () => {

@@ -11,8 +11,8 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { DataDirectory } from '../../../src/reclone/data-directory.ts';
-import { placeTablespaces } from '../../../src/reclone/tablespace-places.ts';
+import { DataDirectory } from '../../../src/features/reclone/data-directory.ts';
+import { placeTablespaces } from '../../../src/features/reclone/tablespace-places.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 const COMMANDS = { stop: 'exit 9', start: 'true' };

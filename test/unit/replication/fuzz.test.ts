@@ -4,7 +4,7 @@ import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
 import { sessionsOf } from '../../../src/replication/apply/session-messages.ts';
 import { SentRows } from '../../../src/replication/apply/rows/sent-rows.ts';
 import { isUngroupable } from '../../../src/replication/decode/ungroupable.ts';
-import { FrameSplitter, encodeData, encodeFrame } from '../../../src/reclone/logical-copy/frames.ts';
+import { FrameSplitter, encodeData, encodeFrame } from '../../../src/features/reclone/logical-copy/frames.ts';
 import { readLogicalMessage, readRelation, readTruncate } from '../../../src/replication/pgoutput/messages.ts';
 import { TupleOffsets } from '../../../src/replication/pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../../src/replication/pgoutput/tuples.ts';

@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { parseConfig } from '../../../src/config/load.ts';
 import { Databases } from '../../../src/proxy/databases.ts';
-import { SequenceKeeper } from '../../../src/sequences/sequence-keeper.ts';
+import { SequenceKeeper } from '../../../src/features/sequences/sequence-keeper.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 
 const nodes = [{ id: 1, peer: { host: 'node1', port: 1 } }];

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { readConninfo } from '../../../src/subscriptions/conninfo.ts';
+import { readConninfo } from '../../../src/features/subscriptions/conninfo.ts';
 
 it.each([
   String.raw`host = ::1 port=5433 user=a\ b password='it\'s @=\\' dbname=shop sslmode=disable keepalives=1`,

@@ -1,6 +1,7 @@
--- The tables and functions of jobs (src/jobs): statements that every node runs for itself, because they cannot run in a
--- transaction. Replicated transactions call these functions to queue a job, to report each node's result, and to record
--- the next step. All nodes therefore have the same rows in log order, and an absent node gets them in catch-up.
+-- The tables and functions of jobs (src/features/jobs): statements that every node runs for itself, because they cannot
+-- run in a transaction. Replicated transactions call these functions to queue a job, to report each node's result, and
+-- to record the next step. All nodes therefore have the same rows in log order, and an absent node gets them in
+-- catch-up.
 --
 -- A job's _goal_ is the phase that the nodes must complete next: 'do', 'finish' or 'undo'. Each node keeps its own
 -- progress in `job_state`. A job is ended only when all members have completed the phase. A node in catch-up must

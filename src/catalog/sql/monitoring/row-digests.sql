@@ -1,8 +1,8 @@
--- The digests by which the nodes compare their data in the background (src/comparison).
+-- The digests by which the nodes compare their data in the background (src/features/comparison).
 --
 -- A _chunk_ is the part of a table whose keys are greater than `after` and at most `through`; a null bound means no
 -- limit. If `most` is given, a digest function chooses `through` so that the chunk has that many rows. The result is a
--- Chunk of comparison/chunk.ts.
+-- Chunk of features/comparison/chunk.ts.
 
 -- @install
 

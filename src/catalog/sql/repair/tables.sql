@@ -1,5 +1,5 @@
--- Describes, reads and writes tables for `pgmm repair` (src/repair). Every statement about a user's table runs as the
--- table's owner if it can call that user's code.
+-- Describes, reads and writes tables for `pgmm repair` (src/features/repair). Every statement about a user's table runs
+-- as the table's owner if it can call that user's code.
 
 -- @install
 
@@ -24,7 +24,7 @@ BEGIN
 END
 $function$;
 
--- Returns a Table of repair/protocol.ts. Fails for a relation whose rows cannot be repaired.
+-- Returns a Table of features/repair/protocol.ts. Fails for a relation whose rows cannot be repaired.
 CREATE OR REPLACE FUNCTION multimaster.repair_describe(relation regclass) RETURNS json
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -112,8 +112,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     AND c.relkind = 'r' AND c.relpersistence = 'p' AND {{is_user_schema}}
 $function$;
 
--- Returns the foreign keys from and to a table, as ForeignKey of repair/foreign-keys.ts. A partition's keys are
--- described by the constraints of its ancestors.
+-- Returns the foreign keys from and to a table, as ForeignKey of features/repair/foreign-keys.ts. A partition's keys
+-- are described by the constraints of its ancestors.
 CREATE OR REPLACE FUNCTION multimaster.repair_foreign_keys(relation regclass) RETURNS SETOF json
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT json_build_object('name', k.conname,

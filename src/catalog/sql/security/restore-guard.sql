@@ -1,5 +1,5 @@
 -- Keeps the code of ordinary roles from running while a logical copy is restored. These objects exist only during the
--- restore; reclone/logical-copy/restore-guard.ts explains them.
+-- restore; features/reclone/logical-copy/restore-guard.ts explains them.
 
 -- @define unblock_functions(condition)
 UPDATE pg_proc p SET proconfig = nullif(trim_array(p.proconfig, 1), '{}')

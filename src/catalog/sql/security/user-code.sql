@@ -32,8 +32,8 @@ BEGIN
 END
 $function$;
 
--- Lists the table on which a job is about to create an expression index (jobs/index-build.ts). The rows are not
--- replicated.
+-- Lists the table on which a job is about to create an expression index (features/jobs/index-build.ts). The rows are
+-- not replicated.
 CREATE TABLE IF NOT EXISTS multimaster.index_build (relation oid PRIMARY KEY);
 
 -- Whether an expression tree can run a user's code. Only immutable built-in or C functions that PUBLIC may execute are

@@ -38,7 +38,7 @@ BEGIN
 END
 $function$;
 
--- Answers another node's question about the named sequences (activity/local-activity.ts).
+-- Answers another node's question about the named sequences (features/activity/local-activity.ts).
 CREATE OR REPLACE FUNCTION multimaster.known_positions(names text[]) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '500ms' AS $function$
   SELECT coalesce(jsonb_object_agg(name, to_jsonb(p)), '{}')::text

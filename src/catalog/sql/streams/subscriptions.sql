@@ -45,7 +45,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     WHERE s.oid = is_enabled.subscription AND k.enabled)
 $function$;
 
--- Returns a subscription's definition for subscriptions/definition.ts, or null if no subscription has this name.
+-- Returns a subscription's definition for features/subscriptions/definition.ts, or null if no subscription has this
+-- name.
 CREATE OR REPLACE FUNCTION multimaster.subscription_definition(wanted text) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object('name', s.subname, 'conninfo', s.subconninfo, 'slot', s.subslotname,

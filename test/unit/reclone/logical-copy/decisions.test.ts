@@ -1,16 +1,16 @@
 import { describe, expect, it } from 'vitest';
-import { databaseOptions, type SourceTable } from '../../../../src/reclone/logical-copy/contents.ts';
-import { lockStatements } from '../../../../src/reclone/logical-copy/cut.ts';
+import { databaseOptions, type SourceTable } from '../../../../src/features/reclone/logical-copy/contents.ts';
+import { lockStatements } from '../../../../src/features/reclone/logical-copy/cut.ts';
 import {
   encodeData,
   encodeFrame,
   FrameSplitter,
   type CopyHeader,
-} from '../../../../src/reclone/logical-copy/frames.ts';
-import { validateHeader } from '../../../../src/reclone/logical-copy/validate-header.ts';
-import { copyName, maintenanceDatabase, oldName, timeOf } from '../../../../src/reclone/logical-copy/names.ts';
-import { wantedEntries, withoutRestriction } from '../../../../src/reclone/logical-copy/schema-dump.ts';
-import { chooseTools, toolPaths } from '../../../../src/reclone/logical-copy/tools.ts';
+} from '../../../../src/features/reclone/logical-copy/frames.ts';
+import { validateHeader } from '../../../../src/features/reclone/logical-copy/validate-header.ts';
+import { copyName, maintenanceDatabase, oldName, timeOf } from '../../../../src/features/reclone/logical-copy/names.ts';
+import { wantedEntries, withoutRestriction } from '../../../../src/features/reclone/logical-copy/schema-dump.ts';
+import { chooseTools, toolPaths } from '../../../../src/features/reclone/logical-copy/tools.ts';
 import { logIndex } from '../../../../src/runtime/ids.ts';
 
 describe('the tools for a dump', () => {

@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
-import { guardPostData } from '../../../../src/reclone/logical-copy/restore-guard.ts';
-import { statementsOf } from '../../../../src/reclone/logical-copy/script.ts';
+import { guardPostData } from '../../../../src/features/reclone/logical-copy/restore-guard.ts';
+import { statementsOf } from '../../../../src/features/reclone/logical-copy/script.ts';
 import { loadParser } from '../../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);

@@ -8,7 +8,7 @@ import {
   surplusRoles,
   type CopiedRole,
   type FoundRoles,
-} from '../../../../src/reclone/logical-copy/roles.ts';
+} from '../../../../src/features/reclone/logical-copy/roles.ts';
 
 const role = (name: string, more: Partial<CopiedRole> = {}): CopiedRole => ({
   name,

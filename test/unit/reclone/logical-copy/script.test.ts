@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { inOwnTransactions, statementsOf } from '../../../../src/reclone/logical-copy/script.ts';
+import { inOwnTransactions, statementsOf } from '../../../../src/features/reclone/logical-copy/script.ts';
 
 it('commits after each statement of a script, but not before a new object has its owner', () => {
   const script = `-- Name: f; Type: FUNCTION

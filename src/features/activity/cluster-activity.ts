@@ -1,0 +1,137 @@
+import * as z from 'zod';
+import { toReport } from '../../cluster/error-reports.ts';
+import { ACTIVITY_ACTIONS } from '../../cluster/messages.ts';
+import type { ActivityAnswer, ActivityMessage, ActivityRequest } from '../../cluster/messages.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import { PendingRequests } from '../../runtime/pending-requests.ts';
+import { backendOf, perform, type ProxyWaits } from './local-activity.ts';
+import type { SharedConnection } from './shared-connection.ts';
+
+const ANSWER_TIMEOUT = 5000;
+/** A seal, and the request in hexadecimal; see catalog/sql/monitoring/activity.sql. */
+const NOTICE = /^([0-9a-f]{64}) ([0-9a-f]{1,400000})$/;
+
+const BACKEND_REQUEST = z.object({
+  action: z.enum(ACTIVITY_ACTIONS),
+  /** Null for all nodes. */
+  node: z.number().nullable(),
+  pid: z.number(),
+  role: z.string(),
+  sequences: z.array(z.string()).optional(),
+  isSuperuser: z.boolean(),
+  mailbox: z.number(),
+  token: z.string(),
+});
+
+interface Options {
+  readonly self: NodeId;
+  readonly nodes: () => readonly NodeId[];
+  readonly isMember: (node: NodeId) => boolean;
+  readonly isOlder: (node: NodeId) => boolean;
+  readonly send: (to: NodeId, message: ActivityMessage) => boolean;
+  readonly connection: SharedConnection;
+  readonly waits: ProxyWaits;
+  readonly log: Logger;
+}
+
+const failure = (error: unknown): ActivityAnswer => ({
+  error: toReport(error instanceof PgError ? error : new PgError('55000', (error as Error).message)),
+});
+
+/** Lists and signals the sessions of all nodes, for the SQL functions that ask for it (docs/internals/activity.md). */
+export class ClusterActivity {
+  readonly #options: Options;
+  readonly #requests = new PendingRequests<ActivityAnswer>();
+  /** The backends whose request is in progress, each with its next notice. A backend waits only for its latest. */
+  readonly #next = new Map<number, string | undefined>();
+  /** For each backend whose session a router has moved here, the process ID that its client got at login. */
+  readonly #formerPids = new Map<number, number>();
+
+  constructor(options: Options) {
+    this.#options = options;
+  }
+
+  setFormerPid(pid: number, formerPid: number | undefined): void {
+    if (formerPid === undefined) this.#formerPids.delete(pid);
+    else this.#formerPids.set(pid, formerPid);
+  }
+
+  async answer(database: string, backend: number, notice: string): Promise<void> {
+    const isBusy = this.#next.has(backend);
+    this.#next.set(backend, notice);
+    if (isBusy) return;
+    for (let next; (next = this.#next.get(backend)) !== undefined;) {
+      this.#next.set(backend, undefined);
+      await this.#answer(database, backend, next).catch((error: unknown) => {
+        this.#options.log.warn({ err: error, pid: backend }, 'could not answer a request about sessions');
+      });
+    }
+    this.#next.delete(backend);
+  }
+
+  async onMessage(from: NodeId, message: ActivityMessage): Promise<void> {
+    const { id } = message;
+    if (message.t === 'activity') {
+      this.#requests.onAnswer(from, id, message);
+      return;
+    }
+    this.#options.send(from, { t: 'activity', id, ...(await this.#askHere(message).catch(failure)) });
+  }
+
+  async #answer(database: string, backend: number, notice: string): Promise<void> {
+    const { connection, nodes, log } = this.#options;
+    const content = await this.#unseal(database, backend, notice);
+    if (content === undefined) {
+      log.debug({ pid: backend }, 'ignored a request about sessions without a valid seal');
+      return;
+    }
+    const { node: only, isSuperuser, mailbox, token, ...request } = BACKEND_REQUEST.parse(JSON.parse(content));
+    const asked = nodes()
+      .filter((node) => node === (only ?? node))
+      .map(async (node) => ({
+        node,
+        ...(await this.#ask(node, { ...request, database }, isSuperuser).catch(failure)),
+      }));
+    const answers = Buffer.from(JSON.stringify(await Promise.all(asked)));
+    await connection.run(database, (client) =>
+      client.ask('SELECT multimaster.post($1, $2, $3)', [mailbox, token, answers]),
+    );
+  }
+
+  async #unseal(database: string, backend: number, notice: string): Promise<string | undefined> {
+    const found = NOTICE.exec(notice);
+    if (found === null) return undefined;
+    const [, seal, hex] = found;
+    const { rowCount } = await this.#options.connection.run(database, (client) =>
+      client.ask('SELECT WHERE multimaster.seal_of($1) = $2', [`activity ${backend} ${hex}`, seal]),
+    );
+    return rowCount === 1 ? Buffer.from(hex, 'hex').toString() : undefined;
+  }
+
+  async #ask(node: NodeId, request: ActivityRequest, isSuperuser: boolean): Promise<ActivityAnswer> {
+    const { self, isMember, isOlder, send } = this.#options;
+    if (node === self) return await this.#askHere(request);
+    if (isOlder(node)) throw new PgError('0A000', `node ${node} runs an older proxy`);
+    // A node that is not a member may have missed a renaming of roles, so that the name means another role there.
+    const absent = [self, node].find((one) => !isMember(one));
+    if (absent !== undefined && !isSuperuser && request.action !== 'find')
+      throw new PgError('55000', `node ${absent} is not a member of the cluster`, {
+        hint: `Connect to node ${node}, or use a superuser.`,
+      });
+    return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'want-activity', id, ...request }));
+  }
+
+  async #askHere(request: ActivityRequest): Promise<ActivityAnswer> {
+    const { self, connection, waits } = this.#options;
+    const expiry = performance.now() + ANSWER_TIMEOUT;
+    return await connection.run(request.database, async (client) => {
+      // A late signal could hit a later statement.
+      if (performance.now() > expiry) throw new Error(`node ${self} did not answer in time`);
+      const moved = [...this.#formerPids].flatMap(([pid, former]) => (former === request.pid ? pid : []));
+      const pid = await backendOf(client, request.pid, moved);
+      return { rows: await perform(client, { ...request, pid }, waits) };
+    });
+  }
+}

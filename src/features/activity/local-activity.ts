@@ -1,0 +1,80 @@
+import type { ActivityRequest } from '../../cluster/messages.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import type { NodeId } from '../../runtime/ids.ts';
+
+/** The waits that PostgreSQL does not see, or attributes to a backend of the proxy. */
+export interface ProxyWaits {
+  readonly self: NodeId;
+  readonly tables: () => readonly Wait[];
+  /** The edges from a backend to the advisory lock that it wants, and from a lock to the backends that block it. */
+  readonly advisory: () => Iterable<readonly [number | string, number | string]>;
+  /** Returns the session whose locks a stand-in holds, or undefined for any other backend. */
+  readonly behindStandIn: (pid: number) => Omit<Wait, 'pid'> | undefined;
+}
+
+interface Wait {
+  readonly pid: number;
+  readonly blockingNode: number | undefined;
+  readonly blockingPid: number | undefined;
+}
+
+/** The role is tested too, so that an ordinary role cannot hide behind an application_name. */
+const SESSIONS = `pg_stat_activity WHERE (application_name LIKE 'pgmm%' AND usename = session_user) IS NOT TRUE`;
+
+/** The query text is limited because the answer shares a link with heartbeats. */
+const ACTIVITY = `SELECT pid, datname, usename, application_name, backend_type, backend_start, xact_start, query_start,
+  state_change, state, wait_event_type, wait_event, left(query, 2048) AS query FROM ${SESSIONS}`;
+
+const LOCK_WAITS = `SELECT pid, unnest(pg_blocking_pids(pid)) AS blocker
+  FROM (SELECT DISTINCT pid FROM pg_locks WHERE NOT granted) waiting`;
+
+async function asJson(client: ControlClient, query: string, values: unknown[] = []): Promise<string> {
+  const sql = `SELECT coalesce(json_agg(q), '[]')::text AS json FROM (${query}) q`;
+  return (await client.ask<{ json: string }>(sql, values)).rows[0].json;
+}
+
+async function blockers(client: ControlClient, { self, tables, advisory, behindStandIn }: ProxyWaits): Promise<string> {
+  const { rows } = await client.ask<{ pid: number; blocker: number }>(LOCK_WAITS);
+  return JSON.stringify([
+    ...rows.map(({ pid, blocker }) => ({ pid, blockingNode: self, blockingPid: blocker, ...behindStandIn(blocker) })),
+    ...tables().map(({ pid, blockingNode, blockingPid }) => ({ pid, blockingNode, blockingPid })),
+    ...[...advisory()].map(([from, to]) =>
+      typeof from === 'number' ? { pid: from, wants: to } : { pid: to, blocks: from },
+    ),
+  ]);
+}
+
+/**
+ * Returns the backend that a process ID means. `moved` lists the backends whose clients got that ID at login. Any
+ * client can claim so, so it counts only if no process has the ID, and no other client claims it.
+ */
+export async function backendOf(client: ControlClient, pid: number, moved: readonly number[]): Promise<number> {
+  if (moved.length !== 1) return pid;
+  return (await client.ask('SELECT FROM pg_stat_get_activity($1)', [pid])).rowCount === 0 ? moved[0] : pid;
+}
+
+/**
+ * Performs a request on this node's server, and returns a JSON array of rows. The request's role is the current user,
+ * so that PostgreSQL applies its own rules. Only built-in functions may run here, because they cannot reset the role.
+ */
+export async function perform(client: ControlClient, request: ActivityRequest, waits: ProxyWaits): Promise<string> {
+  const { action, role, pid } = request;
+  // Every role may learn whether a process ID exists: pg_cancel_backend() reveals it.
+  if (action === 'find')
+    return await asJson(client, `SELECT pid FROM ${SESSIONS} AND backend_type = 'client backend' AND pid = $1`, [pid]);
+  if (action === 'positions') {
+    const sql = 'SELECT multimaster.known_positions($1) AS json';
+    return (await client.ask<{ json: string }>(sql, [request.sequences])).rows[0].json;
+  }
+  await client.ask('BEGIN READ ONLY');
+  await client.ask(`SELECT set_config('role', $1, true)`, [role]);
+  const actions = {
+    activity: () => asJson(client, ACTIVITY),
+    blockers: () => blockers(client, waits),
+    cancel: () => asJson(client, 'SELECT WHERE pg_cancel_backend($1)', [pid]),
+    terminate: () => asJson(client, 'SELECT WHERE pg_terminate_backend($1)', [pid]),
+  };
+  const rows = await actions[action]();
+  await client.ask('ROLLBACK');
+  return rows;
+}

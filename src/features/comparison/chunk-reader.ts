@@ -1,0 +1,75 @@
+import type { ServerObjects } from '../jobs/server-objects.ts';
+import type { Reads } from '../../ports/reads.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { DATABASE_ROLES, ROLES, type Chunk, type Range } from './chunk.ts';
+
+export interface ChunkReaderOptions {
+  readonly connect: (database: string) => Promise<ControlClient>;
+  readonly objects: Pick<ServerObjects, 'ownWrite'>;
+  readonly reads: Pick<Reads, 'wait'>;
+}
+
+/** Statement timeout in milliseconds. It limits how long a read can block a schema statement. */
+const READ_TIMEOUT = 2000;
+
+const BEGIN = `BEGIN; SET LOCAL statement_timeout = ${READ_TIMEOUT}; SET LOCAL lock_timeout = '100ms'`;
+const ROWS = 'SELECT multimaster.digest_rows($4, $1, $2, $3) AS chunk';
+const SCHEMA = 'SELECT multimaster.digest_schema($1, $2, $3) AS chunk';
+const OF_ROLES = 'SELECT multimaster.digest_roles($1) AS chunk';
+
+function queryFor({ table, after, through }: Range, maxRows: number | null): [sql: string, values: unknown[]] {
+  if (table === ROLES || table === DATABASE_ROLES) return [OF_ROLES, [table === ROLES]];
+  return table === null ? [SCHEMA, [after, through, maxRows]] : [ROWS, [after, through, maxRows, table]];
+}
+
+/**
+ * Computes digests of this node's data, for the comparison on this node and on its peers. No connection stays open
+ * between reads.
+ */
+export class ChunkReader {
+  readonly #options: ChunkReaderOptions;
+  #last: Promise<unknown> = Promise.resolve();
+
+  constructor(options: ChunkReaderOptions) {
+    this.#options = options;
+  }
+
+  async tables(database: string): Promise<string[]> {
+    const sql = 'SELECT multimaster.compared_tables() AS name';
+    const { rows } = await this.#runSerially(database, (client) => client.ask<{ name: string }>(sql));
+    return rows.map(({ name }) => name);
+  }
+
+  /**
+   * Returns the digests of a range. They reflect every commit that any node had made before the call. If `maxRows` is
+   * given, the range ends after that many rows.
+   */
+  async read(range: Range, maxRows: number | null = null): Promise<Chunk | null> {
+    await this.#awaitCommits();
+    const { rows } = await this.#runSerially(range.database, async (client) => {
+      await client.ask(BEGIN);
+      return await client.ask<{ chunk: Chunk | null }>(...queryFor(range, maxRows));
+    });
+    return rows[0].chunk;
+  }
+
+  async #awaitCommits(): Promise<void> {
+    let wake = (): void => undefined;
+    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const wait = this.#options.reads.wait({ strict: true, after: undefined }, wake);
+    await woken;
+    if (wait.result instanceof Error) throw wait.result;
+  }
+
+  /** Runs `work` on a new connection, after all earlier calls. Closing the connection rolls back its transaction. */
+  #runSerially<Result>(database: string, work: (client: ControlClient) => Promise<Result>): Promise<Result> {
+    const { objects, connect } = this.#options;
+    const run = async (): Promise<Result> => {
+      const client = await connect(database);
+      return await work(client).finally(() => client.end());
+    };
+    const result = this.#last.then(() => objects.ownWrite(database, run));
+    this.#last = Promise.allSettled([result]);
+    return result;
+  }
+}
