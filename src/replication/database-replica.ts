@@ -267,6 +267,7 @@ export class DatabaseReplica {
       cancelBackend: async (pid) => {
         await this.#connections.watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
       },
+      onCancelFailed: (error, gid) => log.info({ err: error, database, gid }, 'could not cancel a replay yet'),
       applied: (gid, result) => {
         if (result.type === 'failed') {
           notifications.forget(gid);

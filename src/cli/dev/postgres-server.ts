@@ -70,11 +70,6 @@ export class PostgresServer extends Service {
     this.port = options.port;
   }
 
-  /** The host at which the node's proxy reaches this server. A Unix-domain socket is preferred, as TCP is slower. */
-  get localHost(): string {
-    return this.#options.socketDir ?? HOST;
-  }
-
   /**
    * Starts the server, and retries while old shared memory is in use. After a crash of the postmaster, its children can
    * stay attached to the shared memory for a moment, and PostgreSQL refuses to start until they exit.

@@ -21,7 +21,7 @@ export interface OutcomesOptions {
     readonly firstIndex: LogIndex;
     readonly leader: NodeId | null;
   };
-  readonly logger: Pick<Logger, 'warn'>;
+  readonly logger: Pick<Logger, 'debug' | 'warn'>;
   /** Whether there is no leader, but an election is expected to succeed soon. */
   readonly awaitsLeader: () => boolean;
   /** Returns the index up to which this node has read the log. */
@@ -217,16 +217,20 @@ export class Outcomes {
 
   /** Handles a peer's request, or a peer's reply to a request of this node. */
   async onMessage(from: NodeId, message: OutcomeMessage): Promise<void> {
-    const { send, log } = this.#options;
+    const { send, log, logger } = this.#options;
     const { id } = message;
+    // The peer gets an empty reply. During an election, every strict read can cause several such failures.
+    const unanswered = (error: unknown): undefined => {
+      logger.debug({ request: message.t }, `could not answer node ${from}: ${(error as Error).message}`);
+    };
     switch (message.t) {
       case 'read-index': {
-        const index = await log.readIndex().catch(() => undefined);
+        const index = await log.readIndex().catch(unanswered);
         send(from, { t: 'read-index-is', id, index });
         return;
       }
       case 'outcome': {
-        const outcome = await this.#ownOutcome(message.gid).catch(() => undefined);
+        const outcome = await this.#ownOutcome(message.gid).catch(unanswered);
         send(from, { t: 'outcome-is', id, outcome });
         return;
       }

@@ -20,6 +20,8 @@ export interface ApplyPoolOptions extends ApplySessionOptions {
   readonly originPrefix: string;
   /** Cancels the statement that this backend runs; resolves once the signal was sent. */
   readonly cancelBackend: (pid: number) => Promise<void>;
+  /** Called once for a replay whose cancel request fails. The pool repeats the request. */
+  readonly onCancelFailed?: (error: unknown, gid: Gid) => void;
   readonly applied: (gid: Gid, result: ApplyResult) => void;
   /** Called when an additional session could not be opened. The pool tries again later. */
   readonly onGrowthFailed: (error: Error) => void;
@@ -207,8 +209,12 @@ export class ApplyPool {
    * statements.
    */
   async #cancelBackend(pid: number, running: Running): Promise<void> {
+    let hasFailed = false;
     for (let pause = FIRST_PAUSE; !running.done; pause = Math.min(pause * 2, LONGEST_PAUSE)) {
-      await this.#options.cancelBackend(pid).catch(() => undefined);
+      await this.#options.cancelBackend(pid).catch((error: unknown) => {
+        if (!hasFailed) this.#options.onCancelFailed?.(error, running.gid);
+        hasFailed = true;
+      });
       let timer: NodeJS.Timeout | undefined;
       const later = new Promise((resolve) => (timer = setTimeout(resolve, pause)));
       await Promise.race([running.finished, later]);

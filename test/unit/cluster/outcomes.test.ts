@@ -9,7 +9,7 @@ const gid = formatGid({ cluster: 'test', node: peer, epoch: 3 as Epoch, sequence
 
 /** A node that leads, knows that the log is committed up to 9, and has read it up to `applied`. */
 function setUp(firstIndex = logIndex(1)) {
-  const warn = vi.fn();
+  const [warn, debug] = [vi.fn(), vi.fn()];
   const log = { applied: logIndex(7), leader: self as NodeId | null, awaitsLeader: false };
   const outcomes = new Outcomes({
     self,
@@ -23,14 +23,14 @@ function setUp(firstIndex = logIndex(1)) {
     },
     awaitsLeader: () => log.awaitsLeader,
     applied: () => log.applied,
-    logger: { warn },
+    logger: { warn, debug },
     members: () => [self, peer],
     hasEnded: () => true,
     isInProgress: () => false,
     send: () => false,
     timeout: 1000,
   });
-  return { log, outcomes, warn };
+  return { log, outcomes, warn, debug };
 }
 
 describe('the outcome of a transaction', () => {
@@ -53,6 +53,13 @@ describe('the outcome of a transaction', () => {
         'could not ask node 2 for the outcome of a transaction',
       ],
     ]);
+  });
+
+  it('is withheld from a peer, with the reason in the log, if there is no leader', async () => {
+    const { log, outcomes, debug } = setUp();
+    log.leader = null;
+    await outcomes.onMessage(peer, { t: 'outcome', id: 1, gid });
+    expect(debug.mock.calls).toEqual([[{ request: 'outcome' }, `could not answer node 2: ${NO_LEADER}`]]);
   });
 
   it('is reported by the next leader, if a leader is expected', async () => {
