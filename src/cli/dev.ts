@@ -1,6 +1,7 @@
 import { Command, InvalidArgumentError } from 'commander';
 import { COMPONENTS, ask, askRunning } from './dev/control.ts';
 import type { PlaygroundStatus, Request, Component } from './dev/control.ts';
+import { demonstrate } from './dev/demo.ts';
 import { DevError } from './dev/dev-error.ts';
 import { PlaygroundDirectory, defaultDirectory, nodeIds } from './dev/directory.ts';
 import { stopLeftovers, findLeftovers } from './dev/leftovers.ts';
@@ -39,6 +40,7 @@ interface UpOptions extends DirOption {
   localTemplate?: true;
   allowUntestedVersion?: true;
   router?: true;
+  demo?: true;
 }
 
 /** `pgmm dev` runs a playground: a cluster on this machine for experiments and fault injection. */
@@ -53,6 +55,7 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
       'first client port; all others are derived from it (default: as before, else 6001)',
       integer,
     )
+    .option('--demo', 'then write and read the table pgmm_demo, kill node 3, and start it again')
     .option('--witness', 'add a witness as the third vote for --nodes 2')
     .option('--referee <url>', 'use a running Redis server as the third vote for --nodes 2')
     .option('--postgres-bin <dir>', 'programs of PostgreSQL, or "npm" (default: an installed one, else npm\'s)')
@@ -162,8 +165,9 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
   if (usual?.elsewhere === true) {
     io.print(`user ${user?.name ?? ''} cannot access the current directory, so the playground is in ${usual.path}`);
   }
+  const directory = new PlaygroundDirectory(options.dir ?? usual!.path);
   const playground = new Playground({
-    directory: new PlaygroundDirectory(options.dir ?? usual!.path),
+    directory,
     nodes: options.nodes,
     port: options.port,
     witness: options.witness,
@@ -188,6 +192,11 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
   for (const signal of signals) process.on(signal, onSignal);
   try {
     await playground.up();
+    if (options.demo === true && playground.status.phase === 'up')
+      await demonstrate(directory, (line) => io.print(line), playground.stopping).catch((error: unknown) => {
+        // A shutdown interrupts the demonstration. After a failure, the playground keeps running for an examination.
+        if (!playground.stopping.aborted) io.fail(error);
+      });
     if (playground.status.phase === 'up') io.print(welcome(playground.status, options.dir));
     await playground.ended;
   } finally {

@@ -28,6 +28,7 @@ export interface ClusterOptions {
   /** Whether to add a witness. */
   readonly witness?: boolean;
   readonly router?: boolean;
+  readonly demo?: boolean;
   /** The URL of the Redis server that acts as referee. */
   readonly referee?: string;
   /** Replaces the proxies with stubs that only forward clients to PostgreSQL. */
@@ -135,6 +136,7 @@ export class TestCluster extends RunningCluster {
         appendFileSync(join(postgresData, 'postgresql.conf'), `${line}\n`);
     }
     if (options.witness === true) args.push('--witness');
+    if (options.demo === true) args.push('--demo');
     if (options.router === true) args.push('--router');
     if (options.referee !== undefined) args.push('--referee', options.referee);
     if (options.relays === false) args.push('--no-relays');

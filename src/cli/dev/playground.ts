@@ -79,6 +79,11 @@ export class Playground {
     return this.#ended;
   }
 
+  /** Is aborted when a shutdown begins. */
+  get stopping(): AbortSignal {
+    return this.#stop.signal;
+  }
+
   /** Starts all nodes. After a failure, stops the processes that were already started, and then throws. */
   async up(): Promise<void> {
     const { directory, user } = this.#options;
