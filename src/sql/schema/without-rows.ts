@@ -27,8 +27,11 @@ function rewrite({ name, node }: StatementNode, source: Source): string | undefi
       const name = source.is(3, 'concurrently') ? 4 : 3;
       return `REFRESH MATERIALIZED VIEW ${source.between(name, nameEnd(source, name))} WITH NO DATA`;
     }
-    case 'ExplainStmt':
-      return rewrite(statementIn(node.query), source.from(explained(source)));
+    case 'ExplainStmt': {
+      // EXPLAIN is dropped in any case, because it would keep the event triggers from setting up the new table.
+      const [inner, rest] = [statementIn(node.query), source.from(explained(source))];
+      return inner.name === 'CreateTableAsStmt' ? withNoData(rest) : rewrite(inner, rest);
+    }
     default:
       return undefined;
   }
@@ -49,6 +52,7 @@ function withNoData(source: Source): string {
   let end = source.tokens.length;
   if (source.is(end - 1, ';')) end--;
   if (source.is(end - 2, 'with') && source.is(end - 1, 'data')) end -= 2;
+  else if (source.is(end - 3, 'with') && source.is(end - 2, 'no') && source.is(end - 1, 'data')) end -= 3;
   return `${source.between(0, end)} WITH NO DATA`;
 }
 

@@ -10,6 +10,10 @@ describe('rows that schema statements produce', () => {
       'CREATE TABLE made AS SELECT i AS id, random() AS r FROM generate_series(1, 40) i -- forty',
       'SELECT id, r INTO chosen FROM made WHERE id < 10',
       'EXPLAIN (ANALYZE, COSTS OFF) CREATE TABLE explained AS SELECT random() AS r',
+      'EXPLAIN ANALYZE CREATE TABLE explained_empty AS SELECT 1 AS n WITH NO DATA',
+      'EXPLAIN ANALYZE CREATE MATERIALIZED VIEW explained_view AS SELECT 1 AS n WITH NO DATA',
+      'INSERT INTO explained_empty VALUES (1)',
+      'UPDATE explained_empty SET n = 2',
       'CREATE TABLE IF NOT EXISTS made AS SELECT 1 AS other',
       'UPDATE explained SET r = r + 1',
     );
