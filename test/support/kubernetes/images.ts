@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 
 /** The files that an image adds to this machine's /usr, its /etc, and its environment. */
 export interface Image {
@@ -27,7 +27,7 @@ export const postgresImage = (directory: string, bin: string): Image => ({
 export function proxyImage(directory: string, bin: string): Image {
   layer(directory, 'node:x:1000:1000::/home/node:/bin/bash');
   const programs = join(directory, 'usr/local/bin');
-  execFileSync('packaging/install-program', [join(directory, 'usr/lib/pgmm')], { stdio: 'pipe' });
+  execFileSync(resolve('packaging/install-program'), [join(directory, 'usr/lib/pgmm')], { stdio: 'pipe' });
   copyFileSync(process.execPath, join(programs, 'node'));
   symlinkSync('/usr/lib/pgmm/bin/pgmm.js', join(programs, 'pgmm'));
   for (const name of ['psql', 'pg_dump', 'pg_restore', 'pg_isready'])

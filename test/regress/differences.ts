@@ -1,0 +1,38 @@
+/** A test whose output is known to differ through a proxy. */
+export interface Expected {
+  /**
+   * The most lines that may be added or removed. A further difference in the same test exceeds this. A test without
+   * this limit ends only by timeouts, and is omitted unless it is named.
+   */
+  readonly lines?: number;
+  readonly cause: string;
+}
+
+/** The lines of psql's \d about the publication and the replica identity that the proxy gives to tables. */
+const OWN_LINES = /^[+-](Publications:| {4}"pgmm"|Replica Identity: FULL)$/;
+
+/** Counts the added and removed lines of each test in pg_regress's regression.diffs, and omits tests without any. */
+export function countDifferences(diffs: string): Map<string, number> {
+  const counts = new Map<string, number>();
+  for (const section of diffs.split(/^(?=diff .*\n--- )/m)) {
+    const [, , header = '', ...lines] = section.split('\n');
+    const name = /^\+\+\+ .*\/([^/]+)\.out\t/.exec(header)?.[1];
+    const count = lines.filter((line) => /^[+-]/.test(line) && !OWN_LINES.test(line)).length;
+    if (name !== undefined && count > 0) counts.set(name, count);
+  }
+  return counts;
+}
+
+/** Describes each test of `ran` whose result contradicts the expected differences. */
+export function surprises(
+  ran: readonly string[],
+  counts: ReadonlyMap<string, number>,
+  expected: Readonly<Partial<Record<string, Expected>>>,
+): string[] {
+  return ran.flatMap((name) => {
+    const [count = 0, limit] = [counts.get(name), expected[name]?.lines];
+    if (limit === undefined) return count === 0 ? [] : `${name}: ${count} lines differ, and none are expected`;
+    if (count === 0) return `${name}: passes, so remove it from the list`;
+    return count <= limit ? [] : `${name}: ${count} lines differ, and at most ${limit} are expected`;
+  });
+}

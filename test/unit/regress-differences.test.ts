@@ -1,0 +1,35 @@
+import { expect, it } from 'vitest';
+import { countDifferences, surprises } from '../regress/differences.ts';
+
+const section = (name: string, ...lines: string[]): string =>
+  [
+    `diff -U3 /t/expected/${name}_1.out /t/results/${name}.out`,
+    `--- /t/expected/${name}_1.out\t2030-01-01`,
+    `+++ /t/results/${name}.out\t2030-01-01`,
+    '@@ -1,3 +1,4 @@',
+    ...lines,
+    '',
+  ].join('\n');
+
+it("counts a test's changed lines, except those about the proxy's publication", () => {
+  const diffs =
+    section('collate.icu', ' same', '--- a removed comment', '+added', '+Publications:') +
+    section('described', '+Publications:', '+    "pgmm"', '+Replica Identity: FULL') +
+    section('published', '+    "pgmm_other"');
+  expect([...countDifferences(diffs)]).toEqual([
+    ['collate.icu', 2],
+    ['published', 1],
+  ]);
+  expect(countDifferences('').size).toBe(0);
+});
+
+it('reports a new difference, a larger one, and one that has gone', () => {
+  const entry = { lines: 2, cause: '' };
+  const counts = new Map(Object.entries({ added: 1, larger: 3, known: 2 }));
+  const expected = { larger: entry, known: entry, gone: entry, omitted: entry };
+  expect(surprises(['added', 'larger', 'known', 'gone', 'equal'], counts, expected)).toEqual([
+    'added: 1 lines differ, and none are expected',
+    'larger: 3 lines differ, and at most 2 are expected',
+    'gone: passes, so remove it from the list',
+  ]);
+});
