@@ -7,6 +7,7 @@ import { connect } from '../postgres/connect.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { Logger } from '../runtime/log.ts';
+import { Lifecycle } from '../runtime/lifecycle.ts';
 import { Workload } from './workload.ts';
 
 /** A file in `data_dir`, whose contents mean nothing. */
@@ -47,7 +48,7 @@ export class ResourceChecks {
   #client: ControlClient | undefined;
   #connectAt = 0;
   #file: FileHandle | undefined;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: Options) {
     this.#options = options;
@@ -57,7 +58,7 @@ export class ResourceChecks {
   async run(resource: CheckedResource): Promise<CheckedEvent> {
     let latency: number | undefined;
     try {
-      latency = this.#isStopped ? undefined : await this.#measure(resource);
+      latency = this.#lifecycle.isStopped() ? undefined : await this.#measure(resource);
       this.#failures.delete(resource);
     } catch (error) {
       this.#logFailure(resource, error);
@@ -67,7 +68,7 @@ export class ResourceChecks {
 
   /** Does not wait, because the disk or the server may hang. */
   stop(): void {
-    this.#isStopped = true;
+    this.#lifecycle.stop();
     Promise.all([this.#client?.end(), this.#file?.close()]).catch((error: unknown) => this.#logFailure('stop', error));
   }
 
@@ -107,7 +108,7 @@ export class ResourceChecks {
       const client = await connect(config, config.databases[0], 'pgmm health', { lock_timeout: '10ms' });
       client.once('end', () => (this.#client = undefined));
       this.#client = client;
-      if (this.#isStopped) this.stop();
+      if (this.#lifecycle.isStopped()) this.stop();
     } catch (error) {
       this.#logFailure('connection', error);
     } finally {

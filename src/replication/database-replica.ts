@@ -9,6 +9,7 @@ import { loadParser } from '../sql/text/parser.ts';
 import { PgError } from '../runtime/errors.ts';
 import { parseLsn, ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
+import { Lifecycle } from '../runtime/lifecycle.ts';
 import type { ServerConnection, ConnectionOptions } from '../postgres/connection.ts';
 import { ApplyPool } from './apply/apply-pool.ts';
 import { LockQueries } from './apply/locks/lock-queries.ts';
@@ -66,14 +67,14 @@ export class DatabaseReplica {
   #slots!: DatabaseSlots;
   #lockQueries!: LockQueries;
   #history!: DatabaseHistory;
-  #closed = false;
+  readonly #lifecycle = new Lifecycle();
 
   private constructor(options: DatabaseReplicaOptions) {
     this.#options = options;
     const { key, spool, own, events, log } = options;
     this.#connections = new DatabaseConnections(options, (error) => this.#onClosed(error));
     this.#jobs = new OpenJobs(this.#connections.control);
-    const isClosed = (): boolean => this.#closed;
+    const isClosed = (): boolean => this.#lifecycle.isStopped();
     this.#reader = this.#createReader();
     this.#backlog = this.#createBacklog();
     this.#lastSchemaChange = new LastSchemaChange(this.#connections.control, log);
@@ -381,7 +382,7 @@ export class DatabaseReplica {
   }
 
   #onClosed(error: Error): void {
-    if (this.#closed) return;
+    if (this.#lifecycle.isStopped()) return;
     this.close();
     this.#options.closed(error);
   }
@@ -513,8 +514,8 @@ export class DatabaseReplica {
   }
 
   close(): void {
-    if (this.#closed) return;
-    this.#closed = true;
+    if (this.#lifecycle.isStopped()) return;
+    this.#lifecycle.stop();
     const pool = this.#pool as ApplyPool | undefined;
     const slots = this.#slots as DatabaseSlots | undefined;
     pool?.end();

@@ -2,6 +2,7 @@ import type { Socket } from 'node:net';
 import { deadline } from '../runtime/deadline.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
+import { Lifecycle } from '../runtime/lifecycle.ts';
 import { LocalConnectionCounters } from '../session/access/limits.ts';
 import { ClientPort, type ClientAddress } from '../session/frontend/client-port.ts';
 import { secureContext } from '../session/frontend/client-tls.ts';
@@ -57,10 +58,9 @@ export class WorkerPool implements Listener {
   readonly #workers = new Set<WorkerProcess>();
   /** The clients that connected while no worker was ready. */
   readonly #waiting: Socket[] = [];
-  #checkTimer: NodeJS.Timeout | undefined;
   /** Whether the last check failed to start all missing workers. The failure is logged only once. */
   #lacksWorkers = false;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
   /** The end of the membership proof that the stamp has. */
   #provenUntil = -Infinity;
 
@@ -84,7 +84,7 @@ export class WorkerPool implements Listener {
     // Open the port first, because the node may report itself ready at any moment. Clients wait until a worker is
     // ready.
     const port = await this.#port.open(this.#options.listen);
-    if (this.#isStopped) return port;
+    if (this.#lifecycle.isStopped()) return port;
     const workers = Array.from({ length: this.#options.count }, () => this.#spawn());
     const failures = await Promise.all(workers.map(({ ready, ended }) => Promise.race([ready, ended])));
     this.#watch(failures.find((how) => typeof how === 'string'));
@@ -96,15 +96,14 @@ export class WorkerPool implements Listener {
    * method throws instead.
    */
   #watch(failure: string | undefined): void {
-    if (this.#isStopped) return;
+    if (this.#lifecycle.isStopped()) return;
     if (failure !== undefined) throw new Error(`a worker exited before it accepted clients: ${failure}`);
-    this.#checkTimer = setInterval(() => this.#checkWorkers(), CHECK_INTERVAL);
+    this.#lifecycle.every(CHECK_INTERVAL, () => this.#checkWorkers());
   }
 
   async stop(drain: number): Promise<void> {
-    if (this.#isStopped) return;
-    this.#isStopped = true;
-    clearInterval(this.#checkTimer);
+    if (this.#lifecycle.isStopped()) return;
+    this.#lifecycle.stop();
     await this.#port.close();
     for (const socket of this.#waiting.splice(0)) socket.destroy();
     await Promise.all([...this.#workers].map((worker) => this.#stopWorker(worker, drain)));
@@ -179,7 +178,7 @@ export class WorkerPool implements Listener {
     void worker.ended.then((how) => {
       this.#workers.delete(worker);
       metrics.workers(this.#ready.length);
-      if (this.#isStopped) return;
+      if (this.#lifecycle.isStopped()) return;
       metrics.workerLost();
       log.error({ pid: worker.pid, clients: worker.sockets }, `a worker exited (${how}); replacing it`);
     });

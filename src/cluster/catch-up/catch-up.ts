@@ -7,6 +7,7 @@ import { CHECK_VIOLATION } from '../../replication/apply/rows/waived-checks.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpProblems, type LostHistory } from './catch-up-problems.ts';
 import { StallTimer, type Stall, type StallCause } from './catch-up-stall.ts';
@@ -126,10 +127,13 @@ export class CatchUp {
   /** The databases whose history has to be read again, because the spool has a damaged transaction. */
   readonly #damaged = new Set<string>();
   readonly #running = new Set<string>();
-  #postponed: NodeJS.Timeout | undefined;
-  #sweep: NodeJS.Timeout | undefined;
   readonly #stallTimer = new StallTimer();
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
+  /** The next attempt for the transactions that wait for their predecessors to commit. */
+  readonly #postponed = this.#lifecycle.timer(() => {
+    for (const index of this.#wanted.keys()) this.#tryApply(index);
+  });
+  readonly #nextSweep = this.#lifecycle.timer(() => this.#sweep(), { ref: false });
   #bytesRead = 0;
   readonly #problems: CatchUpProblems;
 
@@ -244,7 +248,7 @@ export class CatchUp {
     if (error !== undefined) wanted.failed = { times: (wanted.failed?.times ?? 0) + 1, error };
     if (error === undefined) {
       this.#wanted.delete(index);
-      this.#sweepLater();
+      this.#nextSweep.start(RETRY_DELAY);
       this.#options.caughtUp(gid, index, wanted.database);
     } else if (isChecksumFailure(error) || error.sqlstate === IO_ERROR) {
       this.#options.log.warn({ gid, index, error }, 'reading a committed transaction again, from the next donor');
@@ -252,11 +256,11 @@ export class CatchUp {
       this.#damaged.add(wanted.database);
     } else if (error.sqlstate === CHECK_VIOLATION && wanted.mustBeNext === undefined) {
       wanted.mustBeNext = true;
-      this.#postpone();
+      this.#postponed.start(IN_ORDER_DELAY);
     } else {
       // Retry, because deadlocks and lock conflicts are transient. A permanent error is logged at every attempt.
       this.#options.log.warn({ gid, index, error }, 'could not replay a committed transaction; retrying');
-      setTimeout(() => this.#tryApply(index), error.sqlstate === '40P01' ? 0 : RETRY_DELAY);
+      this.#lifecycle.after(error.sqlstate === '40P01' ? 0 : RETRY_DELAY, () => this.#tryApply(index));
     }
     return true;
   }
@@ -264,7 +268,13 @@ export class CatchUp {
   #tryApply(index: LogIndex): void {
     const wanted = this.#wanted.get(index);
     const available = this.#available.get(index);
-    if (this.#stopped || wanted === undefined || available === undefined || this.#applying.has(wanted.gid)) return;
+    if (
+      this.#lifecycle.isStopped() ||
+      wanted === undefined ||
+      available === undefined ||
+      this.#applying.has(wanted.gid)
+    )
+      return;
     if (available.gid !== wanted.gid) {
       this.#options.log.fatal(
         { index, log: wanted.gid, donor: available.gid },
@@ -273,7 +283,8 @@ export class CatchUp {
       return;
     }
     const isNext = this.#options.committed() >= index - 1;
-    if (!isNext && (wanted.mustBeNext === true || this.#options.inOrder(wanted.database))) return this.#postpone();
+    if (!isNext && (wanted.mustBeNext === true || this.#options.inOrder(wanted.database)))
+      return this.#postponed.start(IN_ORDER_DELAY);
     this.#applying.set(wanted.gid, index);
     const { spool } = this.#options;
     const { key, data } = available;
@@ -283,14 +294,6 @@ export class CatchUp {
         ? { type: 'remote', members, read: (offset, limit) => spool.read(key, offset, limit) }
         : { type: 'inline', members, data };
     this.#options.apply(wanted.gid, wanted.database, { ...source, isDecided: true, isNext });
-  }
-
-  /** Schedules another attempt for the transactions that wait for their predecessors to commit. */
-  #postpone(): void {
-    this.#postponed ??= setTimeout(() => {
-      this.#postponed = undefined;
-      for (const index of this.#wanted.keys()) this.#tryApply(index);
-    }, IN_ORDER_DELAY);
   }
 
   #release(index: LogIndex): void {
@@ -314,12 +317,12 @@ export class CatchUp {
 
   /** Reads the database's history for as long as any of its transactions is requested. */
   #read(database: string): void {
-    if (this.#running.has(database) || this.#stopped) return;
+    if (this.#running.has(database) || this.#lifecycle.isStopped()) return;
     this.#running.add(database);
     void this.#readLoop(database)
       .catch(async (error: unknown) => {
         this.#fail(database, 'could not record that transactions are skipped', { database }, error as Error);
-        await pause(RETRY_DELAY);
+        await this.#lifecycle.sleep(RETRY_DELAY);
       })
       .finally(() => {
         this.#running.delete(database);
@@ -332,24 +335,24 @@ export class CatchUp {
     const { history } = this.#options;
     const cursor = this.#cursor(database);
     const isUnlisted = await this.#options.skipIfUnlisted(database);
-    while (!this.#stopped && this.#isWanted(database)) {
+    while (!this.#lifecycle.isStopped() && this.#isWanted(database)) {
       this.#forgetCommitted();
       if (this.#damaged.delete(database)) {
         history.changeDonor(database);
         this.#rewind(cursor);
-        await pause(RETRY_DELAY);
+        await this.#lifecycle.sleep(RETRY_DELAY);
         continue;
       }
       // Pause if too many fetched transactions wait for replay. The limit counts all databases together. Do not pause
       // if a requested transaction of this database is still missing: all databases commit in a single order, so the
       // fetched transactions may be waiting for the missing transaction.
       if (this.#available.size > READ_AHEAD && !this.#isMissing(database)) {
-        await pause(RETRY_DELAY / 10);
+        await this.#lifecycle.sleep(RETRY_DELAY / 10);
         continue;
       }
       if (isUnlisted) {
         this.#skip(database, Infinity as LogIndex);
-        await pause(RETRY_DELAY / 10);
+        await this.#lifecycle.sleep(RETRY_DELAY / 10);
         continue;
       }
       try {
@@ -365,17 +368,17 @@ export class CatchUp {
         cursor.at = performance.now();
         this.#problems.resolved(database);
         // The donor has nothing new. Pause, or the loop would spin while the fetched transactions are replayed.
-        if (pieces.length === 0) await pause(RETRY_DELAY / 10);
+        if (pieces.length === 0) await this.#lifecycle.sleep(RETRY_DELAY / 10);
       } catch (error) {
         if (error instanceof DroppedDatabase) {
           await this.#options.markIncomplete(database);
           this.#skip(database, error.upTo);
-          await pause(RETRY_DELAY / 10);
+          await this.#lifecycle.sleep(RETRY_DELAY / 10);
           continue;
         }
         this.#fail(database, 'could not read from any donor', { database, after: cursor.after }, error as Error);
         this.#rewind(cursor);
-        await pause(RETRY_DELAY);
+        await this.#lifecycle.sleep(RETRY_DELAY);
       }
     }
     this.#problems.resolved(database);
@@ -442,12 +445,9 @@ export class CatchUp {
   }
 
   /** Frees the changes of the transactions that commit after the last read of a history. */
-  #sweepLater(): void {
-    this.#sweep ??= setTimeout(() => {
-      this.#sweep = undefined;
-      this.#forgetCommitted();
-      if (this.#available.size > 0) this.#sweepLater();
-    }, RETRY_DELAY).unref();
+  #sweep(): void {
+    this.#forgetCommitted();
+    if (this.#available.size > 0) this.#nextSweep.start(RETRY_DELAY);
   }
 
   #forgetCommitted(): void {
@@ -461,7 +461,7 @@ export class CatchUp {
    */
   async fillGap(from: LogIndex, to: LogIndex): Promise<void> {
     const { history, gapFilled } = this.#options;
-    while (!this.#stopped) {
+    while (!this.#lifecycle.isStopped()) {
       try {
         const databases = await this.#databasesSince(from);
         const found = await Promise.all(databases.map((database) => this.#headers(history, database, from, to)));
@@ -480,7 +480,7 @@ export class CatchUp {
         return;
       } catch (error) {
         this.#fail(GAP, 'no donor could supply the missing log entries', { from, to }, error as Error);
-        await pause(RETRY_DELAY);
+        await this.#lifecycle.sleep(RETRY_DELAY);
       }
     }
   }
@@ -504,7 +504,7 @@ export class CatchUp {
     let fresh = true;
     // Poll until the donor reaches `to`. It may not have committed all entries yet, and may commit them out of log
     // order.
-    while (after < to && !this.#stopped) {
+    while (after < to && !this.#lifecycle.isStopped()) {
       const answer = await history
         .read({ database, after, limit: ANSWER_SIZE, headersOnly: true, fresh })
         .catch((error: unknown) => {
@@ -527,7 +527,7 @@ export class CatchUp {
         });
       }
       after = answer.after ?? after;
-      if (pieces.length === 0) await pause(RETRY_DELAY / 10);
+      if (pieces.length === 0) await this.#lifecycle.sleep(RETRY_DELAY / 10);
       else if (this.problem === undefined) this.#stallTimer.progressed();
     }
     return [...entries.values()];
@@ -541,8 +541,7 @@ export class CatchUp {
   }
 
   stop(): void {
-    this.#stopped = true;
-    clearTimeout(this.#sweep);
+    this.#lifecycle.stop();
     this.#forgetCommitted();
   }
 
@@ -567,5 +566,3 @@ const [GAP, COPY] = ['', '\0'];
 const keyOf = (database: string, index: LogIndex): Gid => `history-${encodeURIComponent(database)}-${index}` as Gid;
 
 const NOTHING = new Uint8Array(0);
-
-const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));

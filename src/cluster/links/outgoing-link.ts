@@ -4,6 +4,7 @@ import { Packr } from 'msgpackr';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import { FrameWriter } from './frames.ts';
@@ -86,10 +87,9 @@ export class OutgoingLink {
    */
   #packr = new Packr({ sequential: true });
   #protection: LinkProtection = UNENCRYPTED;
-  #retry: NodeJS.Timeout | undefined;
   #lastFailure = '';
   #wasEverUp = false;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: OutgoingLinkOptions, peer: NodeId, kind: LinkKind, events?: LinkEvents) {
     this.#options = options;
@@ -107,7 +107,7 @@ export class OutgoingLink {
   }
 
   connect(): void {
-    if (this.#isStopped) return;
+    if (this.#lifecycle.isStopped()) return;
     const address = this.#options.peers.get(this.#peer);
     if (address === undefined) throw new Error(`node ${this.#peer} has no peer address`);
     const socket = net.connect({ host: address.host, port: address.port, noDelay: true });
@@ -120,7 +120,7 @@ export class OutgoingLink {
     });
     socket.on('error', (error) => {
       this.#logFailure(error);
-      if (this.#wasEverUp && !this.#isStopped && isRefusal(error)) this.#events?.refused();
+      if (this.#wasEverUp && !this.#lifecycle.isStopped() && isRefusal(error)) this.#events?.refused();
     });
     socket.once('connect', () => {
       tuneSocket(socket, this.#options.keepalive);
@@ -169,8 +169,7 @@ export class OutgoingLink {
   }
 
   stop(): void {
-    this.#isStopped = true;
-    clearTimeout(this.#retry);
+    this.#lifecycle.stop();
     this.#writer?.flush();
     this.#socket?.destroySoon();
   }
@@ -184,7 +183,7 @@ export class OutgoingLink {
 
   #onAuthenticated(greeting: Greeting): void {
     const { socket } = greeting;
-    if (this.#isStopped || !this.#options.secrets.add(greeting)) return;
+    if (this.#lifecycle.isStopped() || !this.#options.secrets.add(greeting)) return;
     if (socket instanceof TLSSocket) this.#useTls(socket);
     else this.#protection = UNENCRYPTED;
     // Listen for a report that this node's log has lost entries. This read also notices when the peer disconnects.
@@ -218,7 +217,7 @@ export class OutgoingLink {
     this.#writer = undefined;
     if (wasUp) this.#events?.down();
     const delay = Math.max(RECONNECT_DELAY, nextAttempt - performance.now());
-    if (!this.#isStopped) this.#retry = setTimeout(() => this.connect(), delay);
+    this.#lifecycle.after(delay, () => this.connect());
   }
 
   /** Logs a repeated failure only once, because an absent peer causes ten failures a second. */

@@ -18,6 +18,7 @@ import {
 import { RefereePosition } from '../core/referee-position.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { nameOf, RefereeConnection, RefereeRefused, type RefereeServer } from './connection.ts';
 import { RefereeRecordFile, EMPTY_RECORD } from './record-file.ts';
 
@@ -94,9 +95,8 @@ export class Referee {
    */
   #due = false;
   #busy = false;
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
   #running: Promise<void> | undefined;
-  #wake: () => void = () => undefined;
 
   constructor(options: RefereeOptions) {
     const { cluster, server, directory } = options;
@@ -122,8 +122,7 @@ export class Referee {
   }
 
   async stop(): Promise<void> {
-    this.#stopped = true;
-    this.#wake();
+    this.#lifecycle.stop();
     await this.#running;
   }
 
@@ -194,7 +193,7 @@ export class Referee {
       if (this.#active !== active) return;
       if (verdict === 'foreign' || verdict === 'moved' || !this.#observe(found)) {
         this.#active = undefined;
-        this.#wake();
+        this.#lifecycle.wake();
         return;
       }
       answered((performance.now() - begun) / 1000);
@@ -218,10 +217,10 @@ export class Referee {
   // ---- the connection, and the setup of the referee's state
 
   async #run(): Promise<void> {
-    while (!this.#stopped) {
+    while (!this.#lifecycle.isStopped()) {
       let connection: RefereeConnection | undefined;
       try {
-        connection = await RefereeConnection.open(this.#options.server, () => this.#wake());
+        connection = await RefereeConnection.open(this.#options.server, () => this.#lifecycle.wake());
         await this.#poll(connection);
       } catch (error) {
         const refused = error instanceof RefereeRefused;
@@ -231,17 +230,17 @@ export class Referee {
         this.#active = undefined;
         connection?.close('stopped');
       }
-      await this.#sleep(RECONNECT_DELAY);
+      await this.#lifecycle.sleep(RECONNECT_DELAY);
     }
   }
 
   /** Polls the referee until `stop` is called. Throws when the connection ends. */
   async #poll(connection: RefereeConnection): Promise<void> {
-    for (let round = 1; !this.#stopped; round++) {
+    for (let round = 1; !this.#lifecycle.isStopped(); round++) {
       if (round % VALIDATE_EVERY === 0) await connection.validate(true);
       await this.#runSetup(connection);
       await this.#persistSeen();
-      if (connection.endedBecause === undefined) await this.#sleep(POLL_INTERVAL);
+      if (connection.endedBecause === undefined) await this.#lifecycle.sleep(POLL_INTERVAL);
       if (connection.endedBecause !== undefined) throw new Error(connection.endedBecause);
     }
   }
@@ -361,18 +360,5 @@ export class Referee {
     const { log } = this.#options;
     if (state === 'active') log.info({ server }, 'the referee votes');
     else log.warn({ server, state }, `the referee does not vote: ${problem ?? 'no connection'}`);
-  }
-
-  /** Sleeps for the given time, or until `#wake` is called. */
-  async #sleep(milliseconds: number): Promise<void> {
-    if (this.#stopped) return;
-    await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, milliseconds);
-      this.#wake = () => {
-        clearTimeout(timer);
-        resolve();
-      };
-    });
-    this.#wake = () => undefined;
   }
 }

@@ -2,6 +2,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { VictimRegistry } from '../../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import { drivesJob, nextStep, type JobFailure } from './core/next-step.ts';
@@ -52,12 +53,11 @@ export class JobQueue {
   readonly #options: JobQueueOptions;
   #running = false;
   #isPollRequested = false;
-  #stopped = false;
-  #wake: (() => void) | undefined;
+  readonly #lifecycle = new Lifecycle();
+  readonly #idle = this.#lifecycle.timer(() => void this.#disconnect());
   #client: Promise<ControlClient> | undefined;
   #work: Work | undefined;
   #tableLock: { readonly job: string; readonly lock: JobTableLock } | undefined;
-  #idle: NodeJS.Timeout | undefined;
   #retryAt = 0;
   #failedAt = -Infinity;
 
@@ -68,9 +68,9 @@ export class JobQueue {
   /** Makes the queue read its jobs again. Called when a commit may have changed them. */
   poll(): void {
     this.#isPollRequested = true;
-    clearTimeout(this.#idle);
-    this.#wake?.();
-    if (this.#running || this.#stopped) return;
+    this.#idle.cancel();
+    this.#lifecycle.wake();
+    if (this.#running || this.#lifecycle.isStopped()) return;
     this.#running = true;
     void this.#run().finally(() => {
       this.#running = false;
@@ -79,7 +79,7 @@ export class JobQueue {
   }
 
   async #run(): Promise<void> {
-    while (!this.#isStopped) {
+    while (!this.#lifecycle.isStopped()) {
       this.#isPollRequested = false;
       try {
         const [job, hasProgressed] = await this.#advance();
@@ -96,24 +96,12 @@ export class JobQueue {
       }
     }
     // Keep the connection open for a while, because another poll often follows soon.
-    if (this.#stopped) await this.#disconnect();
-    else this.#idle = setTimeout(() => void this.#disconnect(), IDLE_TIMEOUT);
+    if (this.#lifecycle.isStopped()) await this.#disconnect();
+    else this.#idle.start(IDLE_TIMEOUT);
   }
 
-  /** Hides `#stopped` from TypeScript's narrowing, which assumes that a field cannot change during an `await`. */
-  get #isStopped(): boolean {
-    return this.#stopped;
-  }
-
-  #pause(): Promise<void> {
-    if (this.#isPollRequested || this.#stopped) return Promise.resolve();
-    return new Promise((resolve) => {
-      const timer = setTimeout(resolve, POLL_INTERVAL);
-      this.#wake = () => {
-        clearTimeout(timer);
-        resolve();
-      };
-    });
+  async #pause(): Promise<void> {
+    if (!this.#isPollRequested) await this.#lifecycle.sleep(POLL_INTERVAL);
   }
 
   async #advance(): Promise<[job: Job | undefined, isMoving: boolean]> {
@@ -268,9 +256,7 @@ export class JobQueue {
   }
 
   async stop(): Promise<void> {
-    this.#stopped = true;
-    clearTimeout(this.#idle);
-    this.#wake?.();
+    this.#lifecycle.stop();
     this.#unlockTable();
     this.#work?.stop();
     await this.#work?.done.catch(() => undefined); // the proxy cleans up the partial work at its next start

@@ -2,6 +2,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { asPgError } from '../../postgres/errors.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { VictimRegistry } from '../../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import type { InvalidIndex, JobFailure, JobGoal } from './core/next-step.ts';
@@ -27,8 +28,6 @@ const MAX_DEADLOCKS = 20;
 
 const DUPLICATE = '42P07';
 
-const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));
-
 /**
  * SQLSTATEs of transient errors: deadlock, lock timeout, cancellation and insufficient resources. A job that cannot be
  * undone is always retried after these.
@@ -48,7 +47,7 @@ export class Work {
   readonly #options: WorkOptions;
   #session: WorkSession | undefined;
   #note: JobNote | undefined;
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
   /** Whether the last attempt was cancelled because it blocked a replay. */
   #lostConflict = false;
   /** The invalid indexes that the last attempt has left behind. */
@@ -69,14 +68,14 @@ export class Work {
 
   /** Cancels the work, because the job has moved to another phase or the job queue is stopping. */
   stop(): void {
-    this.#stopped = true;
+    this.#lifecycle.stop();
     if (this.#session !== undefined) this.#session.isStopped = true;
     void this.#session?.cancel();
   }
 
   async #run(job: Job): Promise<{ readonly failure: JobFailure | undefined } | undefined> {
     let deadlocks = 0;
-    for (let isRetry = job.state.note !== undefined; !this.#isStopped; isRetry = true) {
+    for (let isRetry = job.state.note !== undefined; !this.#lifecycle.isStopped(); isRetry = true) {
       const error = await this.#attempt(job, isRetry);
       if (error === undefined) return { failure: undefined };
       if (isConnectionLost(error)) throw error;
@@ -84,7 +83,7 @@ export class Work {
       const mustBeDone = job.goal === 'undo' || (!job.command.undoable && TRANSIENT_ERRORS.test(error.sqlstate));
       // After `stop`, the error is not reported, because the cancellation may have caused it. The loop just ends.
       if (
-        !this.#stopped &&
+        !this.#lifecycle.isStopped() &&
         !mustBeDone &&
         !this.#lostConflict &&
         (error.sqlstate !== '40P01' || deadlocks > MAX_DEADLOCKS)
@@ -93,14 +92,9 @@ export class Work {
           failure: { ...toFailure(error), ...(this.#invalidIndexes.length > 0 && { left: this.#invalidIndexes }) },
         };
       this.#options.log.info({ job: job.number, reason: error.message }, 'retrying a job');
-      await pause(RETRY_DELAY);
+      await this.#lifecycle.sleep(RETRY_DELAY);
     }
     return undefined;
-  }
-
-  /** Hides `#stopped` from TypeScript's narrowing, which assumes that a field cannot change during an `await`. */
-  get #isStopped(): boolean {
-    return this.#stopped;
   }
 
   async #attempt(job: Job, isRetry: boolean): Promise<PgError | undefined> {
@@ -114,7 +108,7 @@ export class Work {
       return asPgError(error);
     }
     this.#session = session;
-    session.isStopped = this.#stopped;
+    session.isStopped = this.#lifecycle.isStopped();
     try {
       if (job.goal !== 'undo') return await this.#do(session, job, isRetry);
       const left = job.outcome?.left ?? [];

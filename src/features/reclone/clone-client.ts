@@ -2,6 +2,7 @@ import type { CloneReceiver } from '../../cluster/ports.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { PendingRequests } from '../../runtime/pending-requests.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { CloneMessage, CopyRequest, PeerMessage } from '../../cluster/messages.ts';
 
 export interface ClonePiece {
@@ -29,7 +30,7 @@ const STOPPED = 'the copy was stopped';
 export class CloneClient implements CloneReceiver {
   readonly #send: (to: NodeId, message: PeerMessage) => boolean;
   readonly #requests = new PendingRequests<Omit<CloneMessage, 'clone'> & ClonePiece>();
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(send: (to: NodeId, message: PeerMessage) => boolean) {
     this.#send = send;
@@ -37,7 +38,7 @@ export class CloneClient implements CloneReceiver {
 
   /** Requests the piece at byte offset `from`. Rejects on the donor's error, a broken link or a timeout. */
   async read(donor: NodeId, from: number, request: CopyRequest, limit = PIECE_BYTES): Promise<ClonePiece> {
-    if (this.#stopped) throw new Error(STOPPED);
+    if (this.#lifecycle.isStopped()) throw new Error(STOPPED);
     const send = (id: number): boolean => this.#send(donor, { t: 'clone', id, from, limit, ...request });
     const { bytes, end, total, error, unlike } = await this.#requests.ask(donor, TIMEOUT, send);
     if (error !== undefined) throw new (unlike === true ? IncompatibleDonor : Error)(`node ${donor}: ${error}`);
@@ -66,7 +67,7 @@ export class CloneClient implements CloneReceiver {
 
   /** Fails the pending request and all later requests. */
   stop(): void {
-    this.#stopped = true;
+    this.#lifecycle.stop();
     this.#requests.rejectAll(new Error(STOPPED));
   }
 }

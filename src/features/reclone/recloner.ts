@@ -8,6 +8,7 @@ import { IncompatibleDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 import { describeSlots } from './foreign-slots.ts';
 import { commandText, COPY_REQUESTED } from '../../runtime/command-text.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 
 /**
  * The file in `data_dir` by which `pgmm reclone` requests a copy. It is empty, or contains the ID of the required
@@ -93,7 +94,6 @@ export class Recloner {
   #copyIndex: LogIndex | undefined;
   #running: Promise<void> | undefined;
   #stopPolling: (() => void) | undefined;
-  #installTimer: NodeJS.Timeout | undefined;
   #notBefore = 0;
   #polls = 0;
   readonly #failed = new Set<NodeId>();
@@ -101,7 +101,7 @@ export class Recloner {
   readonly #incompatible = new Set<string>();
   #lastIncompatibility = '';
   #receiver: CopyReceiver | undefined;
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: RecloneOptions) {
     this.#options = options;
@@ -145,19 +145,18 @@ export class Recloner {
   }
 
   #completeLater(target: CopyTarget): void {
-    this.#installTimer = setTimeout(() => {
+    this.#lifecycle.after(RETRY_DELAY, () => {
       void target.canInstall().then((isReady) => {
-        if (this.#stopped) return;
+        if (this.#lifecycle.isStopped()) return;
         if (isReady) this.#options.complete();
         else this.#completeLater(target);
       });
-    }, RETRY_DELAY);
+    });
   }
 
   async stop(): Promise<void> {
-    this.#stopped = true;
+    this.#lifecycle.stop();
     this.#stopPolling?.();
-    clearTimeout(this.#installTimer);
     this.#options.client.stop();
     this.#receiver?.abandon();
     await this.#running;
@@ -270,7 +269,8 @@ export class Recloner {
     } catch (error) {
       this.#copyIndex = undefined;
       const problem = (error as Error).message;
-      if (!this.#stopped) log.error({ donor, err: error }, `could not copy the data of node ${donor}: ${problem}`);
+      if (!this.#lifecycle.isStopped())
+        log.error({ donor, err: error }, `could not copy the data of node ${donor}: ${problem}`);
       this.#status = { ...(this.#status ?? EMPTY_STATUS), state: 'failed', method, donor, problem };
       if (error instanceof IncompatibleDonor) {
         this.#incompatible.add(nameOf({ method, donor }));

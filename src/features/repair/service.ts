@@ -12,6 +12,7 @@ import { removeDurably } from '../../runtime/durable-file.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { PAGE_ROWS, RETRY, ROW, TID, type Applied } from './protocol.ts';
 import { Round } from './round.ts';
 import { BUCKETS, hashesIn, rowsAt } from './row-queries.ts';
@@ -59,7 +60,7 @@ export class RepairService implements CommandService {
   #comparing: Comparing | undefined;
   /** The commit in progress, which `close` waits for so that the next repair sees its outcome. */
   #commit: Promise<unknown> | undefined;
-  #isClosed = false;
+  readonly #lifecycle = new Lifecycle();
 
   readonly operations = {
     /** Reserves this node for the repair. Returns whether the node can take part. */
@@ -114,7 +115,7 @@ export class RepairService implements CommandService {
 
   async call(name: string, input?: unknown): Promise<unknown> {
     if (!Object.hasOwn(this.operations, name)) throw new Error(`unknown operation "${name}"`);
-    if (this.#isClosed) throw new Error('the command has disconnected');
+    if (this.#lifecycle.isStopped()) throw new Error('the command has disconnected');
     if (name !== 'reserve' && this.#node.current !== this) throw new Error('the operation "reserve" must come first');
     try {
       return await this.operations[name as keyof RepairService['operations']](input as never);
@@ -126,7 +127,7 @@ export class RepairService implements CommandService {
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true;
+    this.#lifecycle.stop();
     await Promise.allSettled([this.#commit]);
     const disconnected = this.#disconnect();
     if (this.#node.current === this) this.#node.current = undefined;
@@ -144,7 +145,7 @@ export class RepairService implements CommandService {
   async #connect(database: string, applicationName: string): Promise<ControlClient> {
     const client = await this.#node.connect(database, applicationName);
     this.#clients.push(client);
-    if (this.#isClosed) await this.#disconnect();
+    if (this.#lifecycle.isStopped()) await this.#disconnect();
     return client;
   }
 

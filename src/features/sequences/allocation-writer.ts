@@ -8,6 +8,7 @@ import { GID_PREFIX, SEQUENCES_PREFIX } from '../../postgres/message-prefixes.ts
 import { prepareAndCommit } from '../../postgres/own-commit.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { withAllocationScope } from './allocation-scope.ts';
 
 /** Milliseconds for which `keepOpen` keeps a connection open. */
@@ -60,14 +61,14 @@ export class AllocationWriter {
   readonly #clients = new Map<string, Promise<ControlClient>>();
   readonly #last = new Map<string, Promise<unknown>>();
   readonly #kept = new Map<string, NodeJS.Timeout>();
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: AllocationWriterOptions) {
     this.#options = options;
   }
 
   async stop(): Promise<void> {
-    this.#isStopped = true;
+    this.#lifecycle.stop();
     for (const database of [...this.#last.keys()]) await this.leave(database);
   }
 
@@ -96,7 +97,7 @@ export class AllocationWriter {
   run<Result>(database: string, task: (client: ControlClient) => Promise<Result>): Promise<Result | undefined> {
     const { commits, objects, log } = this.#options;
     const done = (this.#last.get(database) ?? Promise.resolve()).then(async () => {
-      if (this.#isStopped || commits.refusal(database) !== undefined) return undefined;
+      if (this.#lifecycle.isStopped() || commits.refusal(database) !== undefined) return undefined;
       try {
         return await objects.ownWrite(database, async () => await task(await this.#client(database)));
       } catch (error) {

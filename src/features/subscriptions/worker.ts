@@ -2,6 +2,7 @@ import { asPgError } from '../../postgres/errors.ts';
 import { formatLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { quote } from '../../runtime/sql-text.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { ApplyRun } from './apply-run.ts';
 import { commitEverywhere } from './command.ts';
 import type { Definition } from './definition.ts';
@@ -27,9 +28,8 @@ export class SubscriptionWorker {
   readonly #log: Logger;
   #end = new AbortController();
   #attempt: Promise<void>;
-  #timer: NodeJS.Timeout | undefined;
   #unbatchedUntil: Lsn = ZERO_LSN;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(node: SubscriberNode, database: string, definition: Definition) {
     this.definition = definition;
@@ -41,10 +41,9 @@ export class SubscriptionWorker {
   }
 
   async stop(): Promise<void> {
-    this.#isStopped = true;
+    this.#lifecycle.stop();
     this.#end.abort();
     await this.#attempt;
-    clearTimeout(this.#timer);
   }
 
   async #run(): Promise<void> {
@@ -65,11 +64,9 @@ export class SubscriptionWorker {
         await run.run();
       });
     } catch (error) {
-      if (this.#isStopped) return;
-      this.#timer = setTimeout(
-        () => void (this.#attempt = this.#run()),
-        await this.#onFailure(error, run?.uncommittedLsn),
-      );
+      if (this.#lifecycle.isStopped()) return;
+      const delay = await this.#onFailure(error, run?.uncommittedLsn);
+      this.#lifecycle.after(delay, () => void (this.#attempt = this.#run()));
     }
   }
 

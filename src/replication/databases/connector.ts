@@ -1,6 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import type { DueCommit } from '../../commit/core/commit-queue.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { chooseLanes } from '../commit/choose-lanes.ts';
 import { DatabaseReplica } from '../database-replica.ts';
 import type { DatabaseReplicaOptions } from './database-options.ts';
@@ -77,7 +78,7 @@ export class Connector {
   #up = false;
   #problem: Error | undefined;
   #lossCause: Error | undefined;
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
   /** The number of parallel committers, which is chosen when connecting to PostgreSQL. */
   #lanes = 1;
 
@@ -93,7 +94,7 @@ export class Connector {
 
   /** Stops reconnecting. Existing connections stay open. */
   stop(): void {
-    this.#stopped = true;
+    this.#lifecycle.stop();
     this.#reconnectWindow?.end();
   }
 
@@ -102,7 +103,7 @@ export class Connector {
   }
 
   get isStopped(): boolean {
-    return this.#stopped;
+    return this.#lifecycle.isStopped();
   }
 
   get generation(): number {
@@ -129,7 +130,7 @@ export class Connector {
 
   async #connect(): Promise<void> {
     let reported = '';
-    while (!this.#stopped) {
+    while (!this.#lifecycle.isStopped()) {
       const generation = ++this.#generation;
       try {
         if (this.#reconnectWindow !== undefined) await Promise.race([this.#owner.quiesce(), pause(QUIESCE_TIMEOUT)]);
@@ -167,7 +168,7 @@ export class Connector {
         this.#opening = new Map();
         if (ReconnectWindow.isServerDown(error)) this.giveUp();
         const delay = this.#reconnectWindow === undefined ? RECONNECT_DELAY : QUICK_RECONNECT_DELAY;
-        await new Promise((resolve) => setTimeout(resolve, delay));
+        await this.#lifecycle.sleep(delay);
       }
     }
   }
@@ -221,7 +222,8 @@ export class Connector {
   }
 
   mustBeCurrent(generation: number): void {
-    if (generation !== this.#generation || this.#stopped) throw new Error('connection lost while connecting');
+    if (generation !== this.#generation || this.#lifecycle.isStopped())
+      throw new Error('connection lost while connecting');
   }
 
   /**
@@ -229,7 +231,7 @@ export class Connector {
    * connection. PostgreSQL is then reported as down immediately, without waiting for the reconnect.
    */
   onClosed(error: Error, generation: number, isLost = true): void {
-    if (generation !== this.#generation || this.#stopped) return;
+    if (generation !== this.#generation || this.#lifecycle.isStopped()) return;
     this.#generation += 1;
     this.#lossCause = error;
     this.#problem = error;
@@ -247,7 +249,7 @@ export class Connector {
         this.giveUp(),
       );
     else this.#owner.down();
-    setTimeout(() => void this.#connect(), this.#reconnectWindow === undefined ? RECONNECT_DELAY : 0);
+    this.#lifecycle.after(this.#reconnectWindow === undefined ? RECONNECT_DELAY : 0, () => void this.#connect());
   }
 
   /**

@@ -1,4 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { ServerConnection } from '../../postgres/connection.ts';
 import { LOCK_QUERY_SETTINGS } from '../apply/locks/lock-queries.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
@@ -18,7 +19,7 @@ export class DatabaseConnections {
   readonly #onClosed: (error: Error) => void;
   readonly #connections: ServerConnection[] = [];
   #rollbackServer: Promise<ServerConnection> | undefined;
-  #closed = false;
+  readonly #lifecycle = new Lifecycle();
 
   /** `onClosed` is called when any connection is lost. */
   constructor(options: Options, onClosed: (error: Error) => void) {
@@ -66,7 +67,7 @@ export class DatabaseConnections {
       database,
       applicationName: `${APPLICATION_NAME} ${purpose}`,
     });
-    if (this.#closed) {
+    if (this.#lifecycle.isStopped()) {
       connection.end();
       throw new PgError('08003', `the connections to database "${database}" were closed`);
     }
@@ -81,7 +82,7 @@ export class DatabaseConnections {
   }
 
   close(): void {
-    this.#closed = true;
+    this.#lifecycle.stop();
     for (const connection of this.#connections) connection.end();
     for (const client of [this.control, this.watch, this.keeper]) {
       client.end().catch((error: unknown) => {

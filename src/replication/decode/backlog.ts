@@ -1,6 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { BacklogQueries, BacklogSample } from './backlog-queries.ts';
 import type { Decoder } from './decoder.ts';
 import type { ExpressHandlers, ExpressReader } from './express-reader.ts';
@@ -70,7 +71,7 @@ export class Backlog {
   /** Whether an express reader has filled the disk with the current large transactions. Another would do so again. */
   #hasFilledDisk = false;
   #isWatching = false;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: BacklogOptions) {
     this.#options = options;
@@ -99,7 +100,7 @@ export class Backlog {
   }
 
   stop(): void {
-    this.#isStopped = true;
+    this.#lifecycle.stop();
     this.#stopExpress();
   }
 
@@ -154,7 +155,7 @@ export class Backlog {
       const sample = await queries.sample(slot()).catch((error: unknown) => {
         this.#warn(error, 'could not query the backlog of the decoder');
       });
-      if (sample === undefined || this.#isStopped) {
+      if (sample === undefined || this.#lifecycle.isStopped()) {
         await sleep(TIMES.idlePoll);
         return;
       }
@@ -235,7 +236,7 @@ export class Backlog {
     const { decoder, queries } = this.#options;
     try {
       decoder()?.confirm();
-      for (let round = 0; round < 3 && !this.#isStopped; round++) {
+      for (let round = 0; round < 3 && !this.#lifecycle.isStopped(); round++) {
         await queries.logSnapshot();
         await sleep(TIMES.idlePoll);
         decoder()?.confirm();
@@ -246,6 +247,6 @@ export class Backlog {
   }
 
   #warn(error: unknown, message: string): void {
-    if (!this.#isStopped) this.#options.log.warn({ err: error, database: this.#options.database }, message);
+    if (!this.#lifecycle.isStopped()) this.#options.log.warn({ err: error, database: this.#options.database }, message);
   }
 }

@@ -1,5 +1,6 @@
 import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
 /** The LSN up to which a walsender has read, and the end of the flushed WAL. */
@@ -36,10 +37,11 @@ export async function readSenderPosition(client: ControlClient, slot: string): P
  */
 export class DecoderWatch {
   readonly #options: DecoderWatchOptions;
-  #timer: NodeJS.Timeout | undefined;
+  /** Whether a poll is scheduled or in progress. */
+  #isPolling = false;
   #before: SenderPosition | undefined;
   #isExpected = false;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: DecoderWatchOptions) {
     this.#options = options;
@@ -52,19 +54,20 @@ export class DecoderWatch {
   }
 
   stop(): void {
-    this.#isStopped = true;
-    clearTimeout(this.#timer);
+    this.#lifecycle.stop();
   }
 
   #schedulePoll(): void {
-    if (!this.#isStopped) this.#timer ??= setTimeout(() => void this.#poll(), INTERVAL);
+    if (this.#isPolling) return;
+    this.#isPolling = true;
+    this.#lifecycle.after(INTERVAL, () => void this.#poll());
   }
 
   async #poll(): Promise<void> {
     const { position, decoding, log } = this.#options;
     const before = this.#before;
     const now = await position().catch((error: unknown) => {
-      if (!this.#isStopped) log.warn({ err: error }, 'could not query the position of the walsender');
+      if (!this.#lifecycle.isStopped()) log.warn({ err: error }, 'could not query the position of the walsender');
       return before;
     });
     const isBehind = now !== undefined && before !== undefined && now.sent < before.flushed;
@@ -72,7 +75,7 @@ export class DecoderWatch {
     const keepsPolling = isBehind || this.#isExpected;
     this.#before = keepsPolling ? now : undefined;
     this.#isExpected = false;
-    this.#timer = undefined;
+    this.#isPolling = false;
     if (keepsPolling) this.#schedulePoll();
   }
 }

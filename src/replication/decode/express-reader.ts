@@ -3,6 +3,7 @@ import { hasEscapes } from '../../postgres/encoding/codec.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { lsn, parseLsn, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { Message, readBeginPrepare, readBeginXid, readLsn } from '../pgoutput/messages.ts';
 import type { ExpressTransaction } from './express-deliveries.ts';
 import { ReplicationStream } from './replication-stream.ts';
@@ -71,7 +72,7 @@ export class ExpressReader {
   #current: { readonly xid: number; readonly end: Lsn; readonly limit: number; size: number } | undefined;
   /** The changes of the current transaction, as long as it is a small prepared transaction. */
   #collected: ExpressTransaction | undefined;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: ExpressReaderOptions) {
     this.#options = options;
@@ -84,7 +85,7 @@ export class ExpressReader {
 
   /** Closes the connection, which drops the slot. No handler is called afterwards. */
   stop(): void {
-    this.#isStopped = true;
+    this.#lifecycle.stop();
     if (this.#stream?.hasBegun === true) this.#stream.stop();
     this.#stream = undefined;
     this.#server?.destroy();
@@ -95,7 +96,7 @@ export class ExpressReader {
     const settings = { ...connection.settings, logical_decoding_work_mem: WORK_MEM };
     const server = await ServerConnection.connect({ ...connection, replication: true, settings });
     this.#server = server;
-    if (this.#isStopped) {
+    if (this.#lifecycle.isStopped()) {
       server.end();
       return;
     }
@@ -116,7 +117,7 @@ export class ExpressReader {
   }
 
   #fail(error: unknown): void {
-    if (this.#isStopped) return;
+    if (this.#lifecycle.isStopped()) return;
     this.stop();
     this.#options.handlers.failed(error);
   }

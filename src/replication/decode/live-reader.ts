@@ -1,6 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Decoder } from './decoder.ts';
 import { DecoderWatch, readSenderPosition } from './decoder-watch.ts';
@@ -75,8 +76,8 @@ export class LiveReader {
   #changedRows: string | null = null;
   /** The number of suspension periods (SUSPENSION_TIME) that have begun since the decoder last ran. */
   #suspensions = 0;
-  #timer: NodeJS.Timeout | undefined;
-  #closed = false;
+  #isPolling = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: LiveReaderOptions) {
     this.#options = options;
@@ -90,7 +91,9 @@ export class LiveReader {
     this.#slot = slot;
     await this.#start();
     this.#opened ??= this.#until;
-    if (this.#options.maySuspend && !this.#closed) this.#timer ??= setInterval(() => this.#poll(), POLL_INTERVAL);
+    if (!this.#options.maySuspend || this.#lifecycle.isStopped() || this.#isPolling) return;
+    this.#isPolling = true;
+    this.#lifecycle.every(POLL_INTERVAL, () => this.#poll());
   }
 
   get decoder(): Decoder | undefined {
@@ -103,14 +106,14 @@ export class LiveReader {
   }
 
   get isSuspended(): boolean {
-    return this.#timer !== undefined && this.#decoder === undefined;
+    return this.#isPolling && this.#decoder === undefined;
   }
 
   /** Resumes decoding if it is suspended, because a local transaction is about to be prepared. */
   expect(): void {
     this.#neededAt = performance.now();
     this.#watch.expect();
-    if (this.#timer !== undefined) this.#wake();
+    if (this.#isPolling) this.#wake();
   }
 
   /** Lets the slot advance past a transaction whose changes are no longer needed. */
@@ -130,8 +133,7 @@ export class LiveReader {
   }
 
   stop(): void {
-    this.#closed = true;
-    clearInterval(this.#timer);
+    this.#lifecycle.stop();
     this.#watch.stop();
     this.#decoder?.stop();
   }
@@ -153,7 +155,7 @@ export class LiveReader {
         throw error;
       }
     });
-    if (this.#closed) this.#decoder?.stop();
+    if (this.#lifecycle.isStopped()) this.#decoder?.stop();
     else this.#watch.expect();
   }
 
@@ -172,7 +174,7 @@ export class LiveReader {
     this.#isInTransition = true;
     work()
       .catch((error: unknown) => {
-        if (!this.#closed) this.#options.closed(error as Error);
+        if (!this.#lifecycle.isStopped()) this.#options.closed(error as Error);
       })
       .finally(() => (this.#isInTransition = false));
   }
@@ -217,7 +219,7 @@ export class LiveReader {
   /** Resumes decoding. Retries while max_wal_senders is exhausted, because idle databases will soon free walsenders. */
   async #resume(): Promise<void> {
     const { log, database } = this.#options;
-    for (let isWaiting = false; !this.#closed; isWaiting = true) {
+    for (let isWaiting = false; !this.#lifecycle.isStopped(); isWaiting = true) {
       try {
         await this.#start();
         return;
@@ -225,7 +227,7 @@ export class LiveReader {
         if (!(error instanceof PgError) || error.sqlstate !== TOO_MANY_CONNECTIONS) throw error;
         if (!isWaiting) log.warn({ err: error, database }, 'writes wait because PostgreSQL has no free walsender');
       }
-      await new Promise((resolve) => setTimeout(resolve, RETRY));
+      await this.#lifecycle.sleep(RETRY);
     }
   }
 }

@@ -1,5 +1,6 @@
 import { formatLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
@@ -56,7 +57,7 @@ export class ReplicationStream {
   readonly #handlers: StreamHandlers;
   /** The timer of the status updates; undefined until the server begins to stream. */
   #timer: NodeJS.Timeout | undefined;
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
   /** The number of row changes since the last message of another type. */
   #rows = 0;
   /**
@@ -91,7 +92,7 @@ export class ReplicationStream {
       this.#server.request(new FrontendWriter().query(command).take(), {
         message: (type, bytes, start, end) => {
           if (type === Backend.copyData) return this.#receive(bytes, start + 5, end);
-          if (this.#timer === undefined && !this.#stopped) this.#begin(statusInterval);
+          if (this.#timer === undefined && !this.#lifecycle.isStopped()) this.#begin(statusInterval);
           resolve();
         },
         done: (error) => {
@@ -119,7 +120,7 @@ export class ReplicationStream {
    * connected and waits for another command, so no close event would report the failure.
    */
   #onDone(error: PgError | undefined): void {
-    if (this.#stopped || this.#server.closed !== undefined) return;
+    if (this.#lifecycle.isStopped() || this.#server.closed !== undefined) return;
     clearInterval(this.#timer);
     this.#server.destroy();
     this.#handlers.closed(error ?? new PgError(CONNECTION_FAILURE, 'the server ended replication'));
@@ -154,15 +155,15 @@ export class ReplicationStream {
       if (left > 0) Atomics.wait(NEVER_NOTIFIED, 0, 0, left);
       this.#batchReadAt = performance.now();
       const rowsBefore = this.#rowsOfRuns;
-      if (!this.#isPaused && !this.#stopped) this.#server.readNow();
+      if (!this.#isPaused && !this.#lifecycle.isStopped()) this.#server.readNow();
       if (this.#rowsOfRuns > rowsBefore) return this.#readBatch();
       this.#isBatching = false;
-      if (!this.#isPaused || this.#stopped) this.#server.resume();
+      if (!this.#isPaused || this.#lifecycle.isStopped()) this.#server.resume();
     });
   }
 
   stop(): void {
-    this.#stopped = true;
+    this.#lifecycle.stop();
     clearInterval(this.#timer);
     if (this.#server.closed === undefined) this.sendStatus();
     this.#server.end();
@@ -172,7 +173,7 @@ export class ReplicationStream {
   sendStatus(): void {
     const confirmed = this.#handlers.confirmed();
     const isQuiet = this.#handlers.isQuiet === true;
-    const requestsReply = (isQuiet || this.#handlers.requestsReply === true) && !this.#stopped;
+    const requestsReply = (isQuiet || this.#handlers.requestsReply === true) && !this.#lifecycle.isStopped();
     if (confirmed === ZERO_LSN && !requestsReply) return;
     if (isQuiet) this.#quietUntil = this.#position + QUIET_BYTES;
     const message = Buffer.allocUnsafe(34);
@@ -186,7 +187,7 @@ export class ReplicationStream {
 
   #receive(bytes: Buffer, at: number, end: number): void {
     // Ignore data that arrives after `stop`. The slot's next stream, which may already be running, reads it again.
-    if (this.#stopped) return;
+    if (this.#lifecycle.isStopped()) return;
     if (bytes[at] === 0x77) {
       this.#rows = isRow(bytes[at + 25]) ? this.#rows + 1 : 0;
       if (this.#rows >= BATCH_THRESHOLD) {
@@ -203,6 +204,6 @@ export class ReplicationStream {
   }
 
   #needsNewQuietLimit(): boolean {
-    return !this.#stopped && this.#quietUntil !== undefined && this.#position > this.#quietUntil;
+    return !this.#lifecycle.isStopped() && this.#quietUntil !== undefined && this.#position > this.#quietUntil;
   }
 }

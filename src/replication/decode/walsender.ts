@@ -1,9 +1,9 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { STREAMING_THRESHOLD } from '../../catalog/unprepared-message.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { asPgError, errorCode } from '../../postgres/errors.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Lsn } from '../../runtime/ids.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { Message } from '../pgoutput/messages.ts';
 import { ReplicationStream, type StreamHandlers } from './replication-stream.ts';
 import { CHANGE_TOO_LONG, MAX_CHANGE_BYTES } from './undecodable.ts';
@@ -69,7 +69,7 @@ export class Walsender {
   /** Whether pgoutput sends large transactions while they are in progress. */
   #isStreaming = true;
   #mayHaveEscapes = false;
-  #isStopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: WalsenderOptions, reader: WalReader) {
     this.#options = options;
@@ -82,7 +82,7 @@ export class Walsender {
   }
 
   get isStopped(): boolean {
-    return this.#isStopped;
+    return this.#lifecycle.isStopped();
   }
 
   async start(): Promise<void> {
@@ -92,7 +92,7 @@ export class Walsender {
       replication: true,
       settings: { ...connection.settings, logical_decoding_work_mem: `${STREAMING_THRESHOLD}B` },
     });
-    if (this.#isStopped) {
+    if (this.#lifecycle.isStopped()) {
       server.end();
       return;
     }
@@ -141,7 +141,7 @@ export class Walsender {
   }
 
   sendStatus(): void {
-    if (!this.#isStopped && this.#stream?.hasBegun === true) this.#stream.sendStatus();
+    if (!this.#lifecycle.isStopped() && this.#stream?.hasBegun === true) this.#stream.sendStatus();
   }
 
   pause(): void {
@@ -153,28 +153,28 @@ export class Walsender {
   }
 
   stop(): void {
-    this.#isStopped = true;
+    this.#lifecycle.stop();
     this.#stream?.stop();
   }
 
   async #startWithRetries(): Promise<void> {
-    for (let attempt = 1; !this.#isStopped; attempt++) {
+    for (let attempt = 1; !this.#lifecycle.isStopped(); attempt++) {
       try {
         await this.start();
         return;
       } catch (error) {
         if (attempt === RESTART.attempts || !WALSENDER_EXITING.has(errorCode(error))) throw error;
       }
-      await sleep(RESTART.delay);
+      await this.#lifecycle.sleep(RESTART.delay);
     }
   }
 
   async #streamAfter(xid: number): Promise<void> {
     let end: Lsn | undefined;
     do {
-      await sleep(STREAMING_CHECK);
-      if (!this.#isStopped) end ??= await this.#options.positionAfter(xid);
-      if (this.isStopped) return;
+      await this.#lifecycle.sleep(STREAMING_CHECK);
+      if (!this.#lifecycle.isStopped()) end ??= await this.#options.positionAfter(xid);
+      if (this.#lifecycle.isStopped()) return;
       this.#reader.notStreaming(xid, end !== undefined);
     } while (end === undefined || !this.#canRestartAfter(end));
     this.#isStreaming = true;

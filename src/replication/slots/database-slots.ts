@@ -4,6 +4,7 @@ import { parseGid } from '../../commit/gid.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { formatLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ReplicaEvents } from '../events.ts';
@@ -68,7 +69,7 @@ export class DatabaseSlots {
   #history: HistorySlot | undefined;
   #unready: Unready | undefined;
   #warned: string | undefined;
-  #closed = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: DatabaseSlotsOptions) {
     this.#options = options;
@@ -133,7 +134,7 @@ export class DatabaseSlots {
         ]);
         return;
       } catch (error) {
-        if (errorCode(error) !== LOCK_NOT_AVAILABLE || this.#closed || isUnwanted()) throw error;
+        if (errorCode(error) !== LOCK_NOT_AVAILABLE || this.#lifecycle.isStopped() || isUnwanted()) throw error;
         if (!isWaiting) log.warn({ database }, 'a new database waits for running write transactions to end');
       }
     }
@@ -143,7 +144,7 @@ export class DatabaseSlots {
   async #createWithRetries(isLiveMissing: boolean): Promise<void> {
     const { database, log } = this.#options;
     let isMissing = isLiveMissing;
-    while (!this.#closed) {
+    while (!this.#lifecycle.isStopped()) {
       try {
         if (isMissing) await this.#creator.replace(this.live, true, (waits) => this.#onWaits(waits));
         isMissing = false;
@@ -153,13 +154,13 @@ export class DatabaseSlots {
         return;
       } catch (error) {
         this.#onFailure(error as Error);
-        await new Promise((resolve) => setTimeout(resolve, RETRY));
+        await this.#lifecycle.sleep(RETRY);
       }
     }
   }
 
   #onFailure(error: Error): void {
-    if (this.#closed) return;
+    if (this.#lifecycle.isStopped()) return;
     const { database, log } = this.#options;
     const reason = `its replication slots cannot be created: ${error.message}`;
     if (this.#unready?.reason !== reason) log.error({ database, err: error }, reason);
@@ -220,7 +221,7 @@ export class DatabaseSlots {
   }
 
   close(): void {
-    this.#closed = true;
+    this.#lifecycle.stop();
   }
 }
 

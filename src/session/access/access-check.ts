@@ -1,6 +1,7 @@
 import { lookup, lookupService } from 'node:dns/promises';
 import type { AccessRule } from '../../config/schema.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { plainAddress } from './addresses.ts';
 import type { Caller } from './caller.ts';
 import { networksOf } from './networks.ts';
@@ -58,7 +59,7 @@ export class HbaAccessCheck implements AccessCheck {
   readonly #options: AccessCheckOptions;
   #connection: Promise<Connection> | undefined;
   #cachedRules: (ServerRules & { readonly loaded: string }) | undefined;
-  #closed = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: AccessCheckOptions) {
     this.#options = options;
@@ -82,7 +83,7 @@ export class HbaAccessCheck implements AccessCheck {
   }
 
   close(): void {
-    this.#closed = true;
+    this.#lifecycle.stop();
     void this.#connection?.then(
       (connection) => connection.end(),
       () => undefined,
@@ -144,7 +145,7 @@ export class HbaAccessCheck implements AccessCheck {
   #connect(): Promise<Connection> {
     const open = async (): Promise<Connection> => {
       const connection = await this.#options.connect();
-      if (this.#closed) connection.end();
+      if (this.#lifecycle.isStopped()) connection.end();
       return connection;
     };
     const connecting = (this.#connection ?? Promise.reject(new Error('not connected yet'))).then(

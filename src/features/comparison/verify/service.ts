@@ -22,6 +22,7 @@ import { CommitPages } from './commits.ts';
 import { checkIndex, listIndexes } from './indexes.ts';
 import { INTERRUPTED, pagesOf, readCommitted, takeSnapshot, type Pauses, type SnapshotPosition } from './snapshot.ts';
 import { TableReader, type Table } from './table-reader.ts';
+import { Lifecycle } from '../../../runtime/lifecycle.ts';
 
 export const VERIFY_SERVICE = 'verify';
 
@@ -82,7 +83,7 @@ export class VerifyService implements CommandService {
   #commits: CommitPages | undefined;
   /** Whether a connection has broken. Its next query fails without a SQLSTATE, so the error does not show the cause. */
   #isLost = false;
-  #isClosed = false;
+  readonly #lifecycle = new Lifecycle();
 
   readonly operations = {
     /** Connects to a database, and returns the server's major version. */
@@ -159,7 +160,7 @@ export class VerifyService implements CommandService {
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true;
+    this.#lifecycle.stop();
     await Promise.all(this.#opened.splice(0).map((one) => one.end()));
   }
 
@@ -174,7 +175,7 @@ export class VerifyService implements CommandService {
   /** Registers a connection for `close`. If the service was closed while it connected, closes it and throws. */
   async #keep<Connection extends { end(): unknown }>(connection: Connection): Promise<Connection> {
     this.#opened.push(connection);
-    if (!this.#isClosed) return connection;
+    if (!this.#lifecycle.isStopped()) return connection;
     await this.close();
     throw new Error('the command has disconnected');
   }

@@ -2,6 +2,7 @@ import { comparePriority, parseGid } from '../../../commit/gid.ts';
 import { isLeased } from '../../../commit/seniority.ts';
 import type { Gid } from '../../../runtime/ids.ts';
 import type { Logger } from '../../../runtime/log.ts';
+import { Lifecycle } from '../../../runtime/lifecycle.ts';
 import type { ConflictVictim } from '../../../ports/conflicts.ts';
 import { PREPARED_PID } from '../../../ports/migrations.ts';
 import type { ReplicaEvents } from '../../events.ts';
@@ -49,13 +50,14 @@ interface Backoff {
 /** Polls PostgreSQL for the blockers of slow replays, and reports them so that conflicts can be resolved. */
 export class ReplayWatch {
   readonly #options: ReplayWatchOptions;
-  #timer: NodeJS.Timeout | undefined;
+  /** Whether a check is scheduled or in progress. */
+  #isPolling = false;
   /** For each replay that was checked: its last blocker, and when the next check is due. */
   readonly #backoffs = new Map<Gid, Backoff>();
   #progressCheckedAt = 0;
   #emptyChecks = 0;
   #warnedAt = -Infinity;
-  #stopped = false;
+  readonly #lifecycle = new Lifecycle();
 
   constructor(options: ReplayWatchOptions) {
     this.#options = options;
@@ -63,8 +65,9 @@ export class ReplayWatch {
 
   /** Starts polling. Call this whenever a replay begins, because polling stops while there are no replays. */
   begin(): void {
-    if (this.#stopped) return;
-    this.#timer ??= setTimeout(() => void this.#check(), this.#firstCheckDelay);
+    if (this.#isPolling) return;
+    this.#isPolling = true;
+    this.#lifecycle.after(this.#firstCheckDelay, () => void this.#check());
   }
 
   /**
@@ -83,8 +86,7 @@ export class ReplayWatch {
   }
 
   stop(): void {
-    this.#stopped = true;
-    clearTimeout(this.#timer);
+    this.#lifecycle.stop();
   }
 
   async #check(): Promise<void> {
@@ -120,7 +122,7 @@ export class ReplayWatch {
       log.warn({ err: error }, 'could not query the locks that replays wait for');
     }
     for (const { pool } of databases()) isBusy ||= pool.queued + pool.busy > 0;
-    this.#timer = undefined;
+    this.#isPolling = false;
     if (isBusy) this.begin();
   }
 
