@@ -256,7 +256,7 @@ export const MUTATIONS: readonly Mutation[] = [
       [
         COORDINATOR,
         "      case 'already-committed':\n      case 'behind':\n        return;",
-        "      case 'already-committed':\n        return;\n      case 'behind':\n        t.phase = 'collecting';\n        return this.#abort(t, reports.epochEnded(t.gid));\n      case 'no-change':\n        return;",
+        "      case 'already-committed':\n        return;\n      case 'behind':\n        phases.withdrawProposal(t);\n        return this.#abort(t, reports.epochEnded(t.gid));\n      case 'no-change':\n        return;",
       ],
     ],
   },

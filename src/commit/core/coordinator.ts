@@ -2,6 +2,7 @@ import { comparePriority, parseGid } from '../gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { clientsOf, newGroup, newTransaction, orderOf, type OwnTransaction, type Phase } from './own-transaction.ts';
 import type { ClientName, ErrorReport, Members, Rejection, StatementTimes } from './types.ts';
+import * as phases from './phases.ts';
 import * as reports from './reports.ts';
 import type { SchemaOrder } from './schema-order.ts';
 
@@ -305,7 +306,7 @@ export class Coordinator {
         if (t.group !== undefined) return this.#onMemberPrepared(t.group);
         t.lastProgressAt = t.lastSentAt = event.now;
         if (t.phase === 'aborting') this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
-        else t.phase = 'collecting';
+        else phases.startCollecting(t);
         // If the epoch in the gid has ended meanwhile, no member may vote for the transaction.
         if (t.phase === 'collecting' && this.#members.get(this.#settings.self) !== t.parts.epoch)
           return this.#abort(t, reports.epochEnded(t.gid));
@@ -385,7 +386,9 @@ export class Coordinator {
     const found = own.filter((t) => t !== undefined);
     if (!members.every((name) => this.canJoinGroup(name)))
       throw new Error(`could not form group ${gid} from ${members.join(', ')}`);
-    this.#transactions.set(gid, newGroup(gid, parts, found, now));
+    const group = newGroup(gid, parts, found, now);
+    for (const t of found) phases.joinGroup(t, group);
+    this.#transactions.set(gid, group);
   }
 
   #onMemberPrepared(group: OwnTransaction): void {
@@ -420,8 +423,7 @@ export class Coordinator {
     if (t.votes.size === 0 && !t.announced) return;
     const refusal = repeated ? undefined : this.#schemaOrder?.refusal(t);
     if (refusal !== undefined) return this.#abort(t, refusal);
-    t.phase = 'proposing';
-    t.attempt = ++this.#attempts;
+    phases.propose(t, ++this.#attempts);
     const votes: [NodeId, Epoch][] = [...t.votes];
     votes.push([this.#settings.self, t.parts.epoch]);
     this.#emit({
@@ -502,7 +504,7 @@ export class Coordinator {
       case 'votes-missing':
         // The leader checked the whole log before it rejected the proposal. The proposal can therefore never appear in
         // the log, and aborting is safe again.
-        t.phase = 'collecting';
+        phases.withdrawProposal(t);
         if (t.error !== undefined) this.#abort(t, t.error);
         else if (t.members.some(({ error }) => error !== undefined)) this.#dissolve(t);
         else if (reason.type === 'origin-lacks') {
@@ -511,16 +513,16 @@ export class Coordinator {
         }
         return;
       case 'holders-away':
-        t.phase = 'collecting';
+        phases.withdrawProposal(t);
         return this.#abortAll(t, () => reports.holdersAway(reason.name, reason.nodes));
       case 'name-in-use':
-        t.phase = 'collecting';
+        phases.withdrawProposal(t);
         return this.#abort(t, reports.nameInUse(reason.name));
       case 'epoch-ended':
-        t.phase = 'collecting';
+        phases.withdrawProposal(t);
         return this.#abortAll(t, reports.epochEnded);
       case 'not-home':
-        t.phase = 'collecting';
+        phases.withdrawProposal(t);
         return this.#abort(t, reports.notLeaseHolder());
       default:
         throw new Error(`a COMMIT cannot be refused for ${reason.type}`);
@@ -529,13 +531,8 @@ export class Coordinator {
 
   #onDecided(t: OwnTransaction, index: LogIndex): void {
     if (t.phase === 'decided') return;
-    if (t.phase === 'aborting' || !t.prepared) throw new Error(`I6 violated: COMMIT(${t.gid}) while ${t.phase}`);
-    for (const one of [t, ...t.members]) {
-      one.phase = 'decided';
-      one.index = index;
-      one.lastProgressAt = this.#now;
-      this.#emit({ type: 'release', gid: one.gid });
-    }
+    phases.decide(t, index, this.#now);
+    for (const { gid } of [t, ...t.members]) this.#emit({ type: 'release', gid });
     if (t.lost) {
       this.#emit({ type: 'lacking' });
       return this.#leaveToCatchUp(t);
@@ -574,7 +571,7 @@ export class Coordinator {
       } else if (t.phase !== 'aborting' && members.get(this.#settings.self) !== t.parts.epoch) {
         // This node's epoch has ended, and the log has no COMMIT for the transaction. The log accepts no COMMIT from an
         // ended epoch, so aborting is safe even if the transaction was proposed.
-        if (t.phase === 'proposing') t.phase = 'collecting';
+        if (t.phase === 'proposing') phases.withdrawProposal(t);
         this.#abortAll(t, reports.epochEnded);
       } else if (t.phase !== 'aborting') {
         for (const [node, epoch] of members) {
@@ -623,8 +620,7 @@ export class Coordinator {
     // After the proposal, only the log can decide. `t.error` is used if the leader finally rejects the proposal.
     if ((t.group ?? t).phase === 'proposing') return;
     if (t.group !== undefined || t.members.length > 0) return this.#dissolve(t.group ?? t);
-    t.phase = 'aborting';
-    t.lastProgressAt = this.#now;
+    phases.beginAbort(t, this.#now);
     this.#emit({ type: 'tell-aborted', gid: t.gid });
     this.#emit({ type: 'release', gid: t.gid });
     if (t.prepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
@@ -648,9 +644,7 @@ export class Coordinator {
     this.#emit({ type: 'tell-aborted', gid: group.gid });
     this.#emit({ type: 'release', gid: group.gid });
     for (const t of group.members) {
-      t.group = undefined;
-      t.phase = t.prepared ? 'collecting' : 'preparing';
-      t.lastProgressAt = t.lastSentAt = this.#now;
+      phases.leaveGroup(t, this.#now);
       if (t.error !== undefined) this.#abort(t, t.error);
       else this.#emit({ type: 'announce-alone', gid: t.gid });
     }

@@ -35,7 +35,8 @@ export interface OwnTransaction {
    * committed after all the others (docs/internals/groups.md).
    */
   gidsToCommit: readonly Gid[] | undefined;
-  phase: Phase;
+  /** Only the functions in phases.ts change it. */
+  readonly phase: Phase;
   prepared: boolean;
   /**
    * The transaction's position in the order in which this node prepared transactions. An unprepared transaction gets
@@ -114,7 +115,7 @@ export function newTransaction(begun: TransactionOptions, parts: GidParts): OwnT
   };
 }
 
-/** Creates a group, and moves its transactions to the phase `grouped`. The group inherits all their dependencies. */
+/** Creates a group, which inherits the dependencies of all its transactions. */
 export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransaction[], now: number): OwnTransaction {
   const dependsOn = Math.max(...members.map((t) => t.dependsOn)) as LogIndex;
   const everywhere = members.some((t) => t.everywhere);
@@ -123,18 +124,13 @@ export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransac
   const terms = members.flatMap((t) => t.serializable ?? []);
   const serializable = terms.length === 0 ? undefined : (Math.min(...terms) as LogIndex);
   const { database } = members[0];
-  const group: OwnTransaction = {
+  return {
     ...newTransaction({ gid, database, everywhere, serializable, dependsOn, now }, parts),
     members,
     gidsToCommit: members.map((t) => t.gid),
     phase: 'collecting',
     prepared: members.every((t) => t.prepared),
   };
-  for (const t of members) {
-    t.group = group;
-    t.phase = 'grouped';
-  }
-  return group;
 }
 
 /** Returns the transaction's position in this node's PREPARE order. For a group, returns the highest position in it. */
