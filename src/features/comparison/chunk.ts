@@ -32,11 +32,6 @@ export interface Chunk {
 export const digestsOf = ({ buckets }: Chunk): Digests =>
   Object.fromEntries(Object.entries(buckets).map(([bucket, digests]) => [bucket, digests?.[0]]));
 
-export function differingBuckets(own: Chunk, other: Digests): string[] {
-  const all = new Set([...Object.keys(own.buckets), ...Object.keys(other)]);
-  return [...all].filter((bucket) => own.buckets[bucket]?.[0] !== other[bucket]);
-}
-
 /** Whether no row of the bucket was written between two reads on the same node. */
 export const isUnchanged = (before: Chunk, after: Chunk, bucket: string): boolean =>
   before.buckets[bucket]?.join() === after.buckets[bucket]?.join();

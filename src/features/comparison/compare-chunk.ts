@@ -1,5 +1,6 @@
 import type { NodeId } from '../../runtime/ids.ts';
-import { differingBuckets, isUnchanged, type Chunk, type Digests, type Range } from './chunk.ts';
+import { differingBuckets } from './buckets.ts';
+import { digestsOf, isUnchanged, type Chunk, type Digests, type Range } from './chunk.ts';
 
 /** Reads a range on this node or a peer. Each read sees every commit that any node made before the read began. */
 export interface RangeReaders {
@@ -24,7 +25,8 @@ export async function compareChunk(readers: RangeReaders, node: NodeId, range: R
   let suspects: string[] | undefined;
   for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
     const other = await readers.other(node, range);
-    const differing = other === null ? [] : differingBuckets(before, other);
+    const differing =
+      other === null ? [] : differingBuckets([digestsOf(before), other].map((one) => Object.entries(one)));
     const after = differing.length === 0 ? null : await readers.own(range);
     if (after === null) return [];
     suspects = differing.filter((bucket) => isUnchanged(before, after, bucket) && suspects?.includes(bucket) !== false);

@@ -1,3 +1,5 @@
+import { assert } from '../../runtime/assert.ts';
+
 /** The share of the time in which statements may queue without causing congestion. */
 const TOLERATED = 0.1;
 /** The milliseconds of queueing beyond that share at which congestion begins, and the most that are remembered. */
@@ -23,6 +25,7 @@ export class Congestion {
     this.#waiting += 1;
     return () => {
       this.#update();
+      assert(this.#waiting > 0, 'a wait for a sequence has ended twice');
       this.#waiting -= 1;
     };
   }

@@ -3,22 +3,18 @@ import type { HandoverMessage } from '../../cluster/messages.ts';
 import type { SequenceGrant, SequenceMover, SequenceTurn } from '../../ports/schema.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
 import type { NodeId } from '../../runtime/ids.ts';
-import { TokenBucket } from '../../runtime/token-bucket.ts';
+import { MAX_SEQUENCES, orderedRate } from '../../sql/scopes/sequence-rate.ts';
 import type { NamedSequence } from '../../sql/scopes/sequences.ts';
 import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions, type HandoverTerms } from './handovers.ts';
 import { LaggingBlocks, type LaggingBlocksOptions } from './lagging-blocks.ts';
 import { SequenceTurns } from './sequence-turns.ts';
 
-/** The rate limit for a node's handover requests, each of which costs a commit. Strict order ignores it. */
-const [BURST, PER_SECOND] = [50, 5];
 /** Milliseconds after a failed handover in which statements use this node's own block. */
 const BACKOFF = 2000;
 /** Milliseconds for which a running statement delays a handover. */
 const TURN = 500;
 /** Under strict order: the same delay, the longest wait of a statement, and the pause between its attempts. */
 const STRICT = { turn: 5000, timeout: 15_000, pause: 100 };
-/** The number of sequences in a database above which the state of the idle ones is discarded. */
-const MAX_SEQUENCES = 10_000;
 
 type DisorderReason = 'rate' | 'handover' | 'unforeseen';
 
@@ -51,7 +47,7 @@ export class SequenceOrder implements SequenceMover {
   readonly #options: SequenceOrderOptions;
   readonly #handovers: Handovers;
   readonly #lagging: LaggingBlocks;
-  readonly #rate = new TokenBucket(BURST, PER_SECOND);
+  readonly #rate = orderedRate();
   readonly #databases = new Map<string, DatabaseState>();
 
   constructor(options: SequenceOrderOptions) {

@@ -1,9 +1,7 @@
+import { assert } from '../../runtime/assert.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
-import { TokenBucket } from '../../runtime/token-bucket.ts';
+import { calmRate } from '../../sql/scopes/sequence-rate.ts';
 import { Congestion } from './congestion.ts';
-
-/** The rate up to which a sequence is calm. The burst is well below that after which sessions stop taking turns. */
-const [CALM_BURST, CALM_PER_SECOND] = [20, 5];
 
 /** Orders the statements and handovers of one sequence on this node. */
 export class SequenceTurns {
@@ -17,7 +15,7 @@ export class SequenceTurns {
   /** The running statements, each with the time at which its turn began. */
   readonly #running = new Map<object, number>();
   readonly #weak = new WeakSet<object>();
-  readonly #rate = new TokenBucket(CALM_BURST, CALM_PER_SECOND);
+  readonly #rate = calmRate();
   #isCalm = true;
   #onEnd: (() => void) | undefined;
   #last: Promise<unknown> = Promise.resolve();
@@ -61,6 +59,7 @@ export class SequenceTurns {
 
   /** Waits until each running statement has ended or has run for `limit` milliseconds. Only a task may call this. */
   async drain(limit: number): Promise<void> {
+    assert(this.hasTasks, 'the statements of a sequence are drained outside a task');
     while (this.youngest < limit)
       await withTimeout(new Promise<void>((resolve) => (this.#onEnd = resolve)), limit - this.youngest, undefined);
   }

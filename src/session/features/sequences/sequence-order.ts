@@ -1,7 +1,8 @@
 import type { Claims } from '../../../ports/lease.ts';
 import type { SequenceMover } from '../../../ports/schema.ts';
 import { PgError } from '../../../runtime/errors.ts';
-import { TokenBucket } from '../../../runtime/token-bucket.ts';
+import type { TokenBucket } from '../../../runtime/token-bucket.ts';
+import { MAX_SEQUENCES, orderedRate } from '../../../sql/scopes/sequence-rate.ts';
 import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
@@ -12,11 +13,8 @@ import { mayHaveBecomeWrite } from '../lease/read-scopes.ts';
 import { expandExecute } from '../lease/scopes.ts';
 import { readSearchPath } from '../lease/search-path.ts';
 
-/** The rate limit for each sequence. Statements beyond it run without a turn, unless the order is strict. */
-const [BURST, PER_SECOND] = [50, 5];
-/** Milliseconds between the reports of such statements. */
+/** Milliseconds between the reports of statements that exceed their sequence's rate, and run without a turn. */
 const REPORT_INTERVAL = 250;
-const MAX_SEQUENCES = 10_000;
 
 interface Usage {
   readonly rate: TokenBucket;
@@ -34,7 +32,7 @@ function usageOf(mover: SequenceMover, database: string, { oid }: NamedSequence)
   let usage = known.get(key);
   if (usage !== undefined) return usage;
   if (known.size >= MAX_SEQUENCES) known.clear();
-  usage = { rate: new TokenBucket(BURST, PER_SECOND), isStrict: undefined, unreported: 0, reportedAt: -Infinity };
+  usage = { rate: orderedRate(), isStrict: undefined, unreported: 0, reportedAt: -Infinity };
   USAGES.set(mover, known.set(key, usage));
   return usage;
 }
