@@ -26,7 +26,7 @@ export const HEALTH_MUTATIONS = [
   },
   {
     name: 'a leader outside the connected majority keeps the leadership',
-    edits: [[HEALTH, 'this.#now - this.#couldLeadAt > this.#timeout / 4', 'false']],
+    edits: [[HEALTH, 'this.#now - this.#couldLeadAt > UNFIT_AFTER * this.#timeout', 'false']],
   },
   {
     name: 'a slow node returns without probation',

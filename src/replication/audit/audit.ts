@@ -2,6 +2,7 @@
 
 import { FIRST_USER_OID } from '../../catalog/model/query.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
+import { assert } from '../../runtime/assert.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { isAccountedFor } from './catalog-rules.ts';
 import type { FileWrites, HeapWrites } from './heap-writes.ts';
@@ -49,6 +50,7 @@ async function lookUp(
   if (files.length === 0) return [];
   const spaces = files.map(({ tablespace }) => tablespace ?? 'NULL').join();
   const rows = await connection.query(`EXECUTE audited ('{${spaces}}', '{${files.map(({ node }) => node).join()}}')`);
+  assert(rows.length === files.length, 'the audit has not looked up each written file');
   return rows.map(([oid, kind, schema, name]) =>
     oid === null ? undefined : { oid: Number(oid), kind: kind ?? '', schema: schema ?? '', name: name ?? '' },
   );

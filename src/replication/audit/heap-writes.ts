@@ -1,3 +1,4 @@
+import { assert } from '../../runtime/assert.ts';
 import { parseLsn } from '../../runtime/ids.ts';
 import {
   DELETE_IS_SUPER,
@@ -142,6 +143,7 @@ export class HeapWrites {
     tally.rows += rows;
     if (tally.firstOutside !== undefined) return;
     tally.firstOutside = base + BigInt(distance);
+    assert((this.#outside.at(-1)?.firstOutside ?? 0n) <= tally.firstOutside, 'the audit has read the WAL out of order');
     this.#outside.push(tally);
   };
 

@@ -1,3 +1,4 @@
+import { assert } from '../../runtime/assert.ts';
 import { LARGE_OBJECT_RECORD } from '../decode/transaction-records.ts';
 import { Message, readRelation, readRelationId, readTruncate } from '../pgoutput/messages.ts';
 import { noRows, type Operation, type RowCounts } from './row-counts.ts';
@@ -35,6 +36,7 @@ export async function readSentChanges(chunks: AsyncIterable<Buffer>): Promise<Se
     rest = bytes.subarray(at);
     at = Math.max(at - bytes.length, 0);
   }
+  assert(rest.length === 0 && at === 0, 'the audited changes end inside a record');
   return sent;
 }
 

@@ -1,3 +1,4 @@
+import { assert } from '../../../runtime/assert.ts';
 import type { Epoch, NodeId } from '../../../runtime/ids.ts';
 import type { Heartbeat } from '../../messages.ts';
 import type { Exclusions } from '../exclusions.ts';
@@ -17,6 +18,16 @@ interface Parts {
   /** The time at which this node's oldest commit in progress began. */
   readonly oldestCommit: () => number | undefined;
 }
+
+// These times are fractions of `heartbeat.timeout`.
+/** Ticks are at most this far apart, so any longer interval is a stall. */
+const LONGEST_TICK = 1 / 3;
+/** A commit's start is known only to the tick, so a quick commit can appear to be this old. */
+const COMMIT_AGE_ERROR = 1 / 8;
+/** How long a leader may lack the links to a majority before it hands the leadership over. */
+const UNFIT_AFTER = 1 / 4;
+/** The most that the jitter of the other nodes adds to `member.slow_threshold`. */
+const MAX_JITTER_MARGIN = 1 / 2;
 
 type Measurements = Pick<HealthReport, 'latencies' | 'allowance'>;
 
@@ -131,9 +142,8 @@ export class Health {
     if (this.#parts.proposals.leader?.node === self) this.#lead(assessment, health);
   }
 
-  /** Ticks are at most a third of `heartbeat.timeout` apart, so any longer interval is a stall. */
   #advance(instant: number): void {
-    this.#now += Math.min(Math.max(0, instant - (this.#lastInstant ?? instant)), this.#timeout / 3);
+    this.#now += Math.min(Math.max(0, instant - (this.#lastInstant ?? instant)), LONGEST_TICK * this.#timeout);
     this.#lastInstant = instant;
   }
 
@@ -162,7 +172,7 @@ export class Health {
       const others = peers.flatMap((other) => other.measured?.latencies ?? []);
       // If all machines are overloaded, each is the slowest at times. One slow peer must not raise the threshold.
       const jitter = lowerMedian(peers.map((other) => this.#speeds.get(other.node)?.jitter ?? 0)) ?? 0;
-      const threshold = slowThreshold + Math.min(SLOW_RATIO * jitter, this.#timeout / 2);
+      const threshold = slowThreshold + Math.min(SLOW_RATIO * jitter, MAX_JITTER_MARGIN * this.#timeout);
       const isAwaited = this.#factsOf(node).isActive || this.#parts.proposals.leader?.node === node;
       record.update({ ...measured, others, threshold, isAwaited }, elapsed);
       if (record.needsChecks) this.#wantsChecksUntil = this.#now + this.#timeout;
@@ -171,9 +181,9 @@ export class Health {
 
   #scheduleChecks({ slowThreshold }: HealthSettings): void {
     const { self, nodes } = this.#node.settings;
-    // A commit's start is known only to the tick, so a quick commit can appear to be one tick old.
     const age = this.#node.now - (this.#parts.oldestCommit() ?? Infinity);
-    if (age > slowThreshold + this.#timeout / 8 && nodes.length > 1) this.#wantsChecksUntil = this.#now + this.#timeout;
+    if (age > slowThreshold + COMMIT_AGE_ERROR * this.#timeout && nodes.length > 1)
+      this.#wantsChecksUntil = this.#now + this.#timeout;
     this.#isChecking =
       this.#now < this.#wantsChecksUntil ||
       nodes.some((node) => this.#links.beatOf(node)?.health?.wantsChecks === true);
@@ -212,7 +222,8 @@ export class Health {
     const { exclusions, membership } = this.#parts;
     const impairments = nodes.flatMap((node) => assessment.impairmentOf(node) ?? []);
     this.#impairments = excludeImpaired ? impairments : impairments.map((one) => ({ ...one, isBarred: false }));
-    const isUnfit = this.#speeds.get(self)?.slowness !== undefined || this.#now - this.#couldLeadAt > this.#timeout / 4;
+    const isUnfit =
+      this.#speeds.get(self)?.slowness !== undefined || this.#now - this.#couldLeadAt > UNFIT_AFTER * this.#timeout;
     if (membership.isKeptOut || (excludeImpaired && isUnfit)) this.#handOver(assessment.successors);
     if (!excludeImpaired) return;
     // The successor excludes a slow leader, whose own entries would be slow.
@@ -230,6 +241,7 @@ export class Health {
     const elapsed = this.#now - this.#handovers.at;
     if (successors.length === 0 || elapsed < this.#timeout) return;
     const count = elapsed < 2 * this.#timeout ? this.#handovers.count + 1 : 0;
+    assert(!successors.includes(this.#node.settings.self), 'the leader is its own successor');
     this.#handovers = { count, at: this.#now };
     this.#node.emit({ type: 'hand-over', to: successors[count % successors.length] });
   }

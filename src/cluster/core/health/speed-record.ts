@@ -1,3 +1,4 @@
+import { assert } from '../../../runtime/assert.ts';
 import { RESOURCES, type HealthReport, type Latencies, type Slowness } from './report.ts';
 import { lowerMedian } from './samples.ts';
 
@@ -99,6 +100,7 @@ export class SpeedRecord {
 
   /** Accounts for `elapsed` milliseconds with these latencies. */
   update({ latencies, allowance, others, threshold, isAwaited }: Comparison, elapsed: number): void {
+    assert(elapsed >= 0, 'the clock of the health checks has gone back');
     const phase = this.#phase;
     const faded = this.#jitter / 2 ** (elapsed / (JITTER_HALF_LIFE * this.#timeout));
     this.#jitter = Math.max(faded, latencies.processor ?? 0, latencies.postgres ?? 0);
@@ -111,6 +113,8 @@ export class SpeedRecord {
     // A latency that the work of catching up may explain proves neither slowness nor recovery.
     else if (slowness !== undefined || findSlowness(latencies, others, threshold) === undefined)
       this.#phase = this.#afterSlow(phase, slowness, elapsed);
+    assert(this.probation === undefined || this.probation > 0, 'a node is on probation after its end');
+    assert(phase.name !== 'quick' || this.#phase.name !== 'probation', 'a node that was not slow is on probation');
   }
 
   #afterQuick(slowFor: number, slowness: Slowness | undefined, allowance: number, elapsed: number): Phase {
