@@ -42,7 +42,7 @@ import { createJobs, createSubscriptions, victimRegistry } from './job-parts.ts'
 import { MEASURE_EVERY } from './observer.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
-import { absentNodes, createNode, createObserver, createReporter } from './node-parts.ts';
+import { absentNodes, createNode, createObserver, createReporter, type NodeParts } from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner, serveStandbys } from './reclone-parts.ts';
 import { serveRepairs } from './repair-parts.ts';
 import { ResourceChecks } from './resource-checks.ts';
@@ -64,6 +64,12 @@ import { causeOf } from '../cluster/core/exclusion-causes.ts';
 
 /** How long clients' open transactions may take to finish when the proxy stops, in milliseconds. */
 const DRAIN_TIMEOUT = 5000;
+
+/** What the proxy has opened in `data_dir`. */
+interface Disk extends Awaited<ReturnType<typeof LogStore.open>> {
+  readonly spool: TransactionSpool;
+  readonly identity: NodeIdentity;
+}
 
 /**
  * The composition root of a running proxy. It creates every part, and connects the parts to each other and to real I/O.
@@ -88,7 +94,7 @@ export class Proxy {
   readonly #subscriptions: Subscriptions;
   readonly #admin: AdminServer;
   readonly #status: NodeStatusSource;
-  readonly #metrics: Metrics;
+  readonly #metrics = new Metrics(BUILD);
   readonly #events: EventLog;
   readonly #sequences: SequenceKeeper;
   readonly #sequenceOrder: SequenceOrder;
@@ -97,6 +103,11 @@ export class Proxy {
   readonly #identity: IdentityKeeper;
   readonly #voter: Voter;
   readonly #log: Logger;
+  readonly #disk: Disk;
+  readonly #history: ReturnType<typeof createHistoryClient>;
+  readonly #data: LocalData;
+  readonly #conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
+  readonly #victims = new Map<number, ConflictVictim>();
   readonly #services = new Services();
   readonly #signingSecret = (): string => this.secrets.keyring.signing;
 
@@ -119,136 +130,48 @@ export class Proxy {
     return new Proxy(config, log, supervisor, { store, restored, isNew, spool, identity });
   }
 
-  private constructor(
-    config: Config,
-    log: Logger,
-    { failed, restart, invitations }: Supervisor,
-    disk: { spool: TransactionSpool; identity: NodeIdentity } & Awaited<ReturnType<typeof LogStore.open>>,
-  ) {
+  private constructor(config: Config, log: Logger, supervisor: Supervisor, disk: Disk) {
     this.#config = config;
-    armFaultPoints(config.node);
-    this.#metrics = new Metrics(BUILD);
-    this.#events = new EventLog(config.node);
-    const victims = new Map<number, ConflictVictim>();
-    const { restored, spool } = disk;
     this.#log = log;
+    this.#disk = disk;
+    armFaultPoints(config.node);
+    this.#events = new EventLog(config.node);
     this.#bypasses = new BypassRecord(config.dataDir, log);
-    const identity = (this.#identity = new IdentityKeeper(disk, log, restart));
-    const voter = (this.#voter = new Voter(config, log, {
-      ...disk,
-      state: disk.identity.voterState(restored),
-      peerLogs: new PeerLogs(disk.identity.peers),
-      metrics: this.#metrics,
-      compactEvery: config.raft.retainEntries,
-      node: () => this.#node,
-      failed,
-      onLogRegressed: (had, reason) => void identity.onLogRegressed(had, reason),
-      onSigningChanged: () => this.#workers?.renewSettings(),
-      late: (milliseconds) => this.#metrics.observeEventLoopLag(milliseconds),
-    }));
-    const { raft, links, referee, compaction, peerLogs, secrets } = voter;
-    this.secrets = secrets;
-    const history = createHistoryClient(config, voter, { node: () => this.#node });
-    this.#databases = new Databases({
-      config,
-      log,
-      isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
-      absentNodes: () => absentNodes(config, this.#node),
+    this.#identity = new IdentityKeeper(disk, log, supervisor.restart);
+    this.#voter = this.#createVoter(supervisor);
+    this.secrets = this.#voter.secrets;
+    const { raft, links } = this.#voter;
+    const node = (): ClusterNode => this.#node;
+
+    // The local server and its data.
+    this.#history = createHistoryClient(config, this.#voter, { node });
+    this.#databases = this.#createDatabases();
+    this.#admission = this.#createAdmission();
+    this.#catchUp = createCatchUp(config, {
+      ...this.#replicaParts,
+      history: this.#history,
+      identity: this.#identity,
       replica: () => this.#replica,
-      clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
-      connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences],
-      dropped: (key) => {
-        const parts = [
-          history,
-          data,
-          conflicts,
-          this.#catchUp,
-          this.#sequenceOrder,
-          this.#sequences,
-          commits.advisoryLocks,
-        ];
-        for (const part of parts) part?.forgetDatabase(key);
-        this.#workers?.changed();
-      },
     });
-    this.#admission = new ServerAdmission(config, {
-      identity: disk.identity,
-      logRefusal: identity.logRefusal,
-      lastIndex: () => raft.status.durableIndex,
-      onChecked: () => this.#startVoting(),
-    });
-    const common = { node: () => this.#node, databases: this.#databases, spool, log };
-    this.#catchUp = createCatchUp(config, { ...common, history, identity, replica: () => this.#replica });
     const cloneClient = new CloneClient((to, message) => links.send(to, message));
-    const conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
     const reporter = createReporter(config, log, raft, this.#databases);
     const wideScopes = new WideScopeLog(this.#metrics, log, (database) => this.#databases.nameOf(database));
-    const observer = createObserver(this.#metrics, conflicts, reporter, wideScopes);
-    this.#earlyWrites = createEarlyWrites(config, log, { node: () => this.#node, data: () => data });
-    const data = this.#createLocalData({ history, cloneClient, observer });
-    this.#replica = createReplica(config, {
-      ...common,
-      admission: this.#admission,
-      secrets,
-      victims,
-      events: data,
-      commits: () => this.#commits,
-      safetyChanged: () => this.#workers?.changed(),
-    });
+    const observer = createObserver(this.#metrics, this.#conflicts, reporter, wideScopes);
+    this.#earlyWrites = createEarlyWrites(config, log, { node, data: () => this.#data });
+    this.#data = this.#createLocalData({ history: this.#history, cloneClient, observer });
+    this.#replica = this.#createReplica();
     this.#cloneServer = createCloneServer(config, this.#replica, this.#databases, this.#earlyWrites);
     serveStandbys(config, links.commands, this.#earlyWrites);
-    const checks = new ResourceChecks({
-      config,
-      log,
-      isServerUp: () => this.#replica.isUp,
-      peerBytes: () => links.traffic.sent + links.traffic.received,
-    });
-    const { node, commits } = createNode(config, {
-      check: (resource) => checks.run(resource),
-      lastIndex: lastIndexOf(restored),
-      raft,
-      compaction,
-      referee,
-      links,
-      replica: this.#replica,
-      databases: this.#databases,
-      catchUp: this.#catchUp,
-      data,
-      cloneServer: this.#cloneServer,
-      observer,
-      countExclusion: (id, reason) => this.#metrics.countExclusion(id, causeOf(reason)),
-      events: this.#events,
-      log,
-      awaitRunningReads: (database) => this.#listener.awaitRunningReads(database),
-      overview: () => this.#status.overview(),
-      cause: (reason) => this.#status.cause(reason),
-      persistVotingRight: (founders) => disk.identity.persistVotingRight(founders),
-      mayGrantVotingRight: (id) => voter.nodes.mayGrantVotingRight(id),
-      countedVoters: () => voter.nodes.voters,
-      onHandover: (from, message) => void this.#sequenceOrder.onMessage(from, message),
-      onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
-      onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
-      onActivity: (from, message) => void this.#sessions.activity.onMessage(from, message),
-      onReport: (from, report) => this.#status.reports.receive(from, report),
-    });
+
+    // The member of the cluster.
     this.#services.add(reporter);
-    this.#services.add(checks);
-    this.#node = node;
-    voter.attach(node);
-    this.#commits = commits;
-    this.#recloner = createRecloner(config, {
-      node: this.#node,
-      raft,
-      links,
-      catchUp: this.#catchUp,
-      log,
-      replica: this.#replica,
-      bypasses: this.#bypasses,
-      client: cloneClient,
-      complete: () => restart("a copy of another node's data replaces this node's data"),
-    });
-    const registry = victimRegistry(victims);
-    const jobParts = { node, commits, registry, databases: this.#databases, log };
+    ({ node: this.#node, commits: this.#commits } = this.#createNode(observer));
+    this.#voter.attach(this.#node);
+
+    // The features that use the cluster.
+    this.#recloner = this.#createRecloner(cloneClient, supervisor);
+    const registry = victimRegistry(this.#victims);
+    const jobParts = { node: this.#node, commits: this.#commits, registry, databases: this.#databases, log };
     this.#jobs = createJobs(config, jobParts, this.#signingSecret);
     const dataParts = { ...jobParts, links, replica: this.#replica, metrics: this.#metrics };
     [this.#sequences, this.#sequenceOrder] = createSequences(config, dataParts, this.#signingSecret);
@@ -257,49 +180,15 @@ export class Proxy {
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
     this.#sessions = createActivity(config, dataParts, (pid, key) => this.#listener.cancel(pid, key));
+
+    // The ports for clients and operators.
     this.#accessCheck = createAccessCheck(config, log);
-    this.#maintenance = new Maintenance({
-      config,
-      log,
-      listener: () => this.#listener,
-      keepOut: (isKeptOut) => node.step({ type: 'keep-out', isKeptOut }),
-      canMoveClients: () => commits.isWritable && node.core.logState.members.size > 1,
-    });
-    this.#listener = this.#createListener(log, registry, failed);
+    this.#maintenance = this.#createMaintenance();
+    this.#listener = this.#createListener(log, registry, supervisor.failed);
     const workers = this.#workers;
-    if (workers !== undefined) commits.onProgress = () => workers.progressed();
-    this.#status = new NodeStatusSource({
-      config,
-      node: this.#node,
-      commits: this.#commits,
-      raft,
-      links,
-      replica: this.#replica,
-      listener: this.#listener,
-      maintenance: this.#maintenance,
-      spool,
-      metrics: this.#metrics,
-      catchUp: this.#catchUp,
-      referee,
-      recloner: this.#recloner,
-      bypasses: this.#bypasses,
-      secrets: this.secrets,
-      jobs: this.#jobs,
-      comparison: this.#comparing.comparison,
-      events: this.#events,
-      databases: this.#databases,
-      conflicts,
-      peerLogs,
-      logRefusal: identity.logRefusal,
-      log,
-    });
-    this.#admin = new AdminServer({
-      ...adminSettings(config, log),
-      metrics: this.#metrics,
-      source: this.#status,
-      events: this.#events,
-      invitations,
-    });
+    if (workers !== undefined) this.#commits.onProgress = () => workers.progressed();
+    this.#status = this.#createStatusSource();
+    this.#admin = this.#createAdminServer(supervisor);
     this.#declareServices();
   }
 
@@ -362,6 +251,176 @@ export class Proxy {
         await this.#listener.stop(DRAIN_TIMEOUT);
         this.#accessCheck.close();
       },
+    });
+  }
+
+  #createVoter({ failed }: Supervisor): Voter {
+    const { identity, restored } = this.#disk;
+    return new Voter(this.#config, this.#log, {
+      ...this.#disk,
+      state: identity.voterState(restored),
+      peerLogs: new PeerLogs(identity.peers),
+      metrics: this.#metrics,
+      compactEvery: this.#config.raft.retainEntries,
+      node: () => this.#node,
+      failed,
+      onLogRegressed: (had, reason) => void this.#identity.onLogRegressed(had, reason),
+      onSigningChanged: () => this.#workers?.renewSettings(),
+      late: (milliseconds) => this.#metrics.observeEventLoopLag(milliseconds),
+    });
+  }
+
+  #createDatabases(): Databases {
+    return new Databases({
+      config: this.#config,
+      log: this.#log,
+      isDroppedElsewhere: (database) => this.#history.isDropped(database, this.#node.core.committed),
+      absentNodes: () => absentNodes(this.#config, this.#node),
+      replica: () => this.#replica,
+      clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
+      connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences],
+      dropped: (key) => this.#forgetDatabase(key),
+    });
+  }
+
+  #forgetDatabase(key: string): void {
+    const parts = [
+      this.#history,
+      this.#data,
+      this.#conflicts,
+      this.#catchUp,
+      this.#sequenceOrder,
+      this.#sequences,
+      this.#commits.advisoryLocks,
+    ];
+    for (const part of parts) part?.forgetDatabase(key);
+    this.#workers?.changed();
+  }
+
+  #createAdmission(): ServerAdmission {
+    return new ServerAdmission(this.#config, {
+      identity: this.#disk.identity,
+      logRefusal: this.#identity.logRefusal,
+      lastIndex: () => this.#voter.raft.status.durableIndex,
+      onChecked: () => this.#startVoting(),
+    });
+  }
+
+  get #replicaParts(): Pick<Parameters<typeof createReplica>[1], 'node' | 'databases' | 'spool' | 'log'> {
+    return { node: () => this.#node, databases: this.#databases, spool: this.#disk.spool, log: this.#log };
+  }
+
+  #createReplica(): LocalReplica {
+    return createReplica(this.#config, {
+      ...this.#replicaParts,
+      admission: this.#admission,
+      secrets: this.secrets,
+      victims: this.#victims,
+      events: this.#data,
+      commits: () => this.#commits,
+      safetyChanged: () => this.#workers?.changed(),
+    });
+  }
+
+  #createNode(observer: NodeParts['observer']): ReturnType<typeof createNode> {
+    const { raft, compaction, referee, links } = this.#voter;
+    const checks = new ResourceChecks({
+      config: this.#config,
+      log: this.#log,
+      isServerUp: () => this.#replica.isUp,
+      peerBytes: () => links.traffic.sent + links.traffic.received,
+    });
+    this.#services.add(checks);
+    return createNode(this.#config, {
+      check: (resource) => checks.run(resource),
+      lastIndex: lastIndexOf(this.#disk.restored),
+      raft,
+      compaction,
+      referee,
+      links,
+      replica: this.#replica,
+      databases: this.#databases,
+      catchUp: this.#catchUp,
+      data: this.#data,
+      cloneServer: this.#cloneServer,
+      observer,
+      countExclusion: (id, reason) => this.#metrics.countExclusion(id, causeOf(reason)),
+      events: this.#events,
+      log: this.#log,
+      awaitRunningReads: (database) => this.#listener.awaitRunningReads(database),
+      overview: () => this.#status.overview(),
+      cause: (reason) => this.#status.cause(reason),
+      persistVotingRight: (founders) => this.#disk.identity.persistVotingRight(founders),
+      mayGrantVotingRight: (id) => this.#voter.nodes.mayGrantVotingRight(id),
+      countedVoters: () => this.#voter.nodes.voters,
+      onHandover: (from, message) => void this.#sequenceOrder.onMessage(from, message),
+      onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
+      onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
+      onActivity: (from, message) => void this.#sessions.activity.onMessage(from, message),
+      onReport: (from, report) => this.#status.reports.receive(from, report),
+    });
+  }
+
+  #createRecloner(client: CloneClient, { restart }: Supervisor): Recloner {
+    return createRecloner(this.#config, {
+      node: this.#node,
+      raft: this.#voter.raft,
+      links: this.#voter.links,
+      catchUp: this.#catchUp,
+      log: this.#log,
+      replica: this.#replica,
+      bypasses: this.#bypasses,
+      client,
+      complete: () => restart("a copy of another node's data replaces this node's data"),
+    });
+  }
+
+  #createMaintenance(): Maintenance {
+    return new Maintenance({
+      config: this.#config,
+      log: this.#log,
+      listener: () => this.#listener,
+      keepOut: (isKeptOut) => this.#node.step({ type: 'keep-out', isKeptOut }),
+      canMoveClients: () => this.#commits.isWritable && this.#node.core.logState.members.size > 1,
+    });
+  }
+
+  #createStatusSource(): NodeStatusSource {
+    const { raft, links, referee, peerLogs } = this.#voter;
+    return new NodeStatusSource({
+      config: this.#config,
+      node: this.#node,
+      commits: this.#commits,
+      raft,
+      links,
+      replica: this.#replica,
+      listener: this.#listener,
+      maintenance: this.#maintenance,
+      spool: this.#disk.spool,
+      metrics: this.#metrics,
+      catchUp: this.#catchUp,
+      referee,
+      recloner: this.#recloner,
+      bypasses: this.#bypasses,
+      secrets: this.secrets,
+      jobs: this.#jobs,
+      comparison: this.#comparing.comparison,
+      events: this.#events,
+      databases: this.#databases,
+      conflicts: this.#conflicts,
+      peerLogs,
+      logRefusal: this.#identity.logRefusal,
+      log: this.#log,
+    });
+  }
+
+  #createAdminServer({ invitations }: Supervisor): AdminServer {
+    return new AdminServer({
+      ...adminSettings(this.#config, this.#log),
+      metrics: this.#metrics,
+      source: this.#status,
+      events: this.#events,
+      invitations,
     });
   }
 
