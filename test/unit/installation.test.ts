@@ -4,6 +4,7 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
 import { Metrics } from '../../src/admin/metrics.ts';
 import { parseConfig } from '../../src/config/load.ts';
+import { configSchema } from '../../src/config/schema.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { requiredResources } from '../../src/cli/check/required-resources.ts';
 
@@ -92,9 +93,8 @@ interface Manifest {
 it('has a Kubernetes manifest whose configuration names the pods', () => {
   const objects = parseAllDocuments(read('packaging/kubernetes/pgmm.yaml')).map((one) => one.toJS() as Manifest);
   const { metadata, spec } = objects.find(({ kind }) => kind === 'StatefulSet')!;
-  const { nodes: named } = parse(read('packaging/kubernetes/config/common.yaml')) as {
-    nodes: { peer: { host: string } }[];
-  };
+  // The files of the Secrets exist only in a pod. The schema accepts any path.
+  const { nodes: named } = configSchema.parse(parse(`node: 1\n${read('packaging/kubernetes/config/common.yaml')}`));
   const pods = Array.from({ length: spec.replicas }, (_, at) => `${metadata.name}-${at}.${spec.serviceName}`);
   expect(named.map(({ peer }) => peer.host)).toEqual(pods);
 });

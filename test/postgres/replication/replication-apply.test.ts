@@ -356,6 +356,8 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
 
   describe('the pool', () => {
     let pool: ApplyPool;
+    let cancelsToFail = 0;
+    const failedCancels: [Gid, string][] = [];
     const results = new Map<Gid, ApplyResult>();
     beforeAll(async () => {
       await pair.both(
@@ -379,7 +381,9 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         requiresChecksums: () => true,
         onRoles: () => undefined,
         events: { progress: () => undefined },
+        onCancelFailed: (error, gid) => failedCancels.push([gid, String(error)]),
         cancelBackend: async (pid) => {
+          if (cancelsToFail-- > 0) throw new Error('no connection');
           await pair.control.ask('SELECT pg_cancel_backend($1)', [pid]);
         },
         applied: (gid, result) => results.set(gid, result),
@@ -408,6 +412,19 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         await pair.rollback(blocked);
         await pair.commit(free);
       }
+      await pair.b.query(`ROLLBACK PREPARED 'holder'`);
+    });
+
+    it('reports a failing cancel request once, and repeats it', async () => {
+      await pair.b.query(`BEGIN; UPDATE pool SET v = 1 WHERE id = 1; PREPARE TRANSACTION 'holder'`);
+      const blocked = await pair.prepare([`UPDATE pool SET v = v WHERE id = 1`]);
+      pool.apply(blocked, await pair.decoded(blocked));
+      await expect.poll(async () => (await pair.b.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount).toBe(1);
+      cancelsToFail = 3;
+      pool.cancel(blocked);
+      await result(blocked).toBe('failed');
+      expect(failedCancels).toEqual([[blocked, 'Error: no connection']]);
+      await pair.rollback(blocked);
       await pair.b.query(`ROLLBACK PREPARED 'holder'`);
     });
 
