@@ -36,8 +36,14 @@ describe.runIf(has('kubectl'))('the manifests', () => {
     }
   });
 
-  it('have a PodMonitor', () => {
-    expect(kustomize('packaging/kubernetes/monitoring').map(({ kind }) => kind)).toEqual(['PodMonitor']);
+  it("have a PodMonitor for the proxies' admin port", () => {
+    const labels = { app: 'pgmm' };
+    const ports = expect.arrayContaining([{ name: 'admin', containerPort: 6434 }]) as unknown;
+    expect(kustomize('packaging/kubernetes').find(({ kind }) => kind === 'StatefulSet')).toMatchObject({
+      spec: { template: { metadata: { labels }, spec: { containers: [{ ports }] } } },
+    });
+    const spec = { selector: { matchLabels: labels }, jobLabel: 'app', podMetricsEndpoints: [{ port: 'admin' }] };
+    expect(kustomize('packaging/kubernetes/monitoring')).toMatchObject([{ kind: 'PodMonitor', spec }]);
   });
 });
 
@@ -144,6 +150,24 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     expect(await names(2)).toBe('first');
     expect(await ask(2, 'SHOW is_superuser')).toBe('off');
     await expect(ask(2, 'SELECT', 'disable')).rejects.toThrow(/TLS|SSL/);
+  });
+
+  // The traps stay for all later tests.
+  it("run no code of the database's owner, whatever its settings", async () => {
+    const trap = `LANGUAGE plpgsql AS $$ BEGIN RAISE 'the owner''s code has run as %', session_user; END $$`;
+    await ask(
+      0,
+      `CREATE FUNCTION pg_control_system(OUT system_identifier bigint) ${trap};
+      CREATE FUNCTION to_regclass(text) RETURNS regclass ${trap};
+      CREATE VIEW pg_roles AS SELECT public.pg_control_system()::text::name AS rolname;
+      ALTER DATABASE app SET search_path = public, pg_catalog;
+      SELECT format('ALTER DATABASE app SET role = %I', current_user) \\gexec`,
+    );
+    await kubelet.runJob('Job', 'pgmm-role');
+    await kubelet.delete('pgmm-2');
+    await start(2);
+    await untilReady();
+    await ask(2, 'ALTER DATABASE app RESET role');
   });
 
   it('serve their metrics with TLS and the token', async () => {

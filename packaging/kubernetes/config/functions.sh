@@ -26,7 +26,12 @@ replace_file() {
 }
 
 # Runs psql as the superuser. The arguments are a connection string and further options.
-superuser_psql() { PGPASSWORD=$(</secrets/password) psql -qAtXw -v ON_ERROR_STOP=1 -d "$@"; }
+# The options override those that the database's owner can set. With the owner's search_path, a name could denote the
+# owner's function, which would then run as the superuser.
+superuser_psql() {
+  PGOPTIONS='-c search_path=pg_catalog,pg_temp -c role=none' PGPASSWORD=$(</secrets/password) \
+    psql -qAtXw -v ON_ERROR_STOP=1 -d "$@"
+}
 
 # Prints a proxy's configuration. The arguments are the node's ID, and the settings with which it reaches its server.
 print_config() {
