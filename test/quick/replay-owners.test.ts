@@ -76,6 +76,9 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
 
   it('and accepts the schema statements that store a role', async () => {
     await run(`CREATE FUNCTION stored(a int) RETURNS int LANGUAGE sql SET role = owner AS 'SELECT 1'`);
+    for (const target of ['FUNCTION stored', 'ROUTINE stored', 'ROLE owner'])
+      for (const name of ['role', 'ALL'])
+        await run(`ALTER ${target} SET role = owner`, `ALTER ${target} RESET ${name}`);
     await run('ALTER FUNCTION stored SET role = none', 'ALTER ROLE owner SET role = owner');
     expect(await c.rows(`SELECT proconfig FROM pg_proc WHERE proname = 'stored'`)).toEqual([['{role=none}']]);
     const withConstant = `CREATE FUNCTION stored(a checked[] = '{1}') RETURNS int LANGUAGE sql SET role = owner AS 'SELECT 1'`;
