@@ -208,7 +208,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
     "password that the proxy's line requires. If not set, `refuse` applies, except in some upgraded clusters: " +
-    'see docs/how-to/upgrade.md.',
+    'see docs/how-to/upgrade-from-0.1.md.',
 
   access:
     'Rules that the proxy checks before `pg_hba.conf`. The first match decides, and a client without a match is ' +
