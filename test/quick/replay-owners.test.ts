@@ -76,13 +76,31 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
 
   it('and accepts the schema statements that store a role', async () => {
     await run(`CREATE FUNCTION stored(a int) RETURNS int LANGUAGE sql SET role = owner AS 'SELECT 1'`);
-    for (const target of ['FUNCTION stored', 'ROUTINE stored', 'ROLE owner'])
-      for (const name of ['role', 'ALL'])
-        await run(`ALTER ${target} SET role = owner`, `ALTER ${target} RESET ${name}`);
+    const ofFunction = `SELECT unnest(proconfig) FROM pg_proc WHERE proname = 'stored'`;
+    const ofRole = `SELECT unnest(rolconfig) FROM pg_roles WHERE rolname = 'owner'`;
+    const stored = { 'FUNCTION stored': ofFunction, 'ROUTINE stored': ofFunction, 'ROLE owner': ofRole };
+    for (const [target, query] of Object.entries(stored))
+      for (const name of ['role', 'ALL']) {
+        await run(`ALTER ${target} SET role = owner`);
+        expect(await c.rows(query)).toEqual([['role=owner']]);
+        await run(`ALTER ${target} RESET ${name}`);
+        expect(await c.rows(query)).toEqual([]);
+      }
     await run('ALTER FUNCTION stored SET role = none', 'ALTER ROLE owner SET role = owner');
     expect(await c.rows(`SELECT proconfig FROM pg_proc WHERE proname = 'stored'`)).toEqual([['{role=none}']]);
     const withConstant = `CREATE FUNCTION stored(a checked[] = '{1}') RETURNS int LANGUAGE sql SET role = owner AS 'SELECT 1'`;
     await expect(owner.query(withConstant)).rejects.toMatchObject({ code: '42501' });
+  });
+
+  it('in the body of a function that stores or resets settings', async () => {
+    await run('CREATE DOMAIN escaping AS int CHECK (resetting(VALUE) > 0)');
+    // PostgreSQL checks the domain of this constant when it checks the body.
+    const body = `AS $$ SELECT '{1}'::public.escaping[] $$`;
+    for (const clause of ['SET role = owner', 'SET work_mem = 64 RESET ALL', 'RESET role'])
+      await run(`CREATE OR REPLACE FUNCTION constant() RETURNS escaping[] LANGUAGE sql
+        ${clause} SET check_function_bodies = on ${body}`);
+    await run('ALTER FUNCTION constant RESET ALL SET work_mem = 128');
+    expect(await c.rows(`SELECT proconfig FROM pg_proc WHERE proname = 'constant'`)).toEqual([['{work_mem=128}']]);
   });
 
   it('in the condition of a trigger, when the table is written or emptied', async () => {
