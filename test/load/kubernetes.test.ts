@@ -119,7 +119,7 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     overlay = join(site.dir, 'overlay');
     for (const directory of [overlay, join(site.dir, 'restore')]) mkdirSync(directory);
     symlinkSync(resolve('.'), join(site.dir, 'pg-multimaster'));
-    execFileSync('bash', ['-c', block('sh', 'openssl req')], { cwd: overlay, stdio: 'pipe' });
+    execFileSync('bash', ['--norc', '-c', block('sh', 'openssl req')], { cwd: overlay, stdio: 'pipe' });
     writeFileSync(join(overlay, 'kustomization.yaml'), block('yaml', 'secretGenerator'));
     kubelet = new Kubelet(site, BIN);
     kubelet.apply(kustomize(overlay));

@@ -17,7 +17,7 @@ const DEADLINE_MINUTES = 60;
 const IN_IDLE_TIME = '[ ! -w /proc/self/autogroup ] || echo 19 >/proc/self/autogroup; exec nice -n 19';
 const CHECK: Step = {
   name: 'npm run check',
-  command: ['setsid', '--wait', 'bash', '-c', `${IN_IDLE_TIME} npm run check`],
+  command: ['setsid', '--wait', 'bash', '--norc', '-c', `${IN_IDLE_TIME} npm run check`],
   // A larger young generation saves the compiler and ESLint much of their garbage collection.
   env: { NODE_OPTIONS: '--max-semi-space-size=128' },
 };

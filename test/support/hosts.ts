@@ -64,7 +64,9 @@ export class Host {
   /** Runs a script as `user`, by default as root. Returns its output, or rejects at the first command that fails. */
   async run(script: string, user?: string): Promise<string> {
     const enter = ['--target', this.pid, '--net', '--mount', '--ipc', `--pid=/proc/${this.pid}/ns/pid_for_children`];
-    const shell = [...(user === undefined ? [] : ['sudo', '-u', user]), 'bash', '-ec', `cd "$HOST/.."\n${script}`];
+    // A bash whose input is a socket, as Node.js's pipes are, would read the developer's ~/.bashrc.
+    const bash = ['bash', '--norc', '-ec', `cd "$HOST/.."\n${script}`];
+    const shell = user === undefined ? bash : ['sudo', '-u', user, ...bash];
     try {
       return (await run('nsenter', [...enter, ...shell], { env: this.#env })).stdout;
     } catch (error) {

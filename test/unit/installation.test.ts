@@ -104,7 +104,10 @@ it.runIf(process.platform === 'linux')("keeps a pod's edited configuration until
   onTestFinished(() => removeTempDir(cwd));
   const functions = read('packaging/kubernetes/config/functions.sh').replaceAll(/\/etc\/pgmm|\/config(?=\/)/g, cwd);
   const start = (before: string): string =>
-    execFileSync('bash', ['-c', `${before}\n${functions}\nwrite_config 2; cat pgmm.yaml`], { cwd, encoding: 'utf8' });
+    execFileSync('bash', ['--norc', '-c', `${before}\n${functions}\nwrite_config 2; cat pgmm.yaml`], {
+      cwd,
+      encoding: 'utf8',
+    });
   expect(start('echo first >common.yaml')).toMatch(/^node: 2\npostgres: .*\nfirst\n$/);
   expect(start('echo edited >pgmm.yaml')).toBe('edited\n');
   expect(start('echo second >common.yaml')).toMatch(/^node: 2\npostgres: .*\nsecond\n$/);

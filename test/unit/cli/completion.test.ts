@@ -14,5 +14,5 @@ it.each([
   const log = vi.spyOn(console, 'log').mockReturnValue();
   await (await loadProgram('completion')).parseAsync(['completion', 'bash'], { from: 'user' });
   const script = `${String(log.mock.lastCall)}; COMP_WORDS=("$0" "$@") COMP_CWORD=$#; _pgmm; echo "\${COMPREPLY[*]}"`;
-  expect(execFileSync('bash', ['-c', script, ...line.split(' ')], { encoding: 'utf8' }).trim()).toBe(offered);
+  expect(execFileSync('bash', ['--norc', '-c', script, ...line.split(' ')], { encoding: 'utf8' }).trim()).toBe(offered);
 });
