@@ -13,28 +13,30 @@ const RANGE = Math.floor((HIGHEST - LOWEST) / RANGES);
 const DERIVED = 1000;
 const BEGIN = LOWEST + (Number(process.env['VITEST_POOL_ID'] ?? 1) % RANGES) * RANGE;
 
-/** The ports already returned. They are not returned again, even if nothing listens on them yet. */
+/** The ports last returned. They are not returned again, even if nothing listens on them yet. */
 const given = new Set<number>();
+/** Older ports are forgotten, so that a long run does not use up its range. */
+const MOST_GIVEN = 1200;
+
+/** Draws a port such that all the ports that `derive` returns for it are free, and have not been given before. */
+async function draw(derive: (port: number) => number[]): Promise<number> {
+  for (;;) {
+    const drawn = randomPort();
+    const ports = derive(drawn);
+    if (ports.some((port) => given.has(port))) continue;
+    for (const port of ports) given.add(port);
+    for (const port of given) if (given.size > MOST_GIVEN) given.delete(port);
+    const problems = await Promise.all(ports.map(portProblem));
+    if (problems.every((problem) => problem === undefined)) return drawn;
+  }
+}
 
 /** A port that nothing listens on. */
-export async function freePort(): Promise<number> {
-  for (;;) {
-    const port = randomPort();
-    if (given.has(port) || (await portProblem(port)) !== undefined) continue;
-    given.add(port);
-    return port;
-  }
-}
+export const freePort = (): Promise<number> => draw((port) => [port]);
 
 /** A first port for `pgmm dev up --port`, such that all the ports derived from it are free. */
-export async function freeFirstPort(nodes: number): Promise<number> {
-  for (;;) {
-    const first = randomPort();
-    const ports = new PortPlan(first, nodes).purposes(true).map(({ port }) => port);
-    const problems = await Promise.all(ports.map(portProblem));
-    if (problems.every((problem) => problem === undefined)) return first;
-  }
-}
+export const freeFirstPort = (nodes: number): Promise<number> =>
+  draw((first) => new PortPlan(first, nodes).purposes(true).map(({ port }) => port));
 
 /** Takes a port until the returned function is called. */
 export async function occupy(port: number): Promise<() => Promise<void>> {
