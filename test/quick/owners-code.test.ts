@@ -58,7 +58,8 @@ describe("a table with an ordinary role's functions", () => {
       CREATE TABLE described (a int DEFAULT witness(1) CHECK (a > witness(1)), p pair DEFAULT '(1,{1})', c checked)
         PARTITION BY LIST (c);
       CREATE TABLE part PARTITION OF described FOR VALUES IN (1);
-      CREATE INDEX ON part ((a + witness(1))) WHERE a > witness(1); CREATE STATISTICS ON (a + witness(1)) FROM part;
+      CREATE INDEX ON part ((a + witness(1))) WHERE a > witness(1);
+      CREATE STATISTICS counted ON (a + witness(1)) FROM part;
       CREATE POLICY p ON described USING (a > witness(1)); CREATE VIEW seen AS SELECT witness(1), '{1}'::checked[];
       CREATE TRIGGER t BEFORE UPDATE ON part FOR EACH ROW WHEN (new.a > witness(1))
         EXECUTE FUNCTION suppress_redundant_updates_trigger();
