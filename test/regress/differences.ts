@@ -5,6 +5,8 @@ export interface Expected {
    * this limit ends only by timeouts, and is omitted unless it is named.
    */
   readonly lines?: number;
+  /** Whether the difference depends on timing, so that the test can also pass. */
+  readonly varies?: boolean;
   readonly cause: string;
 }
 
@@ -32,7 +34,7 @@ export function surprises(
   return ran.flatMap((name) => {
     const [count = 0, limit] = [counts.get(name), expected[name]?.lines];
     if (limit === undefined) return count === 0 ? [] : `${name}: ${count} lines differ, and none are expected`;
-    if (count === 0) return `${name}: passes, so remove it from the list`;
+    if (count === 0 && expected[name]?.varies !== true) return `${name}: passes, so remove it from the list`;
     return count <= limit ? [] : `${name}: ${count} lines differ, and at most ${limit} are expected`;
   });
 }

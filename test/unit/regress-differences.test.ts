@@ -33,3 +33,10 @@ it('reports a new difference, a larger one, and one that has gone', () => {
     'gone: passes, so remove it from the list',
   ]);
 });
+
+it('lets a test pass whose difference varies, but still limits its lines', () => {
+  const entry = { lines: 2, varies: true, cause: '' };
+  expect(surprises(['equal', 'larger'], new Map([['larger', 3]]), { equal: entry, larger: entry })).toEqual([
+    'larger: 3 lines differ, and at most 2 are expected',
+  ]);
+});
