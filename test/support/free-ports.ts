@@ -13,23 +13,31 @@ const RANGE = Math.floor((HIGHEST - LOWEST) / RANGES);
 const DERIVED = 1000;
 const BEGIN = LOWEST + (Number(process.env['VITEST_POOL_ID'] ?? 1) % RANGES) * RANGE;
 
-/** The ports last returned. They are not returned again, even if nothing listens on them yet. */
-const given = new Set<number>();
 /** Older ports are forgotten, so that a long run does not use up its range. */
 const MOST_GIVEN = 1200;
 
-/** Draws a port such that all the ports that `derive` returns for it are free, and have not been given before. */
-async function draw(derive: (port: number) => number[]): Promise<number> {
-  for (;;) {
-    const drawn = randomPort();
-    const ports = derive(drawn);
-    if (ports.some((port) => given.has(port))) continue;
-    for (const port of ports) given.add(port);
-    for (const port of given) if (given.size > MOST_GIVEN) given.delete(port);
-    const problems = await Promise.all(ports.map(portProblem));
-    if (problems.every((problem) => problem === undefined)) return drawn;
-  }
+type Draw = (derive: (port: number) => number[]) => Promise<number>;
+
+/**
+ * Returns a function that draws a candidate such that all the ports that `derive` returns for it are free. It does not
+ * give one of the last `most` ports again, even if nothing listens on that port yet.
+ */
+export function portDrawer(candidate: () => number, problemOf: typeof portProblem, most: number): Draw {
+  const given = new Set<number>();
+  return async (derive) => {
+    for (;;) {
+      const drawn = candidate();
+      const ports = derive(drawn);
+      if (ports.some((port) => given.has(port))) continue;
+      for (const port of ports) given.add(port);
+      for (const port of given) if (given.size > most) given.delete(port);
+      const problems = await Promise.all(ports.map(problemOf));
+      if (problems.every((problem) => problem === undefined)) return drawn;
+    }
+  };
 }
+
+const draw = portDrawer(randomPort, portProblem, MOST_GIVEN);
 
 /** A port that nothing listens on. */
 export const freePort = (): Promise<number> => draw((port) => [port]);
