@@ -1,6 +1,7 @@
 import { execFile, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { promisify } from 'node:util';
+import { waitFor } from '../wait-for.ts';
 
 const run = promisify(execFile);
 const SCRIPT = new URL('container', import.meta.url).pathname;
@@ -64,8 +65,11 @@ export class Container {
     return await this.ended;
   }
 
+  /** Waits until process 1 runs as the container's user. Until then, it sees the files of the real machine. */
   async #firstProcess(): Promise<string> {
-    if (!this.isRunning) throw new Error(`the container has ended: ${this.output.slice(-2000)}`);
-    return (await run('pgrep', ['--parent', String(this.#unshare.pid)])).stdout.trim();
+    const filter = ['--parent', this.#unshare.pid, '--uid', this.#options.user].map(String);
+    const found = await waitFor('the container starts', async () => !this.isRunning || (await run('pgrep', filter)));
+    if (found === true) throw new Error(`the container has ended: ${this.output.slice(-2000)}`);
+    return found.stdout.trim();
   }
 }
