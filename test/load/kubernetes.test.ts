@@ -1,9 +1,11 @@
 /** Follows docs/tools/kubernetes.md, with the manifests' commands in namespaces. */
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
+import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { parse, stringify } from 'yaml';
 import { canHaveHosts, Site } from '../support/hosts.ts';
 import { Kubelet } from '../support/kubernetes/kubelet.ts';
 import { containersOf, kustomize, podOf } from '../support/kubernetes/manifests.ts';
@@ -70,14 +72,25 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
   const names = (ordinal: number) => ask(ordinal, `SELECT string_agg(name, ' ' ORDER BY at) FROM events`);
   const record = (ordinal: number, name: string) => ask(ordinal, `INSERT INTO events (name) VALUES ('${name}')`);
 
-  async function untilReady(): Promise<void> {
-    for (const ordinal of ORDINALS) {
+  async function untilReady(ordinals = ORDINALS): Promise<void> {
+    for (const ordinal of ordinals) {
       const { readinessProbe, livenessProbe } = kubelet.pods.get(`pgmm-${ordinal}`)!.spec.containers[0];
       const { port, path } = readinessProbe!.httpGet;
       const isReady = () => site.client.run(`curl -fsS http://${address(ordinal)}:${port}${path}`).then(() => true);
       await waitFor(`pgmm-${ordinal} is ready`, async () => !proxy(ordinal).isRunning || (await isReady()));
       await proxy(ordinal).exec(...livenessProbe!.exec.command);
     }
+  }
+
+  async function restart(ordinal: number): Promise<void> {
+    await kubelet.delete(`pgmm-${ordinal}`);
+    await start(ordinal);
+    await untilReady();
+  }
+
+  async function lose(ordinal: number, volumes: readonly string[]): Promise<void> {
+    await kubelet.delete(`pgmm-${ordinal}`, { kill: true });
+    for (const volume of volumes) kubelet.deleteClaim(`${volume}-pgmm-${ordinal}`);
   }
 
   /** Forwards the Service's port to a pod. */
@@ -105,13 +118,19 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     const logs = await Promise.all(ORDINALS.map((ordinal) => kubelet.runJob('Job', `pgmm-restore-${ordinal}`)));
     const clusters = new Set(logs.map((log) => /is restored .* as cluster "(.*)"/.exec(log)![1]));
     expect(clusters.size).toBe(1);
-    const common = read('packaging/kubernetes/config/common.yaml');
-    if (!existsSync(join(overlay, 'common.yaml')))
-      appendFileSync(join(overlay, 'kustomization.yaml'), block('yaml', 'behavior: merge'));
-    writeFileSync(join(overlay, 'common.yaml'), common.replace('name: app', `name: ${[...clusters][0]}`));
-    kubelet.apply(kustomize(overlay));
+    applyCluster({ name: [...clusters][0] });
     await start(...ORDINALS);
     await untilReady();
+  }
+
+  /** Applies a common.yaml with other settings of `cluster`, in which only the given pods are nodes. */
+  function applyCluster(cluster: object, ordinals = ORDINALS): void {
+    const common = parse(read('packaging/kubernetes/config/common.yaml')) as { cluster: object; nodes: object[] };
+    if (!existsSync(join(overlay, 'common.yaml')))
+      appendFileSync(join(overlay, 'kustomization.yaml'), block('yaml', 'behavior: merge'));
+    const changes = { cluster: { ...common.cluster, ...cluster }, nodes: ordinals.map((one) => common.nodes[one]) };
+    writeFileSync(join(overlay, 'common.yaml'), stringify({ ...common, ...changes }));
+    kubelet.apply(kustomize(overlay));
   }
 
   beforeAll(async () => {
@@ -164,9 +183,7 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
       SELECT format('ALTER DATABASE app SET role = %I', current_user) \\gexec`,
     );
     await kubelet.runJob('Job', 'pgmm-role');
-    await kubelet.delete('pgmm-2');
-    await start(2);
-    await untilReady();
+    await restart(2);
     await ask(2, 'ALTER DATABASE app RESET role');
   });
 
@@ -208,8 +225,7 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     ['server', 0, ['postgres']],
     ['proxy', 1, ['pgmm']],
   ])('replace lost volumes: %s', async (name, ordinal, volumes) => {
-    await kubelet.delete(`pgmm-${ordinal}`, { kill: true });
-    for (const volume of volumes) kubelet.deleteClaim(`${volume}-pgmm-${ordinal}`);
+    await lose(ordinal, volumes);
     await waitFor('the others commit', () => ask((ordinal + 1) % 3, 'UPDATE events SET name = name RETURNING 1'));
     await record((ordinal + 1) % 3, name);
     await start(ordinal);
@@ -217,6 +233,37 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     await record(ordinal, 'back');
     expect(await names(ordinal)).toMatch(new RegExp(`^first moved .*${name} back$`));
     await proxy(ordinal).exec('pgmm', 'verify');
+  });
+
+  it('change their secret without a restart', async () => {
+    const formerToken = await proxy(0).exec('pgmm', 'token');
+    writeFileSync(join(overlay, 'secret'), 'the-next-secret-of-this-cluster-0123456789');
+    kubelet.apply(kustomize(overlay));
+    for (const ordinal of ORDINALS) {
+      expect(await proxy(ordinal).exec('pgmm', 'reload')).toContain('applied: cluster.secret');
+      await record(ordinal, 'reloaded');
+    }
+    expect(await proxy(0).exec('pgmm', 'token')).not.toBe(formerToken);
+    // A proxy that starts has only the new secret.
+    await restart(1);
+    await record(1, 'restarted');
+    expect(await names(2)).toMatch(/reloaded reloaded reloaded restarted$/);
+  });
+
+  it('use a renewed certificate for monitoring at once, and for clients after a restart', async () => {
+    const renewal = block('sh', 'openssl req').split('&&\n').at(-1)!;
+    const serialOf = (pem: string | Buffer) => new X509Certificate(pem).serialNumber;
+    const served = async (target: string) =>
+      serialOf(await site.client.run(`openssl s_client -connect ${address(2)}:${target} </dev/null`));
+    const former = await served('6434');
+    execFileSync('bash', ['--norc', '-c', renewal], { cwd: overlay, stdio: 'pipe' });
+    const renewed = serialOf(readFileSync(join(overlay, 'tls.crt')));
+    expect(renewed).not.toBe(former);
+    kubelet.apply(kustomize(overlay));
+    await expect.poll(() => served('6434')).toBe(renewed);
+    await restart(2);
+    for (const port of [6432, 5432]) expect(await served(`${port} -starttls postgres`)).toBe(renewed);
+    await record(2, 'renewed');
   });
 
   it('are backed up, and only the newest backups and their WAL are kept', async () => {
@@ -263,5 +310,44 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     await stopAll();
     await restore(newer, '');
     expect(await names(1)).toBe('wanted after-0 after-1 after-2 last');
+  });
+
+  // The log of a restored cluster does not begin with an empty database, so a replay of it is no substitute for a copy.
+  it.each([
+    ['both', 2, ['postgres', 'pgmm']],
+    ['server', 1, ['postgres']],
+    ['proxy', 0, ['pgmm']],
+  ])('replace lost volumes after a restore: %s', async (_name, ordinal, volumes) => {
+    await lose(ordinal, volumes);
+    await start(ordinal);
+    await untilReady();
+    expect(await names(ordinal)).toBe('wanted after-0 after-1 after-2 last');
+    await proxy(ordinal).exec('pgmm', 'verify');
+  });
+
+  it('continue from one survivor', async () => {
+    for (const ordinal of [0, 2]) await lose(ordinal, ['postgres', 'pgmm']);
+    await proxy(1).exec('touch', '/var/lib/pgmm/hold');
+    await kubelet.delete('pgmm-1');
+    await start(1);
+    await waitFor('the script sleeps', () => proxy(1).exec('pgrep', '--exact', 'sleep'));
+    const cluster = async () =>
+      (parse(await proxy(1).exec('cat', '/etc/pgmm/pgmm.yaml')) as { cluster: { name: string; supersedes: string[] } })
+        .cluster;
+    await proxy(1).exec('pgmm', 'force-quorum', '--confirm', (await cluster()).name);
+    const { name, supersedes } = await cluster();
+    await proxy(1).exec('rm', '/var/lib/pgmm/hold');
+    await waitFor('the survivor commits', () => ask(1, 'UPDATE events SET name = name RETURNING 1'));
+    await record(1, 'alone');
+    for (const ordinals of [[0, 1], ORDINALS]) {
+      applyCluster({ name, supersedes }, ordinals);
+      await Promise.all([...kubelet.pods.keys()].map((pod) => kubelet.delete(pod)));
+      await start(...ORDINALS);
+      await untilReady(ordinals);
+      if (!ordinals.includes(2)) expect(await proxy(2).ended).not.toBe(0);
+    }
+    await record(0, 'together');
+    expect(await names(2)).toBe('wanted after-0 after-1 after-2 last alone together');
+    await proxy(0).exec('pgmm', 'verify');
   });
 });

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { chmodSync, chownSync, existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { chownSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Host, Site } from '../hosts.ts';
 import { waitFor } from '../wait-for.ts';
@@ -11,6 +11,8 @@ export interface Pod {
   readonly spec: PodSpec;
   readonly host: Host;
   readonly containers: Map<string, Container>;
+  /** The directory of the volumes that end with the pod. */
+  readonly directory: string;
 }
 
 /**
@@ -36,8 +38,11 @@ export class Kubelet {
     this.name('localhost', '127.0.0.1');
   }
 
+  /** Stores resources, and updates the files of Secrets and ConfigMaps in the running pods. */
   apply(resources: readonly Resource[]): void {
     for (const resource of resources) this.#resources.set(`${resource.kind}/${resource.metadata.name}`, resource);
+    for (const { spec, directory } of this.pods.values())
+      for (const volume of spec.volumes) if (!volume.persistentVolumeClaim) this.#volume(volume, directory, spec);
   }
 
   get(kind: string, name: string): Resource {
@@ -112,10 +117,10 @@ export class Kubelet {
   }
 
   async #run(name: string, spec: PodSpec, hostName?: string): Promise<Pod> {
-    const pod: Pod = { spec, host: await this.#site.add(), containers: new Map() };
+    const directory = mkdtempSync(join(this.#site.dir, `${name}-`));
+    const pod: Pod = { spec, host: await this.#site.add(), containers: new Map(), directory };
     this.pods.set(name, pod);
     if (hostName !== undefined) this.name(hostName, pod.host.address);
-    const directory = mkdtempSync(join(this.#site.dir, `${name}-`));
     const volumes = new Map(spec.volumes.map((one) => [one.name, this.#volume(one, directory, spec)]));
     for (const one of containersOf(spec)) {
       const container = this.#container(name, pod, one, volumes);
@@ -159,9 +164,10 @@ export class Kubelet {
     mkdirSync(path, { recursive: true });
     const source = secret ? this.get('Secret', secret.secretName) : configMap && this.get('ConfigMap', configMap.name);
     for (const [key, text] of Object.entries(source?.data ?? {})) {
-      writeFileSync(join(path, key), text, secret ? 'base64' : 'utf8');
-      chownSync(join(path, key), 0, fsGroup);
-      chmodSync(join(path, key), secret?.defaultMode ?? 0o644);
+      const next = join(path, '..next');
+      writeFileSync(next, text, { encoding: secret ? 'base64' : 'utf8', mode: secret?.defaultMode ?? 0o644 });
+      chownSync(next, 0, fsGroup);
+      renameSync(next, join(path, key));
     }
     // This is fsGroupChangePolicy OnRootMismatch.
     if (source === undefined && statSync(path).gid !== fsGroup) {
