@@ -63,9 +63,13 @@ isolation:
   tablespace-dependency-locking: *unseen
 
   insert-conflict-specconflict: { lines: 68, cause: A statement's notices arrive after its wait instead of before it. }
-  eval-plan-qual: { lines: 32, varies: true, cause: Notices arrive late here too if the machine is busy. }
-  eval-plan-qual-trigger: { lines: 4, varies: true, cause: As in eval-plan-qual. }
+  eval-plan-qual: { lines: 0, varies: true, cause: Notices can arrive late here too. }
+  eval-plan-qual-trigger: { lines: 0, varies: true, cause: As in eval-plan-qual. }
   temp-schema-cleanup: { lines: 15, cause: The key of an advisory lock cannot be derived from an OID. }
   nowait-5: { lines: 6, cause: PREPARE cannot take advisory locks. }
-  stats: { lines: 20, cause: A session's own counts lack rows that another backend has committed for it. }
+  stats:
+    lines: 30
+    cause: >-
+      A session's own counts lack rows that another backend has committed for it. That backend also reports the pages of
+      the notification queue later, which can affect up to 11 checks.
   horizons: { lines: 6, cause: Dead rows are removed later. }

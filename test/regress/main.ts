@@ -55,7 +55,7 @@ async function check(suite: Suite, tests: readonly string[], directory: string):
     await cluster.ready();
     const diffs = await runSuite({ suite, tests, bin, directory, uri: cluster.node(1).uri });
     writeFileSync(`test-logs/${suite}.diffs`, diffs);
-    const counts = countDifferences(diffs);
+    const counts = countDifferences(diffs, expected[suite]);
     console.log(`${suite}: ${tests.length - counts.size} of ${tests.length} pass; see test-logs/${suite}.diffs`);
     await rollBackPrepared(cluster.node(1));
     return [...surprises(tests, counts, expected[suite] ?? {}), ...verify(cluster)];

@@ -23,6 +23,13 @@ it("counts a test's changed lines, except those about the proxy's publication", 
   expect(countDifferences('').size).toBe(0);
 });
 
+it('does not count the moved notices of a test that varies, but all its other lines', () => {
+  const lines = ['-s2: NOTICE:  moved', '-s2: NOTICE:  lost', '-row', ' step', '+s2: NOTICE:  moved', '+row'];
+  const diffs = section('varying', ...lines, '+s2: NOTICE:  moved') + section('fixed', ...lines);
+  const counts = countDifferences(diffs, { varying: { lines: 0, varies: true, cause: '' } });
+  expect(Object.fromEntries(counts)).toEqual({ varying: 4, fixed: 5 });
+});
+
 it('reports a new difference, a larger one, and one that has gone', () => {
   const entry = { lines: 2, cause: '' };
   const counts = new Map(Object.entries({ added: 1, larger: 3, known: 2 }));
