@@ -12,4 +12,5 @@ export const RELEASES: readonly Release[] = [
   { commit: 'd7579123a444a6e50b487fee9b52c95d95f3115f' },
   { commit: 'd29089550c7aa25da89f5b3a5c93c3eaa8b39394' },
   { commit: '8d372db293815a1c1955b6b76cb76876c3772a18' },
+  { commit: '463dbff821ffc35409e21f298b6cd4a28a74e2a9' },
 ];

@@ -5,7 +5,13 @@ import type { LogCommand } from './types.ts';
  * one version. docs/how-to/upgrade.md lists the first Git commit of each version. When you add a kind of entry or
  * message, raise this number and add a constant for the feature below.
  */
-export const PROTOCOL_VERSION = 17;
+export const PROTOCOL_VERSION = 18;
+
+/**
+ * The first version that release 0.10 cannot read. Code that exists only for the upgrade from that release names this
+ * constant, so that the release after 0.11 can find and delete it.
+ */
+export const SINCE_0_11 = 18;
 
 /** The first version in which a group may contain notifications (replication/apply/replayed-notifications.ts). */
 export const GROUPED_NOTIFICATIONS_SINCE = 14;
