@@ -9,6 +9,7 @@ import { firstDatabase } from '../config/databases.ts';
 import { loadConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
+import { programEnvironment } from '../postgres/environment.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { libpqEnvironment } from '../proxy/reclone-parts.ts';
 import { oldName, timeOf } from '../features/reclone/logical-copy/names.ts';
@@ -114,7 +115,7 @@ async function load(config: Config, { dump, restore }: DumpTools, { name, old, d
 }
 
 async function run(program: string, words: readonly string[], environment: NodeJS.ProcessEnv): Promise<string> {
-  const child = spawn(program, words, { env: { ...process.env, ...environment }, stdio: ['ignore', 'pipe', 'pipe'] });
+  const child = spawn(program, words, { env: programEnvironment(environment), stdio: ['ignore', 'pipe', 'pipe'] });
   const [output, errors] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
   if (child.exitCode !== 0) throw new Error(errors.trim());
   return output;

@@ -28,16 +28,21 @@ function describe(input: unknown): string {
   return text.length <= 60 ? text : `${text.slice(0, 57)}…"`;
 }
 
-/** Parses a number with one of the units, such as `500ms`, `1.5s` or `1min`. Returns undefined for invalid input. */
+/**
+ * Parses a number with one of the units, such as `500ms`, `1.5s` or `1min`. As in postgresql.conf, it is rounded to the
+ * smallest unit. Returns undefined for invalid input.
+ */
 function parseQuantity(input: unknown, units: Readonly<Record<string, number>>): number | undefined {
   if (input === 0 || input === '0') return 0;
   if (typeof input !== 'string') return undefined;
-  const match = /^(\d+(?:\.\d+)?) ?([A-Za-z]+)$/.exec(input);
+  const match = /^(\d+|\d*\.\d+) ?([A-Za-z]+)$/.exec(input);
   if (match === null) return undefined;
   const unit = Object.keys(units).find((name) => name.toLowerCase() === match[2].toLowerCase());
   if (unit === undefined) return undefined;
-  const value = Number(match[1]) * units[unit];
-  return Number.isInteger(value) ? value : undefined;
+  const exact = Number(match[1]) * units[unit];
+  const value = Math.round(exact);
+  // Zero often turns a limit off, so no other value is rounded to it.
+  return Number.isSafeInteger(value) && (value > 0 || exact === 0) ? value : undefined;
 }
 
 /** Parses a duration into milliseconds. Returns undefined for invalid input. */

@@ -6,6 +6,7 @@ import { PgError } from '../runtime/errors.ts';
 import { TextTooLong, type Codec } from './encoding/codec.ts';
 import { LosslessClient, type OwnClientConfig } from './encoding/lossless-client.ts';
 import { Transcoder } from './encoding/transcoder.ts';
+import { completeOptions } from './environment.ts';
 import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions, type OwnSettings } from './own-session.ts';
 import { drained, tuneSocket, tolerateSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
@@ -56,6 +57,10 @@ export interface NamedStatement {
   readonly name: string;
   readonly text: string;
 }
+
+/** PGPASSWORD has the password of the proxy's own role, which a server outside the cluster must not receive. */
+const foreignClient = (config: pg.ClientConfig): pg.Client =>
+  Object.assign(new pg.Client(completeOptions(config)), { password: config.password ?? null });
 
 /** The handlers of completed requests are removed from the queue once this many have accumulated. */
 const COMPACT_AT = 16;
@@ -137,7 +142,7 @@ export class ServerConnection {
       ...(options.replication === true && { replication: 'database' }),
     };
     const lossless = options.isForeign === true ? undefined : new LosslessClient(config, beginOwnSession);
-    const client: pg.Client = lossless ?? new pg.Client(config);
+    const client: pg.Client = lossless ?? foreignClient(config);
     const internals = client as unknown as { connection: NodeJS.EventEmitter & { stream: Socket }; processID: number };
     let version = '';
     internals.connection.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {

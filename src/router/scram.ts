@@ -5,8 +5,8 @@ import { promisify } from 'node:util';
 import { ProtocolViolation } from '../wire/codes.ts';
 
 export const SCRAM = 'SCRAM-SHA-256';
-/** This limits the work that a false server can cause. */
-const MAX_ITERATIONS = 1_000_000;
+/** This limits the work that a false server can cause. A login with so many iterations takes about half a minute. */
+const MAX_ITERATIONS = 100_000_000;
 
 const hmac = (key: Buffer, text: string): Buffer => createHmac('sha256', key).update(text).digest();
 
@@ -34,8 +34,9 @@ export class ScramLogin {
 
   async finalMessage(password: Buffer, challenge: string): Promise<string> {
     const [, nonce = '', salt, iterations] = /^r=([^,]+),s=([^,]+),i=([1-9]\d*)(?:,|$)/.exec(challenge) ?? [];
-    if (!nonce.startsWith(this.#nonce) || Number(iterations) > MAX_ITERATIONS)
-      throw new ProtocolViolation('the node has sent an invalid SCRAM message');
+    if (!nonce.startsWith(this.#nonce)) throw new ProtocolViolation('the node has sent an invalid SCRAM message');
+    if (Number(iterations) > MAX_ITERATIONS)
+      throw new ProtocolViolation(`the password was set with scram_iterations above ${MAX_ITERATIONS}`);
     const prepared = await preparePassword(password);
     const salted = await promisify(pbkdf2)(prepared, Buffer.from(salt, 'base64'), Number(iterations), 32, 'sha256');
     const withoutProof = `c=biws,r=${nonce}`;

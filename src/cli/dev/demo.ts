@@ -45,7 +45,7 @@ export async function demonstrate(
 
 /** Returns the values of a query's only column, or another statement's command tag and duration. */
 async function resultOf({ id, uri }: NodeStatus, sql: string): Promise<string[]> {
-  const client = new pg.Client({ connectionString: uri! });
+  const client = new pg.Client({ connectionString: uri!, ssl: false });
   // A lost connection also rejects the query, which reports it.
   client.on('error', () => undefined);
   try {

@@ -13,6 +13,8 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import pg from 'pg';
+import { completeOptions } from '../../postgres/environment.ts';
+import { startupOptions } from '../../postgres/own-session.ts';
 import { serverEnvironment } from './binaries.ts';
 import type { PostgresBinaries } from './binaries.ts';
 import { Child } from './child.ts';
@@ -148,13 +150,16 @@ export class PostgresServer extends Service {
   }
 
   protected async ready(): Promise<boolean> {
-    const client = new pg.Client({
-      host: HOST,
-      port: this.port,
-      user: SUPERUSER,
-      database: 'postgres',
-      connectionTimeoutMillis: 2000,
-    });
+    const client = new pg.Client(
+      completeOptions({
+        host: HOST,
+        port: this.port,
+        user: SUPERUSER,
+        database: 'postgres',
+        options: startupOptions(),
+        connectionTimeoutMillis: 2000,
+      }),
+    );
     client.on('error', () => undefined);
     try {
       await client.connect();

@@ -3,6 +3,7 @@ import pg from 'pg';
 import type { OwnPasswords } from '../../config/own-passwords.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { startupMessage } from '../../wire/startup-packet.ts';
+import { completeOptions } from '../environment.ts';
 import { retryPasswords } from '../password-retry.ts';
 import type { Codec } from './codec.ts';
 import { loadCodec } from './load-codec.ts';
@@ -35,7 +36,7 @@ export class LosslessClient extends pg.Client {
 
   /** `begin` runs right after login, before the encoding is set up, so its statements must be ASCII. */
   constructor(config: OwnClientConfig, begin?: (client: pg.ClientBase) => Promise<void>) {
-    super(config);
+    super(completeOptions(config));
     if (config.passwords !== undefined) retryPasswords(this, config.passwords);
     this.#begin = begin;
     this.#internals.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {

@@ -1,13 +1,15 @@
+import { createHash, createHmac, pbkdf2Sync } from 'node:crypto';
 import { chownSync, existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import { runUser } from '../../../src/cli/dev/run-user.ts';
 import { changesBetween } from '../../../src/config/changes.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { PASSWORDS, PASSWORDS_FILE } from '../../../src/config/own-passwords.ts';
 import type { Config } from '../../../src/config/schema.ts';
 import { connect } from '../../../src/postgres/connect.ts';
+import { programEnvironment } from '../../../src/postgres/environment.ts';
 import { ServerConnection } from '../../../src/postgres/connection.ts';
 import { matchesVerifier } from '../../../src/postgres/verifier.ts';
 import { libpqEnvironment, ownServer } from '../../../src/proxy/reclone-parts.ts';
@@ -67,6 +69,41 @@ afterEach(() => removeTempDir(dir));
 afterAll(async () => {
   await server.stop();
   removeTempDir(certificates);
+});
+
+it('logs in with a password that has many iterations', async () => {
+  const salt = Buffer.from('salt');
+  const salted = pbkdf2Sync('one', salt, 600_000, 32, 'sha256');
+  const [client, serverKey] = ['Client Key', 'Server Key'].map((key) =>
+    createHmac('sha256', salted).update(key).digest(),
+  );
+  const stored = createHash('sha256').update(client).digest('base64');
+  await alter(`SCRAM-SHA-256$600000:${salt.toString('base64')}$${stored}:${serverKey.toString('base64')}`);
+  expect(await logIn(configWith())).toBe('one');
+});
+
+it.each([
+  ['PGSSLMODE', 'prefer'],
+  ['PGSSLNEGOTIATION', 'direct'],
+  ['PGREPLICATION', 'true'],
+  ['PGHOSTADDR', 'no address'],
+  ['PGSERVICE', 'other'],
+  ['PGTARGETSESSIONATTRS', 'standby'],
+])('ignores %s=%s in the environment', async (name, value) => {
+  vi.stubEnv(name, value);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const config = configWith();
+  expect(await logIn(config)).toBe('one');
+  expect(programEnvironment(await libpqEnvironment(config, 'postgres'))[name]).not.toBe(value);
+});
+
+it('sends PGPASSWORD only to its own server', async () => {
+  vi.stubEnv('PGPASSWORD', 'one');
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const options = ownServer(configWith({ password_file: undefined }));
+  (await ServerConnection.connect(options)).end();
+  expect(programEnvironment({})['PGPASSWORD']).toBe('one');
+  await expect(ServerConnection.connect({ ...options, isForeign: true })).rejects.toThrow('password');
 });
 
 it.each(['SCRAM', 'MD5', 'TLS', 'a socket'])('follows a change of the password with %s', async (way) => {

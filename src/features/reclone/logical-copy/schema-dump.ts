@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { ServerConnection } from '../../../postgres/connection.ts';
+import { programEnvironment } from '../../../postgres/environment.ts';
 import { InvalidText } from './invalid-text.ts';
 import type { DumpTools } from './tools.ts';
 
@@ -76,7 +77,7 @@ async function runTool(
   signal: AbortSignal,
 ): Promise<Buffer> {
   try {
-    const env = { ...process.env, ...environment, LC_ALL: 'C' };
+    const env = programEnvironment({ ...environment, LC_ALL: 'C' });
     const { stdout } = await promisify(execFile)(program, args, {
       env,
       signal,
