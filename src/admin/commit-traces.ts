@@ -1,10 +1,10 @@
-import { readFileSync } from 'node:fs';
 import { ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import type { Tracer } from '@opentelemetry/api';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
 import { resourceFromAttributes } from '@opentelemetry/resources';
 import { BatchSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
+import { passwordIn, readValue } from '../config/file-text.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { CommitReport } from './commit-steps.ts';
 
@@ -35,7 +35,9 @@ export class CommitTraces {
 
   constructor({ endpoint, authorizationFile, cluster, node, log }: CommitTracesOptions) {
     const headers: Record<string, string> =
-      authorizationFile === undefined ? {} : { authorization: readFileSync(authorizationFile, 'utf8').trim() };
+      authorizationFile === undefined
+        ? {}
+        : { authorization: readValue('telemetry.authorization_file', authorizationFile, passwordIn) };
     const exporter = logFailures(new OTLPTraceExporter({ url: endpoint, headers, timeoutMillis: EXPORT_TIMEOUT }), log);
     this.#provider = new TracerProvider({
       resource: resourceFromAttributes({

@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import { Command, InvalidArgumentError } from 'commander';
 import { parse } from 'yaml';
 import { changesBetween } from '../config/changes.ts';
@@ -58,7 +57,7 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   if (id === config.node) throw new Error(`${file} belongs to node ${id} itself: run this command on each other node`);
   if (lockHolder(config.dataDir) === undefined)
     throw new Error(`the proxy of node ${config.node} must be running to check whether the other nodes are ready`);
-  const before = readText(readFileSync(file));
+  const before = readText(file);
   const text = withNode(file, id, entry);
   const next = parseConfig(text, file);
   const differs = changesBetween(config, next).length > 0;

@@ -15,7 +15,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'cluster.secret':
     'Authenticates the nodes to each other. Anyone who knows it can write to every node. To change it, see ' +
     'docs/how-to/secrets.md.',
-  'cluster.secret_file': 'Contains the secret. A final line break is ignored.',
+  'cluster.secret_file': 'Contains the secret. White space around it is ignored.',
 
   data_dir:
     "The proxy's own directory for the decision log and spooled transactions. It must survive a power failure. " +

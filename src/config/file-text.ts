@@ -1,38 +1,71 @@
-import { visit } from 'yaml';
-import type { Document } from 'yaml';
+import { readFileSync, statSync } from 'node:fs';
 
-/** Handles the encodings and invisible characters that editors, chat programs and spreadsheets leave in a file. */
+/** The one reader of the files that an operator types: the configuration, secrets, passwords and tokens. */
 
-/**
- * Decodes a file that is in UTF-8, or in UTF-16 with a byte order mark. Each lone carriage return becomes a line feed,
- * which leaves all character offsets unchanged.
- */
-export function readText(bytes: Buffer): string {
-  const text = new TextDecoder(encodingOf(bytes)).decode(bytes);
-  return text.replaceAll(/\r(?!\n)/g, '\n');
+const MAX_BYTES = 4 * 1024 * 1024;
+
+/** A file can be read, but its content is unusable. The message continues a sentence that begins with the file. */
+export class MalformedFile extends Error {
+  readonly line: number;
+
+  /** `before` is the text that precedes the fault. */
+  constructor(message: string, before = '') {
+    super(message);
+    this.name = 'MalformedFile';
+    this.line = before.split('\n').length;
+  }
 }
 
-function encodingOf(bytes: Buffer): string {
-  if (bytes[0] === 0xff && bytes[1] === 0xfe) return 'utf-16le';
-  return bytes[0] === 0xfe && bytes[1] === 0xff ? 'utf-16be' : 'utf-8';
+const NOT_UTF8 = 'is not in UTF-8: save the file in that encoding';
+
+/** Returns the text of a file in UTF-8, without a byte order mark, and with a line feed at the end of each line. */
+export function readText(path: string): string {
+  if (statSync(path).size > MAX_BYTES) throw new MalformedFile('is larger than 4 MB');
+  const bytes = readFileSync(path);
+  let text: string;
+  try {
+    text = new TextDecoder('utf-8', { fatal: true }).decode(bytes);
+  } catch {
+    throw new MalformedFile(NOT_UTF8, bytes.toString().split('\uFFFD', 1)[0]);
+  }
+  if (text.includes('\0')) throw new MalformedFile(NOT_UTF8, text.split('\0', 1)[0]);
+  return text.replaceAll(/\r\n?/g, '\n');
 }
 
-/** The Unicode replacement character, which the decoder substitutes for invalid UTF-8. */
-const UNREADABLE = '\uFFFD';
+export const UNREPLACED = 'is a variable that has not been replaced: write its value instead';
 
-export const isGarbled = (text: string): boolean => text.includes(UNREADABLE);
+/** Whether a secret or a password is a variable of a shell or a template. */
+export const isVariable = (value: string): boolean =>
+  /^["']?(\$\{.+\}|\$\(.+\)|\$[A-Z]+(_[A-Z\d]+)+|\{\{.+\}\})["']?$/.test(value);
 
-/**
- * Returns the offsets of the YAML keys and values that contain invalid UTF-8. Invalid bytes in comments are harmless.
- */
-export function garbledScalars(document: Document.Parsed): number[] {
-  const found: number[] = [];
-  visit(document, {
-    Scalar: (_key, { value, range }) => {
-      if (typeof value === 'string' && isGarbled(value)) found.push(range?.[0] ?? 0);
-    },
-  });
-  return found;
+/** Returns the secret in a file's text. White space around its lines is dropped, because an editor does not show it. */
+export function secretIn(text: string): string {
+  const invisible = /(?![\t\n\uFEFF])[\p{Cc}\p{Cf}]/u.exec(text);
+  if (invisible !== null) {
+    const code = invisible[0].codePointAt(0)!.toString(16).toUpperCase().padStart(4, '0');
+    throw new MalformedFile(`contains the invisible character U+${code}: remove it`, text.slice(0, invisible.index));
+  }
+  const lines = text.split('\n').map((line) => line.trim());
+  const secret = lines.filter((line) => line !== '').join('\n');
+  if (isVariable(secret)) throw new MalformedFile(UNREPLACED);
+  return secret;
+}
+
+/** Like `secretIn`, for a password or a token, which has only one line. */
+export function passwordIn(text: string): string {
+  const password = secretIn(text);
+  if (password.includes('\n')) throw new MalformedFile('has more than one line: remove all but the value');
+  return password;
+}
+
+/** Reads the file that an option or a setting names, with `secretIn` or `passwordIn`. An error names both. */
+export function readValue(name: string, path: string, valueIn: (text: string) => string): string {
+  try {
+    return valueIn(readText(path));
+  } catch (error) {
+    const { message } = error as Error;
+    throw new Error(`${name}: ${error instanceof MalformedFile ? `${path} ${message}` : message}`, { cause: error });
+  }
 }
 
 /** Common causes of YAML syntax errors, with clearer messages than the parser's own. */

@@ -1,10 +1,10 @@
-import { readFileSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { LineCounter, parseDocument, visit } from 'yaml';
 import type { Document } from 'yaml';
 import type { z } from 'zod';
+import { isAccepted, recordedSecret } from './accepted-secret.ts';
 import { orderDatabases } from './databases.ts';
-import { garbledScalars, isGarbled, readText, whyNotYaml } from './file-text.ts';
+import { isVariable, MalformedFile, passwordIn, readText, secretIn, UNREPLACED, whyNotYaml } from './file-text.ts';
 import { Locator, settingName } from './locate.ts';
 import { OwnPasswords, PASSWORDS } from './own-passwords.ts';
 import { crossCheck } from './rules.ts';
@@ -45,9 +45,11 @@ function formatProblem({ file, line, column, setting, message }: ConfigProblem):
 export function loadConfig(file: string): Config {
   let text: string;
   try {
-    text = readText(readFileSync(file));
+    text = readText(file);
   } catch (error) {
-    throw new ConfigError([{ file, line: 1, column: 1, setting: '', message: `cannot be read: ${reason(error)}` }]);
+    const { line, message } =
+      error instanceof MalformedFile ? error : { line: 1, message: `cannot be read: ${reason(error)}` };
+    throw new ConfigError([{ file, line, column: 1, setting: '', message }]);
   }
   return parseConfig(text, file);
 }
@@ -57,11 +59,7 @@ export function loadConfig(file: string): Config {
  * the messages, and relative paths in the text are resolved against its directory. `readSecret` reads the files that
  * the text refers to; tests can replace it.
  */
-export function parseConfig(
-  text: string,
-  file: string,
-  readSecret: (path: string) => string = (path) => readFileSync(path, 'utf8'),
-): Config {
+export function parseConfig(text: string, file: string, readSecret: (path: string) => string = readText): Config {
   const lines = new LineCounter();
   const document = parseDocument(text, { lineCounter: lines, uniqueKeys: true, prettyErrors: false });
   const locator = new Locator(document, lines);
@@ -76,7 +74,6 @@ export function parseConfig(
   let broken = false;
   const cause = document.errors.some(({ code }) => code !== 'DUPLICATE_KEY') ? whyNotYaml(text) : undefined;
   if (cause !== undefined) report(cause.offset, '', cause.message);
-  for (const offset of garbledScalars(document)) report(offset, '', 'is not in UTF-8: save the file in that encoding');
   for (const error of document.errors) {
     if (error.code === 'DUPLICATE_KEY')
       report(error.pos[0], settingName(locator.pathAt(error.pos[0])), 'is given twice');
@@ -156,32 +153,31 @@ function resolveConfig(
   complain: (complaint: SettingProblem) => void,
 ): Config {
   const at = (path: string): string => resolve(folder, path);
-  const unreadable = new Set<string>();
-  const read = (path: readonly PropertyKey[], name: string): string => {
+  /** Returns what `get` returns. If it throws, the setting at `path` has a problem, whose subject is `file` if given. */
+  const attempt = (path: readonly PropertyKey[], get: () => string, file?: string): string => {
     try {
-      return readSecret(at(name)).replace(/\r?\n$/, '');
+      return get();
     } catch (error) {
-      complain({ path, message: `expected a readable file: ${reason(error)}` });
-      unreadable.add(name);
+      const cause = file === undefined ? reason(error) : `${file} ${reason(error)}`;
+      complain({
+        path,
+        message: error instanceof MalformedFile ? cause : `expected a readable file: ${reason(error)}`,
+      });
       return '';
     }
   };
-  const readPassword = (path: readonly PropertyKey[], name: string): string => {
-    const password = read(path, name).replace(/^\uFEFF/, '');
-    if (isGarbled(password)) complain({ path, message: 'expected a file in UTF-8' });
-    return password;
-  };
-  const { secret, secret_file: secretFile, supersedes } = config.cluster;
+  const read = (path: readonly PropertyKey[], name: string): string =>
+    attempt(path, () => readSecret(at(name)), at(name));
+  const readPassword = (path: readonly PropertyKey[], name: string): string =>
+    attempt(path, () => passwordIn(readSecret(at(name))), at(name));
+  const { secret = '', secret_file: secretFile, supersedes } = config.cluster;
   const { password_file: passwordFile, ...postgres } = config.postgres;
-  const clusterSecret = secretFile === undefined ? secret : read(['cluster', 'secret_file'], secretFile);
-  if (
-    secretFile !== undefined &&
-    clusterSecret !== undefined &&
-    !unreadable.has(secretFile) &&
-    clusterSecret.length < 16
-  ) {
-    complain({ path: ['cluster', 'secret_file'], message: 'expected a file with at least 16 characters' });
-  }
+  const dataDir = at(config.data_dir);
+  const clusterSecret =
+    secretFile === undefined
+      ? attempt(['cluster', 'secret'], () => givenSecret(secret, dataDir))
+      : attempt(['cluster', 'secret_file'], () => storedSecret(at(secretFile), dataDir, readSecret), at(secretFile));
+  if (isVariable(postgres.password ?? '')) complain({ path: ['postgres', 'password'], message: UNREPLACED });
   const { referee: refereeInFile, ...others } = config;
   const referee = refereeInFile === undefined ? undefined : resolveReferee(refereeInFile, at, read, readPassword);
   const { tls, socket_directory: sockets } = config.listen;
@@ -192,18 +188,18 @@ function resolveConfig(
   const clientAuthority = tls?.ca_file !== undefined && {
     ca_file: validateCaFile('listen.tls.ca_file', at(tls.ca_file), complain),
   };
-  if (postgres.session_ssl === 'verify-full' && postgres.ssl_ca_file !== undefined)
+  if ([postgres.ssl, postgres.session_ssl].includes('verify-full') && postgres.ssl_ca_file !== undefined)
     validateCaFile('postgres.ssl_ca_file', at(postgres.ssl_ca_file), complain);
   const { authorization_file: authorizationFile } = config.telemetry;
-  if (authorizationFile !== undefined) read(['telemetry', 'authorization_file'], authorizationFile);
+  if (authorizationFile !== undefined) readPassword(['telemetry', 'authorization_file'], authorizationFile);
   const peerTls = config.peer_tls && resolvePeerTls(config.peer_tls, at, complain);
   return camelize({
     ...others,
     ...(peerTls !== undefined && { peer_tls: peerTls }),
     ...(referee !== undefined && { referee }),
     databases: orderDatabases(config.databases, config.postgres.database) ?? config.databases,
-    data_dir: at(config.data_dir),
-    cluster: { name: config.cluster.name, secret: clusterSecret ?? '', ...(supersedes && { supersedes }) },
+    data_dir: dataDir,
+    cluster: { name: config.cluster.name, secret: clusterSecret, ...(supersedes && { supersedes }) },
     listen: {
       ...config.listen,
       ...(sockets !== undefined && { socket_directory: at(sockets) }),
@@ -224,6 +220,18 @@ function resolveConfig(
       ...(postgres.ssl_ca_file !== undefined && { ssl_ca_file: at(postgres.ssl_ca_file) }),
     },
   }) as Config;
+}
+
+/** A secret that is a variable is refused, unless the node already runs with it and would lose its peers. */
+function givenSecret(secret: string, dataDir: string): string {
+  if (isVariable(secret) && !isAccepted(dataDir, secret)) throw new MalformedFile(UNREPLACED);
+  return secret;
+}
+
+function storedSecret(file: string, dataDir: string, readSecret: (path: string) => string): string {
+  const secret = recordedSecret(dataDir, file) ?? secretIn(readSecret(file));
+  if (secret.length < 16) throw new MalformedFile('is too short: expected a file with at least 16 characters');
+  return secret;
 }
 
 function resolveReferee(

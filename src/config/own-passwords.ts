@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as z from 'zod';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import type { Logger } from '../runtime/log.ts';
 import { readStateFile } from '../runtime/state-file.ts';
+import { passwordIn, readValue } from './file-text.ts';
 
 /**
  * The key of the OwnPasswords in `Config.postgres`. A symbol is copied with the section, but is neither compared as a
@@ -117,11 +117,11 @@ export class OwnPasswords {
   /** Returns undefined if the file is empty or unreadable, as it can be while it is replaced. */
   #read(file: string): string | undefined {
     try {
-      const password = readFileSync(file, 'utf8').replaceAll(/^\uFEFF|\r?\n$/g, '');
+      const password = readValue('postgres.password_file', file, passwordIn);
       this.#problems.delete('read');
       return password === '' ? undefined : password;
     } catch (error) {
-      this.#report('read', `could not read postgres.password_file: ${(error as Error).message}`);
+      this.#report('read', `could not read ${(error as Error).message}`);
       return undefined;
     }
   }

@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { type Command, InvalidArgumentError } from 'commander';
 import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
+import { passwordIn, readValue } from '../../config/file-text.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 import { configOption } from '../config-option.ts';
 
@@ -80,7 +80,7 @@ export function postgresOf(options: ServerOptions): PostgresConfig {
     user,
     database: DEFAULTS.postgres.database,
     ssl: 'disable',
-    ...(file !== undefined && { password: readFileSync(file, 'utf8').replace(/\r?\n$/, '') }),
+    ...(file !== undefined && { password: readValue('--postgres-password-file', file, passwordIn) }),
   };
 }
 

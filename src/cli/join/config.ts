@@ -1,6 +1,6 @@
-import { readFileSync } from 'node:fs';
 import type { Invitation } from '../../features/join/invitation.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
+import { readValue, secretIn } from '../../config/file-text.ts';
 import type { NodeConfig } from '../../config/schema.ts';
 import { nodeId } from '../../runtime/ids.ts';
 import { addressesOf, ownAddress } from '../init/addresses.ts';
@@ -30,7 +30,7 @@ export async function fetchJoinInfo({ member, secretFile, token, config }: JoinO
   if (member === undefined || (secretFile ?? token) === undefined)
     throw new Error(`${config} does not exist: --member, and --token or --secret-file, are required to write it`);
   if (secretFile !== undefined) {
-    const secret = readFileSync(secretFile, 'utf8').trim();
+    const secret = readValue('--secret-file', secretFile, secretIn);
     const invitation = await fetchInvitation(member, secret);
     return { secret, settings: [], hostLines: [], ...(await fetchWelcome(member, joinToken(secret))), invitation };
   }

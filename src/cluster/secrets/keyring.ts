@@ -3,11 +3,11 @@ import { isDeepStrictEqual } from 'node:util';
 import * as z from 'zod';
 import type { SignatureSecrets } from '../../catalog/signature.ts';
 import { parseGid } from '../../commit/gid.ts';
+import { SECRETS_FILE } from '../../config/accepted-secret.ts';
 import { replaceDurablySync } from '../../runtime/durable-file.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
 
-const FILE = 'secrets.json';
 const SCHEMA = z.object({
   /** The configured secret and, during a change, the secret that it replaces. */
   accepted: z.array(z.string()).min(1).max(2),
@@ -25,7 +25,7 @@ const distinct = (...lists: (readonly string[])[]): string[] => [...new Set(list
 
 function readStored(dataDir: string): Stored | undefined {
   try {
-    return readStateFile(join(dataDir, FILE), SCHEMA);
+    return readStateFile(join(dataDir, SECRETS_FILE), SCHEMA);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== undefined) throw error;
     throw new Error(`${(error as Error).message}; delete it, because the other nodes have the former secrets too`, {
@@ -62,7 +62,7 @@ export class Keyring implements SignatureSecrets {
 
   /** Resumes an unfinished change to the configured `secret`. Any other recorded secret is retired at once. */
   constructor(dataDir: string, secret: string) {
-    this.#path = join(dataDir, FILE);
+    this.#path = join(dataDir, SECRETS_FILE);
     this.#stored = readStored(dataDir) ?? { accepted: [], known: [], retired: [] };
     if (this.accepted.at(0) !== secret) this.accept([secret]);
   }

@@ -1,4 +1,4 @@
-import { accessSync, constants, readFileSync, realpathSync } from 'node:fs';
+import { accessSync, constants, realpathSync } from 'node:fs';
 import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
@@ -19,7 +19,7 @@ export function editedConfig(file: string, edit: (document: Document) => void): 
       cause: error,
     });
   }
-  const document = parseDocument(readText(readFileSync(path)));
+  const document = parseDocument(readText(path));
   edit(document);
   const text = document.toString({ lineWidth: 0 });
   parseConfig(text, file);

@@ -98,7 +98,7 @@ export class Reloader {
     if (reason !== undefined) throw new Error(reason);
     this.#isAdding = true;
     try {
-      const before = readText(readFileSync(file));
+      const before = readText(file);
       await this.#writeNode(entry);
       const { problems } = this.#reload();
       if (problems.length > 0) {

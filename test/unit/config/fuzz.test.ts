@@ -1,7 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { ConfigError, parseConfig } from '../../../src/config/load.ts';
-import { readText } from '../../../src/config/file-text.ts';
 import { damaged, holds } from '../../support/fuzz.ts';
 
 const settings = Buffer.from(`node: 1
@@ -32,7 +31,7 @@ const read = (text: string): void => {
 };
 
 it('a damaged configuration file either loads or is refused with the position', async () => {
-  await holds(damaged(fc.constant(settings)), (bytes) => read(readText(bytes)));
+  await holds(damaged(fc.constant(settings)), (bytes) => read(bytes.toString()));
 });
 
 it.each([

@@ -46,18 +46,15 @@ describe('a valid configuration', () => {
 
   it.each([
     ['with a byte-order mark', (text: string) => Buffer.from(`\uFEFF${text}`)],
-    ['in UTF-16', (text: string) => Buffer.from(`\uFEFF${text}`, 'utf16le')],
-    ['in UTF-16, the other way round', (text: string) => Buffer.from(`\uFEFF${text}`, 'utf16le').swap16()],
     ['with the line ends of Windows', (text: string) => Buffer.from(text.replaceAll('\n', '\r\n'))],
     ['with the line ends of old Macs', (text: string) => Buffer.from(text.replaceAll('\n', '\r'))],
-    ['with a comment in Windows-1252', (text: string) => Buffer.from(`# Köln\n${text.replace('ö', 'o')}`, 'latin1')],
   ])('reads a file that was saved %s', (_how, save) => {
     const folder = mkdtempSync(join(tmpdir(), 'pgmm-config-'));
     try {
       writeFileSync(join(folder, 'pgmm.yaml'), save(`${MINIMAL}postgres: { user: röt }\n`));
       const config = loadConfig(join(folder, 'pgmm.yaml'));
       expect(config.nodes).toEqual(parseConfig(MINIMAL, 'f').nodes);
-      expect(config.postgres.user).toMatch(/^r[öo]t$/);
+      expect(config.postgres.user).toBe('röt');
       const edited = editedConfig(join(folder, 'pgmm.yaml'), (document) => document.set('node', 1));
       expect(parseConfig(edited, 'f')).toMatchObject({ node: 1, postgres: { user: config.postgres.user } });
     } finally {
@@ -140,9 +137,6 @@ session:
     ]);
     expect(problemsOf('node:\u00a01\ncluster: {}\n')).toEqual([
       'pgmm.yaml:1:6: is a space that YAML does not allow, such as a non-breaking one: use an ordinary space',
-    ]);
-    expect(problemsOf(`${MINIMAL}postgres:\n  password: geh\uFFFDim\n`)).toEqual([
-      'pgmm.yaml:9:13: is not in UTF-8: save the file in that encoding',
     ]);
     expect(problemsOf(`${MINIMAL}postgres: { password: 0123 }\n`)).toEqual([
       'pgmm.yaml:8:23: postgres.password: expected a password: put it in quotes',

@@ -13,8 +13,10 @@ validates it without a server.
 \`pgmm reload\` or SIGHUP applies changes to the settings marked _reload_; all others require a restart of the proxy.
 Changes that concern sessions apply to new ones. A file with an error, such as an unknown setting, changes nothing.
 
-Durations take ms, s, min or h. Sizes take B, kB, MB or GB, where 1 kB is 1024 bytes. Relative paths start at the file's
-directory. In an optional group, "required" applies only if the group is present.
+Durations take ms, s, min or h. Sizes take B, kB, MB or GB, where 1 kB is 1024 bytes. Both may have decimals. Relative
+paths start at the file's directory. In an optional group, "required" applies only if the group is present. The file and
+[those with secrets](../how-to/secrets.md#the-file) must be in UTF-8, and at most 4 MB. Of libpq's environment
+variables, only \`PGPASSWORD\` and \`PGPASSFILE\` apply to the connections that the file describes.
 
 Editors can complete and check the file with the JSON Schema [config.schema.json](../../config.schema.json). It accepts
 only the usual spelling of a value, and does not check the range of a duration or size, or rules between settings.`;
