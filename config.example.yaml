@@ -17,13 +17,13 @@ data_dir: /var/lib/pgmm
 listen: { host: 0.0.0.0, port: 6432 }
 
 # How many clients this node accepts; PostgreSQL needs a few more. For pools, see docs/reference/connections.md.
-session: { max_connections: 80, drain_timeout: 60s, readmission_timeout: 5s }
+session: { max_connections: 80 }
 
 # Where the other nodes connect. Keep this port behind a firewall.
 peer_listen: { host: 0.0.0.0, port: 6433 }
 
 # Status page, metrics and health checks. Other machines need the output of "pgmm token".
-admin: { host: 0.0.0.0, port: 6434, access: token, join: automatic }
+admin: { host: 0.0.0.0, port: 6434, access: token }
 
 # This node's PostgreSQL server, and a superuser for the proxy's own connections.
 postgres: { host: /var/run/postgresql, port: 5432, user: postgres }

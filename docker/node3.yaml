@@ -3,11 +3,10 @@ node: 3
 cluster:
   name: app
   secret: change-me-0123456789abcdef
-admin: { host: 0.0.0.0, port: 6434 }
+# Compose publishes this port on the loopback interface only.
+admin: { host: 0.0.0.0, port: 6434, access: open }
 postgres: { host: postgres3, password: change-me }
 databases: [app]
-guard: 'on'
-session: { drain_timeout: 60s, readmission_timeout: 5s, stored_transaction_ids: refuse }
 nodes:
   - {
       id: 1,

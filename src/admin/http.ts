@@ -22,8 +22,8 @@ export interface AdminOptions {
   readonly source: StatusSource;
   readonly events: EventLog;
   readonly invitations?: Invitations;
-  /** Returns the token that requests from other machines must present, or undefined if access is open. */
-  readonly token?: () => string | undefined;
+  /** Returns the token that other machines must present for a path, or undefined if they need none. */
+  readonly token?: (path: string) => string | undefined;
   /** The server certificate. If it is set, other machines must use HTTPS for every path that is not in ALWAYS_OPEN. */
   readonly tls?: TlsFiles | undefined;
 }
@@ -111,7 +111,7 @@ export class AdminServer {
         send(response, 405, 'text/plain', 'only GET and HEAD\n', { allow: 'GET, HEAD' });
         return;
       }
-      if (!ALWAYS_OPEN.includes(path) && !isLocal(request) && this.#refuseUnauthorized(request, response)) return;
+      if (!ALWAYS_OPEN.includes(path) && !isLocal(request) && this.#refuseUnauthorized(path, request, response)) return;
       await this.#route(path, query.join('?'), response);
     } catch (error) {
       if (!response.headersSent)
@@ -121,15 +121,15 @@ export class AdminServer {
   }
 
   /** Sends a refusal if a request from another machine lacks the required TLS or token. Returns whether it refused. */
-  #refuseUnauthorized(request: IncomingMessage, response: ServerResponse): boolean {
+  #refuseUnauthorized(path: string, request: IncomingMessage, response: ServerResponse): boolean {
     // Check TLS first. After a 401 over plain HTTP, a browser would send the token unencrypted.
     if (this.#options.tls !== undefined && !(request.socket instanceof TLSSocket)) {
       send(response, 403, 'text/plain', 'admin.tls is set: use https:// with the same port\n');
       return true;
     }
-    const token = this.#options.token?.();
+    const token = this.#options.token?.(path);
     if (token === undefined || hasToken(request, token)) return false;
-    const hint = 'admin.access is "token": send the output of "pgmm token" as password or bearer token\n';
+    const hint = 'admin.access requires a token: send the output of "pgmm token" as password or bearer token\n';
     send(response, 401, 'text/plain', hint, { 'www-authenticate': 'Basic realm="pgmm"' });
     return true;
   }

@@ -9,9 +9,9 @@ import type { Config } from '../config/schema.ts';
 export const adminToken = (secret: string): string =>
   createHmac('sha256', secret).update('pgmm admin token').digest('hex');
 
-/** Returns the token that requests from other machines must present, or undefined if `admin.access` is `open`. */
-export const requiredToken = ({ admin, cluster }: Config): string | undefined =>
-  admin.access === 'token' ? adminToken(cluster.secret) : undefined;
+/** Returns the token that other machines must present for `path`, or undefined if `admin.access` requires none. */
+export const requiredToken = ({ admin: { access }, cluster }: Config, path: string): string | undefined =>
+  access === 'open' || (access === 'metrics' && path === '/metrics') ? undefined : adminToken(cluster.secret);
 
 const LOOPBACK = ['127.0.0.1', '::ffff:127.0.0.1', '::1'];
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest();

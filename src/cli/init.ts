@@ -20,7 +20,6 @@ import { successorName } from './restore/state.ts';
 import { preparePrimary, type PrimaryOptions } from './standby/primary.ts';
 import { readReceiver } from './standby/receiver.ts';
 import { STANDBYS_PAGE } from './standby/settings.ts';
-import { NEW_CLUSTER } from './init/new-cluster.ts';
 
 interface Options extends PrimaryOptions {
   readonly cluster: string;
@@ -110,7 +109,8 @@ async function firstConfig(options: Options, former: string | undefined): Promis
     postgres: { host: postgres.host, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
     peerTls: peerTlsOf(options, 'require'),
-    ...NEW_CLUSTER,
+    // The new file opens the admin port to other machines, for `pgmm join` and load balancers.
+    admin: { access: 'token' },
     nodes: [
       {
         id: 1,

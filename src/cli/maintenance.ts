@@ -59,14 +59,14 @@ interface Step {
 }
 
 async function begin(config: Config, { running, dryRun, exclude, wait, print }: Step): Promise<void> {
-  const { node, session } = config;
+  const { node } = config;
   if (running !== undefined) for (const line of describeAvailableMembers(running)) print(line);
   if (dryRun) {
     print(
       running === undefined
         ? `node ${node} would accept no clients when its proxy is started`
         : `node ${node} would accept no new clients, and end the sessions of ${running.clients} when their ` +
-            `transactions end${session.drainTimeout === undefined ? '' : ', after session.drain_timeout'}`,
+            'transactions end, after session.drain_timeout',
     );
     if (exclude) print(`node ${node} would then be excluded`);
     return;
@@ -114,7 +114,7 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
   if (wait && isOn && running !== undefined) await untilReady(config, print);
   await removeDurably(path);
   if (running !== undefined) await untilApplied(config, (since) => since === null);
-  if (wait && isOn && running !== undefined && session.drainTimeout !== undefined) {
+  if (wait && isOn && running !== undefined) {
     // If the next node were drained at once, a load balancer could be left without any node.
     print(`waiting for load balancers to notice node ${node}${timeLeft(session.drainDelay / 1000)}`);
     await sleep(session.drainDelay);
@@ -152,7 +152,7 @@ async function untilDrained(config: Config, begun: ClusterStatus, print: (line: 
   let lastPrinted: string | undefined;
   const probe = async (): Promise<boolean> => {
     const { clients, drain } = await statusInMaintenance(config);
-    const awaitsPools = drain?.phase === 'waiting' && config.session.drainTimeout !== undefined;
+    const awaitsPools = drain?.phase === 'waiting';
     const left = plural(clients, 'client');
     const awaited = awaitsPools ? `${left} to disconnect` : `the transactions of ${left} to end`;
     if (awaited !== lastPrinted && clients > 0)

@@ -91,8 +91,9 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
   const keepalive = checkKeepalive();
   if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
   const { host, access } = config.admin;
-  if (access === 'open' && !/^(127\.|::1$|localhost$)/.test(host))
-    log.warn(`anyone who reaches admin.host ${host} can read status and metrics: set admin.access to token`);
+  const readable = access === 'open' ? 'status and metrics' : 'metrics';
+  if (access !== 'token' && !/^(127\.|::1$|localhost$)/.test(host))
+    log.warn(`anyone who reaches admin.host ${host} can read ${readable}: set admin.access to token`);
   try {
     const reloader = new Reloader({
       file,

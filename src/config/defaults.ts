@@ -8,8 +8,12 @@ export const DEFAULTS = {
   peer_listen: { host: '0.0.0.0', port: 6433 },
   /** An operator who configures certificates expects them to be enforced. */
   peer_tls: { mode: 'require' },
-  /** Status and metrics need no password by default, so the port listens only on the loopback interface. */
-  admin: { host: '127.0.0.1', port: 6434, access: 'open', join: 'manual' },
+  /**
+   * - `host`: metrics need no token by default, so the port listens only on the loopback interface.
+   * - `access`: an operator who opens the port does so for Prometheus and load balancers. The status shows more.
+   * - `join`: the request is signed with the cluster's secret, which gives full access anyway.
+   */
+  admin: { host: '127.0.0.1', port: 6434, access: 'metrics', join: 'automatic' },
   /** A Unix-domain socket saves about 2 µs of system time per statement compared with TCP. */
   postgres: { host: '/var/run/postgresql', port: 5432, user: 'postgres', database: 'postgres', ssl: 'disable' },
   databases: ['postgres'],
@@ -38,11 +42,8 @@ export const DEFAULTS = {
   reads: { level: 'local', wait_timeout: '10s', outside_cluster: 'serve' },
   /** Cluster-wide advisory locks behave as on a single server, and cost nothing unless an application uses them. */
   advisory_locks: 'cluster',
-  /**
-   * The guard is off so that configuration files from the first release, which lack this setting, keep their behavior.
-   * The commands that write a new file turn the guard on.
-   */
-  guard: 'off',
+  /** A write that bypasses the proxy reaches only one node. */
+  guard: 'on',
   type_oids: 'cluster',
   /**
    * `share` is the percentage of one CPU that is spent on comparing the nodes' data. At 1%, about a hundred million
@@ -78,6 +79,11 @@ export const DEFAULTS = {
    *   proxy's other connections.
    * - `startup_timeout`: the default of PostgreSQL's authentication_timeout.
    * - `drain_delay`: a load balancer that checks every second needs two or three checks to notice a change.
+   * - `drain_timeout`: outlasts HikariCP's shortest connection lifetime, 30 s, and ends before systemd's stop timeout,
+   *   90 s.
+   * - `readmission_timeout`: a node that has stalled briefly rejoins within seconds.
+   * - `stored_transaction_ids`: a reader that compares the IDs of different nodes skips rows without an error.
+   * - `unlisted_clients`: PostgreSQL refuses them too.
    */
   session: {
     workers: 'auto',
@@ -87,6 +93,10 @@ export const DEFAULTS = {
     statement_cache: 5000,
     startup_timeout: '60s',
     drain_delay: '5s',
+    drain_timeout: '60s',
+    readmission_timeout: '5s',
+    stored_transaction_ids: 'refuse',
+    unlisted_clients: 'refuse',
   },
   /** A log segment is as large as a WAL segment of PostgreSQL. The entries of 100,000 commits take a few megabytes. */
   raft: { segment_size: '16MB', retain_entries: 100_000 },

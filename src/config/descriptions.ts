@@ -41,7 +41,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'peer_tls.key_file': 'The private key, without a passphrase.',
 
   admin: 'The HTTP port for the status page, metrics and health checks. See docs/how-to/monitoring.md.',
-  'admin.access': 'With `token`, other machines need the output of `pgmm token`, except for health checks.',
+  'admin.access':
+    'What other machines can read without the output of `pgmm token`: with `token`, only health checks; with ' +
+    '`metrics`, also `/metrics`; with `open`, everything.',
   'admin.join':
     'With `automatic`, `pgmm join` on a new machine can add its entry to this file. With `manual`, use ' +
     '`pgmm nodes add`.',
@@ -130,8 +132,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'the same on all nodes. See docs/reference/advisory-locks.md.',
 
   guard:
-    "With `on`, which `pgmm init` writes, this node's server refuses writes of ordinary roles and background workers " +
-    'that bypass the proxy. With `off`, they succeed on this node alone and are logged. See docs/how-to/guard.md.',
+    "With `on`, this node's server refuses writes that bypass the proxy, also those of superusers. With `off`, they " +
+    'succeed on this node alone and are logged. See docs/how-to/guard.md.',
 
   type_oids:
     'With `cluster`, a new type gets the same OID on all nodes. With `local`, it keeps the OID that PostgreSQL ' +
@@ -191,24 +193,23 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'session.startup_timeout': 'How long a client can take to log in.',
   'session.drain_delay':
     'How long load balancers need to notice a changed health check. A draining node accepts new clients for this ' +
-    'long. Applies only with `session.drain_timeout`.',
+    'long.',
   'session.drain_timeout':
-    'How long pools then get to close their connections, in maintenance and after SIGTERM. `pgmm init` sets `60s`. ' +
-    'If not set, they get one second in maintenance, and no time after SIGTERM. See docs/reference/connections.md.',
+    'How long pools then get to close their connections, in maintenance and after SIGTERM. ' +
+    'See docs/reference/connections.md.',
   'session.readmission_timeout':
-    'How long a write waits for this node to rejoin the cluster, before its session ends with 57P03. `pgmm init` ' +
-    'sets `5s`. If not set, the write fails at once and the session stays. A change applies to new sessions.',
+    'How long a write waits for this node to rejoin the cluster, before its session ends with 57P03. With `off`, ' +
+    'the write fails at once and the session stays. A change applies to new sessions.',
   'session.wal_audit':
     'Which commits are checked against their WAL, and fail if the other nodes would miss a change. `auto` checks ' +
     'those outside the fast path, such as schema changes and calls of functions. If not set, the environment ' +
     'variable `PGMM_WAL_AUDIT` applies, or else `auto`. A change applies to new sessions. See docs/internals/audit.md.',
   'session.stored_transaction_ids':
-    'What happens to a statement that stores a snapshot, or compares stored transaction IDs with one. If not set, it ' +
-    'gets a warning; `pgmm init` writes `refuse`. A change applies to new sessions. See docs/how-to/outbox.md.',
+    'What happens to a statement that stores a snapshot, or compares stored transaction IDs with one. A change ' +
+    'applies to new sessions. See docs/how-to/outbox.md.',
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
-    "password that the proxy's line requires. If not set, `refuse` applies, except in some upgraded clusters: " +
-    'see docs/how-to/upgrade-from-0.1.md.',
+    "password that the proxy's line requires.",
 
   access:
     'Rules that the proxy checks before `pg_hba.conf`. The first match decides, and a client without a match is ' +

@@ -6,6 +6,7 @@ import {
   boolean,
   choice,
   duration,
+  durationOrOff,
   group,
   httpUrl,
   integer,
@@ -109,11 +110,11 @@ const session = group({
   statement_cache: integer(0, 1_000_000).default(DEFAULTS.session.statement_cache),
   startup_timeout: duration('1s', '1h').prefault(DEFAULTS.session.startup_timeout),
   drain_delay: duration('0s', '10min').prefault(DEFAULTS.session.drain_delay),
-  drain_timeout: duration('1s', '24h').optional(),
-  readmission_timeout: duration('0s', '10min').optional(),
+  drain_timeout: duration('1s', '24h').prefault(DEFAULTS.session.drain_timeout),
+  readmission_timeout: durationOrOff('0s', '10min').prefault(DEFAULTS.session.readmission_timeout),
   wal_audit: choice(WAL_AUDIT_LEVELS).optional(),
-  stored_transaction_ids: choice(XID_POLICIES).optional(),
-  unlisted_clients: choice(['refuse', 'password']).optional(),
+  stored_transaction_ids: choice(XID_POLICIES).default(DEFAULTS.session.stored_transaction_ids),
+  unlisted_clients: choice(['refuse', 'password']).default(DEFAULTS.session.unlisted_clients),
 });
 
 const names = () => list(text('a name, or a pattern with *'), 'a list of names or patterns with *');
@@ -163,7 +164,7 @@ export const configSchema = group({
   peer_tls: peerTls.optional(),
   admin: group({
     ...listenAt(DEFAULTS.admin),
-    access: choice(['open', 'token']).default(DEFAULTS.admin.access),
+    access: choice(['open', 'metrics', 'token']).default(DEFAULTS.admin.access),
     join: choice(['manual', 'automatic']).default(DEFAULTS.admin.join),
     tls: group({ cert_file: file(), key_file: file() }).optional(),
   }).prefault({}),

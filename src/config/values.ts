@@ -70,6 +70,16 @@ export function duration(min = '1ms', max = '24h') {
   return quantity(DURATION_UNITS, what, min, max);
 }
 
+export function durationOrOff(min: string, max: string) {
+  const time = duration(min, max);
+  const error = expected(`off, or a duration from ${min} to ${max} with its unit (ms, s, min, h)`);
+  const anyOf = [{ const: 'off' }, { type: ['string', 'number'], ...time.in.meta() }];
+  return z
+    .custom<string | number>((input) => input === 'off' || time.safeParse(input).success, { error })
+    .meta({ anyOf })
+    .transform((input) => (input === 'off' ? input : time.parse(input)));
+}
+
 /** The schema of a size, which is parsed into bytes. */
 export function size(min: string, max: string) {
   const what = `a size from ${min} to ${max} with its unit (B, kB, MB, GB)`;

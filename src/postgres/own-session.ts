@@ -61,6 +61,8 @@ export const PINNED_SETTINGS = {
   default_tablespace: '',
   // The planner overestimates the cost of some catalog queries, so JIT compilation would take longer than execution.
   jit: 'off',
+  // See catalog/sql/security/write-guard.sql.
+  'multimaster.guard': 'off',
 } as const;
 
 /** Per-connection overrides of PINNED_SETTINGS. An undefined value keeps the server's default for that setting. */

@@ -1,4 +1,3 @@
-import { IdentityFile } from '../cluster/identity/identity.ts';
 import { clientConfig } from '../postgres/client-config.ts';
 import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { encryptsSessions, type Config } from '../config/schema.ts';
@@ -6,14 +5,13 @@ import type { Logger } from '../runtime/log.ts';
 import { adviseOnRules } from '../session/access/advice.ts';
 import type { Advice } from '../session/access/advice.ts';
 import { HbaAccessCheck } from '../session/access/access-check.ts';
-import type { Unlisted } from '../session/access/verdict.ts';
 import { ServerConnection } from '../postgres/connection.ts';
 
 /** Creates the access check, which admits or refuses clients by the `access` setting and this node's pg_hba.conf. */
 export function createAccessCheck(config: Config, log: Logger): HbaAccessCheck {
   return new HbaAccessCheck({
     connect: () => connectForAccessCheck(config),
-    unlisted: unlistedClients(config),
+    unlisted: config.session.unlistedClients,
     log,
     ownRules: () => config.access,
     encryptsSessions: encryptsSessions(config),
@@ -48,7 +46,7 @@ export async function validateHbaRules(config: Config, log: Logger): Promise<voi
 export async function adviseOnAccess(config: Config): Promise<Advice[]> {
   const connection = await connectForAccessCheck(config);
   try {
-    return await adviseOnRules(connection, config, unlistedClients(config));
+    return await adviseOnRules(connection, config, config.session.unlistedClients);
   } finally {
     connection.end();
   }
@@ -80,13 +78,4 @@ async function connectForAccessCheck({ postgres, keepalive }: Config): Promise<S
   // its tables. The operator would then see that failure, and never the proxy's advice to drop the trigger.
   await connection.query(`SET search_path = ${OWN_SEARCH_PATH}`);
   return connection;
-}
-
-/**
- * Returns how to treat clients that match no line of pg_hba.conf. By default they are refused. If `data_dir` was
- * created by a version that did not check pg_hba.conf, they are still admitted with a password, for compatibility.
- */
-function unlistedClients({ session, dataDir }: Config): Unlisted {
-  const own = new IdentityFile(dataDir).current;
-  return session.unlistedClients ?? (own === undefined || own.judgesClients === true ? 'refuse' : 'password');
 }

@@ -11,7 +11,7 @@ export function adminSettings(config: Config, log: Logger): Pick<AdminOptions, '
   return {
     host,
     port,
-    token: () => requiredToken(config),
+    token: (path) => requiredToken(config, path),
     tls: tls && new TlsFiles(adminTlsFiles(tls), {}, (problem) => log.error(problem)),
   };
 }

@@ -44,10 +44,10 @@ export function sessionLimits(session: Config['session']): NonNullable<ListenerO
       return session.startupTimeout;
     },
     get readmissionTimeout() {
-      return session.readmissionTimeout;
+      return session.readmissionTimeout === 'off' ? undefined : session.readmissionTimeout;
     },
     get storedXids() {
-      return session.storedTransactionIds ?? 'warn';
+      return session.storedTransactionIds;
     },
     get walAudit() {
       return session.walAudit ?? walAudit;

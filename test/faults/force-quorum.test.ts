@@ -15,8 +15,7 @@ describe.runIf(has('postgresql-15'))('the survivor of a lost majority', { timeou
   beforeAll(async () => {
     [one, two, three] = [await Machine.create(), await Machine.create(), await Machine.create()];
     await Promise.all([one, two, three].map((machine) => machine.install(DEBIAN_BIN)));
-    for (const machine of [one, two])
-      machine.configure([one, two], { admin: { port: machine.port + 2, join: 'automatic' } });
+    for (const machine of [one, two]) machine.configure([one, two], { admin: { port: machine.port + 2 } });
     await startAll([one, two]);
     const client = await two.connect();
     await client.query('CREATE TABLE payment (id int PRIMARY KEY, note text)');

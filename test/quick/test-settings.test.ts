@@ -5,10 +5,10 @@ import { useDatabase } from '../support/fixture.ts';
 
 const c = useDatabase();
 
-it('a test cluster has the settings of pgmm init', () => {
+it('a test cluster has the default settings', () => {
   expect(loadConfig(new PlaygroundDirectory(c.cluster.dir).node(1).config)).toMatchObject({
     guard: 'on',
-    admin: { access: 'token', join: 'automatic' },
+    admin: { join: 'automatic' },
     session: { drainTimeout: 60_000, readmissionTimeout: 5000, storedTransactionIds: 'refuse' },
   });
 });

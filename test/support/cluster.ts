@@ -57,6 +57,12 @@ export interface ClusterOptions {
   readonly within?: readonly string[];
 }
 
+/**
+ * Lets a test's superusers write directly on a server, as an operator does for a repair. A test of the guard overrides
+ * this line in `serverSettings`.
+ */
+const PASS_GUARD = 'multimaster.guard = off';
+
 /** Timers with which a slow machine causes no election and no exclusion. A cluster's start waits for one election. */
 export const PATIENT = {
   heartbeat: { timeout: '10s' },
@@ -132,7 +138,7 @@ export class TestCluster extends RunningCluster {
       if (role === ORDINARY_ROLE) await createOwner(bin, postgresData, role);
       await options.prepare?.(postgresData, id);
       const lease = options.withoutLease === true ? ['multimaster.write_lease = off'] : [];
-      for (const line of [...lease, ...(options.serverSettings ?? [])])
+      for (const line of [PASS_GUARD, ...lease, ...(options.serverSettings ?? [])])
         appendFileSync(join(postgresData, 'postgresql.conf'), `${line}\n`);
     }
     if (options.witness === true) args.push('--witness');

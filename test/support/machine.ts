@@ -24,8 +24,6 @@ import { testedBin } from './postgres.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
 import { asSetup } from './setup-error.ts';
-import { sessionSettings } from '../../src/cli/init/config-text.ts';
-import { NEW_CLUSTER } from '../../src/cli/init/new-cluster.ts';
 
 const run = promisify(execFile);
 const HOST = '127.0.0.1';
@@ -146,15 +144,13 @@ export class Machine {
 
   /**
    * Writes this machine's configuration. The machines in `all` become nodes 1, 2 and so on, and node 2 audits every
-   * commit. The timers are PATIENT, and the current program also gets the guard and the session settings of
-   * `pgmm init`.
+   * commit. The timers are PATIENT.
    */
   configure(all: readonly Machine[], settings: object = {}, witness?: Machine): void {
     const at = ({ port }: Machine, offset: number): object => ({ host: HOST, port: port + offset });
     this.#walAudit = this === all[1] ? 'all' : 'auto';
     const config = {
       ...patientFor(this.main),
-      ...(this.main === undefined && { session: sessionSettings(NEW_CLUSTER), guard: NEW_CLUSTER.guard }),
       node: all.indexOf(this) + 1,
       cluster: { name: 'test', secret: SECRET },
       data_dir: this.dataDir,
@@ -230,9 +226,10 @@ export class Machine {
     return proxy?.exitCode ?? null;
   }
 
-  /** Connects through the proxy, or with `direct` to PostgreSQL itself. */
+  /** Connects through the proxy, or with `direct` to PostgreSQL itself, past the guard. */
   async connect({ direct = false, database = 'postgres' } = {}): Promise<pg.Client> {
-    const client = new pg.Client({ host: HOST, port: this.port + (direct ? 3 : 0), user: 'postgres', database });
+    const to = direct ? { port: this.port + 3, options: '-c multimaster.guard=off' } : { port: this.port };
+    const client = new pg.Client({ host: HOST, user: 'postgres', database, ...to });
     await client.connect();
     return client;
   }

@@ -11,10 +11,10 @@ peer_tls: { mode: require, ca_file: /tls/ca.crt, cert_file: /tls/tls.crt, key_fi
 admin:
   host: 0.0.0.0
   access: token
+  # The file is written from this one at each start.
+  join: manual
   tls: { cert_file: /tls/tls.crt, key_file: /tls/tls.key }
 databases: [app]
-guard: 'on'
-session: { drain_timeout: 60s, readmission_timeout: 5s, stored_transaction_ids: refuse }
 reclone: { mode: automatic }
 nodes:
   - { id: 1, peer: { host: pgmm-0.pgmm-peers, port: 6433 } }

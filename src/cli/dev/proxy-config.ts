@@ -1,8 +1,6 @@
 import { stringify } from 'yaml';
 import { HOST } from './ports.ts';
 import type { PortPlan, Service } from './ports.ts';
-import { sessionSettings } from '../init/config-text.ts';
-import { NEW_CLUSTER } from '../init/new-cluster.ts';
 
 /** The clients of each node. The rest of a server's 400 connections remain for the proxy, and for direct clients. */
 export const MAX_CLIENTS = 300;
@@ -43,7 +41,7 @@ export function proxyConfig(input: ProxyConfigInput): string {
     data_dir: dataDir,
     ...(node !== witness && { listen: { host: HOST, port: ports.client(node) } }),
     peer_listen: { host: HOST, port: ports.peer(node) },
-    admin: { host: HOST, port: ports.admin(node), ...NEW_CLUSTER.admin },
+    admin: { host: HOST, port: ports.admin(node) },
     ...(node !== witness && {
       postgres: {
         host: postgresHost,
@@ -53,8 +51,7 @@ export function proxyConfig(input: ProxyConfigInput): string {
         allow_untested_version: input.allowUntestedVersion,
       },
       databases: input.localTemplate === true ? ['postgres'] : ['postgres', 'template1'],
-      session: sessionSettings({ ...NEW_CLUSTER, maxConnections: MAX_CLIENTS }),
-      guard: NEW_CLUSTER.guard,
+      session: { max_connections: MAX_CLIENTS },
       reclone: {
         mode: 'automatic',
         data_directory: reclone.dataDirectory,

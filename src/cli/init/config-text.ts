@@ -24,9 +24,8 @@ export interface WrittenConfig {
   readonly supersedes?: readonly string[] | undefined;
   readonly passwordFile: string | undefined;
   readonly peerTls: object | undefined;
-  readonly admin: Pick<Config['admin'], 'access' | 'join'>;
-  readonly guard: Config['guard'];
-  readonly storedXids?: Config['session']['storedTransactionIds'];
+  readonly admin: Partial<Pick<Config['admin'], 'access' | 'join'>>;
+  readonly guard?: Config['guard'] | undefined;
   /** The entries of `nodes`, including the entry of this node. */
   readonly nodes: readonly object[];
   /** Other settings that must be the same on all nodes. */
@@ -36,7 +35,7 @@ export interface WrittenConfig {
 /** Returns the text of a configuration file, with a comment for the operator above each section. */
 export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
-  const { peerTls, admin, guard, supersedes, tls, sessions } = config;
+  const { peerTls, admin, guard = DEFAULTS.guard, supersedes, tls, sessions } = config;
   const parts: [comment: string, settings: object][] = [
     [`pgmm on node ${node} of cluster "${cluster}". docs/reference/configuration.md describes every setting.`, {}],
     ['The id of this node: one of those under `nodes`.', { node }],
@@ -76,26 +75,26 @@ export function configText(config: WrittenConfig): string {
     ['With on, PostgreSQL refuses writes that bypass the proxy, which would reach only this node.', { guard }],
     ['Use json for a log collector.', { log: { format: 'text' } }],
     ...(Object.keys(shared).length === 0 ? [] : [['The same on every node.', shared] as [string, object]]),
-    ['All nodes; the same list on every node. With admin.join: automatic, "pgmm join" adds a new one.', { nodes }],
+    ['All nodes; the same list on every node. "pgmm join" adds a new one.', { nodes }],
   ];
   return parts.map(([comment, settings]) => `# ${comment}\n${settingsText(settings)}`).join('\n');
 }
 
 /** Returns the section `session` of a new file. */
-export function sessionSettings(config: Pick<WrittenConfig, 'maxConnections' | 'poolTimes' | 'storedXids'>): object {
-  const { drainDelay, drainTimeout, readmissionTimeout } = config.poolTimes ?? {};
-  const delay = durationText(drainDelay);
+function sessionSettings({ maxConnections, poolTimes = {} }: WrittenConfig): object {
+  const defaults = DEFAULTS.session;
+  const unlessDefault = (time: number | 'off' | undefined, byDefault: string): string | undefined =>
+    time === undefined || durationText(time) === byDefault ? undefined : durationText(time);
   return {
-    max_connections: config.maxConnections ?? DEFAULTS.session.max_connections,
-    drain_delay: delay === DEFAULTS.session.drain_delay ? undefined : delay,
-    drain_timeout: durationText(drainTimeout),
-    readmission_timeout: durationText(readmissionTimeout),
-    stored_transaction_ids: config.storedXids,
+    max_connections: maxConnections ?? defaults.max_connections,
+    drain_delay: unlessDefault(poolTimes.drainDelay, defaults.drain_delay),
+    drain_timeout: unlessDefault(poolTimes.drainTimeout, defaults.drain_timeout),
+    readmission_timeout: unlessDefault(poolTimes.readmissionTimeout, defaults.readmission_timeout),
   };
 }
 
-function durationText(milliseconds: number | undefined): string | undefined {
-  if (milliseconds === undefined) return undefined;
+function durationText(milliseconds: number | 'off'): string {
+  if (milliseconds === 'off') return milliseconds;
   return milliseconds % 1000 === 0 ? `${milliseconds / 1000}s` : `${milliseconds}ms`;
 }
 

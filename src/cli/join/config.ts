@@ -49,7 +49,7 @@ export function joiningConfig(
   replaces: boolean,
 ): WrittenConfig {
   const { certificateName } = options;
-  const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open', guard = 'off' } = invitation;
+  const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = DEFAULTS.admin.access, guard } = invitation;
   const id = nodeId(replaces ? formerId(invitation, options) : newId(invitation, options));
   const peerTls = peerTlsOf(options, invitation.peerTls ?? 'prefer');
   if (peerTls === undefined && invitation.peerTls === 'require')

@@ -36,10 +36,7 @@ export interface Identity {
    * voting rights.
    */
   readonly voice?: { readonly counts: boolean; readonly founders: Founders | null };
-  /**
-   * Set if this file was created by a pgmm version that checks clients against pg_hba.conf. `session.unlisted_clients`
-   * defaults to `refuse` if this is set, and to `password` on older installations.
-   */
+  /** Read only by programs before SINCE_0_11. Without it, they admit clients that match no line of pg_hba.conf. */
   readonly judgesClients?: true;
   /** The last known state of each peer's decision log: its random name (see `log`) and its highest decided index. */
   readonly peers?: PeerLogRecords;

@@ -16,7 +16,8 @@ export interface Invitation {
   readonly stride: number;
   /** Older proxies omit this field and all that follow. */
   readonly peerTls?: NonNullable<Config['peerTls']>['mode'] | undefined;
-  readonly adminAccess?: Config['admin']['access'];
+  /** Omitted for `metrics`, the default, which programs before SINCE_0_11 would refuse. */
+  readonly adminAccess?: Exclude<Config['admin']['access'], 'metrics'>;
   readonly guard?: Config['guard'];
   readonly hasReferee?: boolean;
   readonly supersedes?: readonly string[] | undefined;
@@ -94,7 +95,7 @@ export class Invitations {
       advisoryLocks,
       stride: sequences.stride,
       peerTls: peerTls?.mode,
-      adminAccess: admin.access,
+      ...(admin.access !== 'metrics' && { adminAccess: admin.access }),
       guard,
       hasReferee: referee !== undefined,
       supersedes: cluster.supersedes,

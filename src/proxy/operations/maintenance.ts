@@ -19,12 +19,6 @@ export const EXCLUSION_FILE = 'maintenance-exclude';
 /** During maintenance, one of the `reasons` in `/status` begins with this text. */
 export const IN_MAINTENANCE = 'it is in maintenance';
 
-/**
- * The time that sessions get without `session.drain_timeout`, in milliseconds. It lets short sessions end normally, and
- * lets a client that has just connected be served.
- */
-const GRACE_PERIOD = 1000;
-
 export interface MaintenanceOptions {
   readonly config: Pick<Config, 'node' | 'nodes' | 'dataDir'> & {
     readonly session: Pick<Config['session'], 'drainDelay' | 'drainTimeout'>;
@@ -107,8 +101,8 @@ export class Maintenance {
 
   /** Resolves when the pools have left or their time is over. A drain that maintenance has begun is continued. */
   async drainForShutdown(): Promise<void> {
-    const { config, log, listener } = this.#options;
-    if (config.session.drainTimeout === undefined || this.#mayStop) return;
+    const { log, listener } = this.#options;
+    if (this.#mayStop) return;
     log.info({ clients: listener().sessions }, 'draining the clients before the shutdown; SIGINT skips this wait');
     await new Promise<void>((proceed) => {
       this.#shutdown = { since: new Date().toISOString(), proceed };
@@ -156,9 +150,8 @@ export class Maintenance {
   #beginDrain(): void {
     if (this.#drain !== undefined) return;
     const { drainDelay, drainTimeout } = this.#options.config.session;
-    const wait = (): void => this.#enter('waiting', drainTimeout ?? GRACE_PERIOD, () => this.#closeSessions());
-    if (drainTimeout === undefined) wait();
-    else this.#enter('announcing', drainDelay, wait);
+    const wait = (): void => this.#enter('waiting', drainTimeout, () => this.#closeSessions());
+    this.#enter('announcing', drainDelay, wait);
   }
 
   #enter(phase: Drain['phase'], duration: number, next: () => void): void {

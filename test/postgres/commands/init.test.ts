@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { initCommand } from '../../../src/cli/init.ts';
 import { loadConfig } from '../../../src/config/load.ts';
+import { blocksOf } from '../../unit/docs/pages.ts';
 import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
@@ -61,6 +62,27 @@ describe('pgmm init', () => {
     expect(nodes.map(({ peer }) => peer)).toEqual([{ host: '10.0.0.1', port: 6433 }]);
     expect(postgres.port).toBe(server.port);
     expect(statSync(file).mode & 0o777).toBe(0o600);
+  });
+
+  it("differs from the README's minimal file only in what describes the machine and the cluster", () => {
+    const minimalFile = join(dir, 'minimal.yaml');
+    writeFileSync(minimalFile, blocksOf('README.md', 'yaml')[0]);
+    writeFileSync(join(dir, 'secret'), 'the secret of this cluster', { mode: 0o600 });
+    const [minimal, written] = [loadConfig(minimalFile), loadConfig(file)];
+    const { cluster, dataDir, databases, nodes, postgres, session } = written;
+    expect(written).toEqual({
+      ...minimal,
+      ...{ cluster, dataDir, databases, nodes, postgres },
+      session: { ...minimal.session, maxConnections: session.maxConnections },
+      // Either way, other machines read nothing without the token.
+      admin: { ...minimal.admin, host: '0.0.0.0', access: 'token' },
+      log: { ...minimal.log, format: 'text' },
+    });
+    expect(minimal).toMatchObject({
+      guard: 'on',
+      admin: { host: '127.0.0.1' },
+      session: { storedTransactionIds: 'refuse', readmissionTimeout: 5000, unlistedClients: 'refuse' },
+    });
   });
 
   it('keeps an existing file, and adds the missing settings', async () => {

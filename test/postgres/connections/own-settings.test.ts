@@ -71,6 +71,7 @@ const OTHER: Readonly<Record<keyof typeof PINNED_SETTINGS | keyof typeof NEWER_P
   default_table_access_method: 'other',
   default_tablespace: 'pg_global',
   jit: 'on',
+  'multimaster.guard': 'on',
   restrict_nonsystem_relation_kind: 'view',
   stats_fetch_consistency: 'snapshot',
 };
@@ -105,7 +106,7 @@ describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgres
     const { host, port } = server;
     const options = { host, port, user: 'postgres', database: 'kept', applicationName: 'pgmm test' };
     const show = `SELECT current_user, pg_catalog.current_setting('synchronous_commit') = 'off' AS is_lazy,
-      ${names.map((name) => `pg_catalog.current_setting('${name}') AS ${name}`).join(', ')}`;
+      ${names.map((name) => `pg_catalog.current_setting('${name}') AS "${name}"`).join(', ')}`;
     const settings = async (): Promise<unknown[]> => {
       const control = new ControlClient(options);
       await control.connect();

@@ -25,7 +25,8 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
   const direct = (node = 1) => connect(asApp(cluster.node(node).postgresUri));
   const proxied = (node = 1) => connect(asApp(cluster.node(node).uri));
 
-  async function guard(value: 'on' | 'off'): Promise<void> {
+  /** Restarts the proxies with this setting, or without any. */
+  async function guard(value?: 'off'): Promise<void> {
     for (const id of [1, 2]) {
       const file = join(cluster.dir, `node${id}`, 'pgmm.yaml');
       writeFileSync(file, stringify({ ...(parse(readFileSync(file, 'utf8')) as object), guard: value }));
@@ -45,7 +46,9 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
   };
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ asSuperuser: true, relays: false, nodes: 2, postgresBin })).ready();
+    const options = { asSuperuser: true, relays: false, nodes: 2, postgresBin };
+    const serverSettings = ['multimaster.guard = on'];
+    cluster = await (await startCluster({ ...options, serverSettings, settings: { guard: 'off' } })).ready();
     const admin = await connect(cluster.node(1).uri);
     await admin.query('CREATE ROLE app LOGIN CREATEROLE; GRANT CREATE ON SCHEMA public TO app');
     const app = await proxied();
@@ -53,7 +56,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await app.query("INSERT INTO old SELECT n, 'x' FROM generate_series(1, 10) n");
     await app.query('CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY RANGE (id)');
     await app.query('CREATE TABLE leaf PARTITION OF parent FOR VALUES FROM (0) TO (1000)');
-    await guard('on');
+    await guard();
     await waitFor('tables are guarded', async () => (await triggers(1)).length === 3, PATIENCE);
     await waitFor('tables are guarded', async () => (await triggers(2)).length === 3, PATIENCE);
   });
@@ -62,8 +65,8 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await cluster.stop();
   });
 
-  it('refuses every kind of bypassing write by an ordinary role, and allows reads', async () => {
-    const app = await direct();
+  it.each(['app', 'postgres'])('refuses every kind of bypassing write by role %s, and allows reads', async (role) => {
+    const app = await connect(cluster.node(1).postgresUri.replace('postgres@', `${role}@`));
     const statements = [
       "INSERT INTO old VALUES (11, 'y')",
       "UPDATE old SET v = 'y'",
@@ -88,6 +91,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
       'GRANT SELECT ON old TO PUBLIC',
       "COMMENT ON TABLE old IS 'x'",
     ];
+    const denied = role === 'app' ? '42501' : '25006';
     for (const begin of ['BEGIN', 'BEGIN READ WRITE', 'BEGIN ISOLATION LEVEL SERIALIZABLE']) {
       for (const sql of statements) {
         await app.query(begin);
@@ -97,7 +101,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
         );
         await app.query('ROLLBACK');
         // PostgreSQL itself denies COPY FROM PROGRAM to an ordinary role.
-        expect({ sql, code: error?.code }).toEqual({ sql, code: sql.includes('PROGRAM') ? '42501' : '25006' });
+        expect({ sql, code: error?.code }).toEqual({ sql, code: sql.includes('PROGRAM') ? denied : '25006' });
       }
     }
     const error = await app.query("INSERT INTO old VALUES (11, 'y')").catch((failure: unknown) => failure);
@@ -107,11 +111,46 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
       await app.query(attempt);
       await expect(app.query('DELETE FROM old')).rejects.toMatchObject({ code: '25006' });
     }
-    await expect(app.query('ALTER TABLE old DISABLE TRIGGER ALL')).rejects.toMatchObject({ code: '42501' });
+    await expect(app.query('ALTER TABLE old DISABLE TRIGGER ALL')).rejects.toMatchObject({ code: denied });
     await expect(app.query('DROP TRIGGER multimaster_guard ON old')).rejects.toMatchObject({ code: '25006' });
-    await expect(app.query('SET session_replication_role = replica')).rejects.toMatchObject({ code: '42501' });
     await app.query('CREATE TEMP TABLE mine (a int); INSERT INTO mine VALUES (1)');
     expect((await app.query('SELECT * FROM old')).rows).toHaveLength(10);
+  });
+
+  it('lets only a superuser through, and only while multimaster.guard is off', async () => {
+    const write = 'UPDATE old SET v = v WHERE false';
+    const app = await direct();
+    await app.query('SET multimaster.guard = off');
+    await expect(app.query(write)).rejects.toMatchObject({
+      code: '25006',
+      hint: expect.not.stringContaining('repair') as string,
+    });
+    await expect(app.query('SET session_replication_role = replica')).rejects.toMatchObject({ code: '42501' });
+
+    const root = await connect(cluster.node(1).postgresUri);
+    const refusal = { code: '25006', hint: expect.stringContaining('docs/how-to/guard.md') as string };
+    await expect(root.query(write)).rejects.toMatchObject(refusal);
+    for (const value of ['off', 'false', "'OFF'"]) {
+      await root.query(`BEGIN; SET LOCAL multimaster.guard = ${value}; DELETE FROM old; ROLLBACK`);
+      await expect(root.query(write)).rejects.toMatchObject(refusal);
+    }
+    await root.query('BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE old ADD w int; ROLLBACK');
+    await root.query(`SET multimaster.guard = off; SET application_name = 'pg_cron'`);
+    await expect(root.query(write)).rejects.toMatchObject({ code: '25006' });
+  });
+
+  it("refuses a superuser's write through dblink or postgres_fdw to the server's own port", async () => {
+    const root = await connect(cluster.node(1).uri);
+    const { postgresPort: port } = cluster.node(1);
+    await root.query(`CREATE SCHEMA links; CREATE EXTENSION dblink SCHEMA links;
+      CREATE EXTENSION postgres_fdw SCHEMA links;
+      CREATE SERVER own FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '${port}', dbname 'postgres');
+      CREATE USER MAPPING FOR postgres SERVER own OPTIONS (user 'postgres');
+      CREATE FOREIGN TABLE links.old (id int, v text) SERVER own OPTIONS (schema_name 'public')`);
+    for (const sql of [`SELECT links.dblink_exec('own', 'DELETE FROM old')`, 'DELETE FROM links.old'])
+      await expect(root.query(sql), sql).rejects.toMatchObject({ code: '25006' });
+    expect((await root.query('TABLE links.old')).rows).toHaveLength(10);
+    await root.query('DROP SCHEMA links CASCADE');
   });
 
   it("keeps the session's plans while it guards a new table", async () => {
@@ -139,7 +178,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await expect(app.query('COPY old FROM STDIN')).rejects.toMatchObject({ code: '25006' });
   });
 
-  it('checks the session user, not the owner of a function, and lets a superuser write', async () => {
+  it('checks the session user, not the owner of a function', async () => {
     const app = await proxied();
     const root = await connect(cluster.node(1).uri);
     await root.query(
@@ -149,7 +188,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await expect(past.query('SELECT wipe()')).rejects.toMatchObject({ code: '25006' });
     await app.query('SELECT wipe()');
     const superuser = await connect(cluster.node(1).postgresUri);
-    await superuser.query('SET ROLE app');
+    await superuser.query('SET multimaster.guard = off; SET ROLE app');
     await expect(superuser.query('DELETE FROM old')).rejects.toMatchObject({ code: '25006' });
     await superuser.query('RESET ROLE');
     await superuser.query('BEGIN; DELETE FROM old; ROLLBACK');

@@ -23,10 +23,9 @@ describe('config.example.yaml', () => {
     expect(() => parseConfig(read(FILE), FILE)).toThrow('at least 16 characters');
   });
 
-  it('has the default values, except for the databases, the admin port, the guard, the log and the pools', () => {
-    const { node, cluster, nodes, databases, admin, guard, log } = parse(exampleConfig()) as Record<string, unknown>;
-    const session = { drain_timeout: '60s', readmission_timeout: '5s' };
-    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin, guard, log, session });
+  it('has the default values, except for the databases, the admin port and the log', () => {
+    const { node, cluster, nodes, databases, admin, log } = parse(exampleConfig()) as Record<string, unknown>;
+    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin, log });
     expect(parseConfig(exampleConfig(), FILE)).toEqual(parseConfig(chosen, FILE));
   });
 
@@ -43,9 +42,8 @@ describe('config.example.yaml', () => {
       postgres: { host: postgres.host, port: postgres.port, user: postgres.user },
       passwordFile: undefined,
       peerTls: undefined,
-      guard: 'on',
       poolTimes: session,
-      admin: { access: admin.access, join: admin.join },
+      admin: { access: admin.access },
       nodes: [{ id: node, peer: own.peer, postgres: { host: own.peer.host, port: 5432 }, client: own.client }],
     });
     expect(settingsIn(parse(read(FILE))).sort()).toEqual(settingsIn(parse(written)).sort());

@@ -47,7 +47,7 @@ function item([name, schema]: [string, z.ZodType]): string {
   const values = schema
     .safeParse(null, { reportInput: true })
     .error!.issues[0].message.replaceAll(/^expected (?:an? |the |one of )?| with its unit.*|, got nothing$/g, '')
-    .replaceAll(/(?:whole number|duration|size) from |path of a /g, '');
+    .replaceAll(/(?:whole number|(?:a )?duration|size) from |path of a /g, '');
   const preset = defaultOf(name);
   const facts = [
     values,

@@ -15,7 +15,7 @@ beforeEach(() => {
   vi.useFakeTimers();
   drain.mockClear();
   dataDir = makeTempDir('maintenance');
-  const config = { node: nodeId(1), nodes: [], dataDir, session: { drainDelay: 5000 } };
+  const config = { node: nodeId(1), nodes: [], dataDir, session: { drainDelay: 0, drainTimeout: 1000 } };
   maintenance = new Maintenance({
     config,
     listener: () => ({ drain, sessions: 1 }),
@@ -25,13 +25,14 @@ beforeEach(() => {
   });
   writeFileSync(join(dataDir, MAINTENANCE_FILE), '');
   maintenance.poll();
+  vi.advanceTimersByTime(0);
 });
 afterEach(() => {
   vi.useRealTimers();
   removeTempDir(dataDir);
 });
 
-it('refuses new clients at once, and ends sessions a second later', () => {
+it('with the shortest times, refuses new clients at once, and ends sessions a second later', () => {
   expect(maintenance.refusal?.sqlstate).toBe('57P03');
   vi.advanceTimersByTime(999);
   maintenance.poll();
@@ -48,12 +49,7 @@ it('ends no session where the maintenance is over within that second', () => {
   expect([maintenance.refusal, drain.mock.calls]).toEqual([undefined, []]);
 });
 
-it('does not delay a shutdown without session.drain_timeout', async () => {
-  await maintenance.drainForShutdown();
-  expect(drain).not.toHaveBeenCalled();
-});
-
-describe('with session.drain_timeout', () => {
+describe('with the default times', () => {
   const node = { drain, sessions: 0, canMoveClients: true, hasStopped: false };
 
   function create(): Maintenance {

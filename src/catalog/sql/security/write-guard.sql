@@ -1,4 +1,5 @@
--- With `guard: on`, ordinary roles and background workers cannot write directly to this server, bypassing the proxy.
+-- With `guard: on`, no session can write directly to this server, bypassing the proxy. A superuser who repairs this
+-- node by hand sets multimaster.guard to off. So do the proxy's own connections (postgres/own-session.ts).
 --
 -- Every session of the proxy has the setting multimaster.proxy (session/frontend/startup.ts). A statement-level trigger
 -- on every permanent table tests that setting, and so do the event triggers. For a statement through the proxy, the
@@ -23,10 +24,8 @@ CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT g.proxy FROM multimaster.guard g
   WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
-    -- Superusers may write, so that they can repair a node by hand. But pg_cron and background workers are refused even
-    -- as superusers, because they run unattended and a warning would go unnoticed.
-    AND (NOT {{is_superuser_session}} OR current_setting('application_name') = 'pg_cron'
-      OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
+    AND (lower(current_setting('multimaster.guard', true)) IN ('off', 'false', 'no', '0') AND {{may_pass_guard}})
+      IS NOT TRUE
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_bypass(what text) RETURNS void
@@ -39,7 +38,8 @@ BEGIN
     DETAIL = format(
       'Database "%s" belongs to a cluster, and a direct write to this server would be missing on the other nodes.',
       current_database()),
-    HINT = format('Connect to the proxy: %s.%s', proxy, (
+    HINT = format('Connect to the proxy: %s.%s%s', proxy, (
+      SELECT ' To repair this node alone, see docs/how-to/guard.md.' WHERE {{may_pass_guard}}), (
       SELECT ' If this is a restored backup or a promoted standby, "pgmm leave --copy" makes it an ordinary server.'
       WHERE NOT EXISTS (SELECT FROM pg_replication_slots s WHERE starts_with(s.slot_name, 'pgmm_'))));
 END
@@ -98,6 +98,12 @@ BEGIN
   END;
 END
 $function$;
+
+-- @define may_pass_guard
+-- Whether multimaster.guard has an effect in this session. It has none in pg_cron and in background workers, which run
+-- unattended, and could inherit the setting from their role or their server.
+{{is_superuser_session}} AND current_setting('application_name') <> 'pg_cron'
+  AND (SELECT a.backend_type = 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a)
 
 -- @define needs_guard_change
 -- Whether table `c` lacks the guard trigger while the guard is on, or has it while the guard is off.
