@@ -352,8 +352,12 @@ export interface Heartbeat {
    * The IDs of all nodes in the sender's configuration, in the format of `formatNodeIds`. Not sent by older versions.
    */
   readonly nodes?: string;
-  /** The subset of `nodes` that the sender counts as voters. Not sent by versions that cannot remove a node. */
+  /** The nodes that the sender counts as voters, without a referee. Not sent by versions that cannot remove a node. */
   readonly voters?: string;
+  /** The voter that a reload has removed from the sender's configuration. The leader removes it from the log. */
+  readonly removes?: NodeId | undefined;
+  /** Whether the sender's configuration has a referee. */
+  readonly hasReferee?: boolean;
   /** The sender's SECURITY_LEVEL. Not sent by older versions, which count as level 0. */
   readonly security?: number;
   /** Older versions omit and ignore this field. */

@@ -23,6 +23,7 @@ const LEASE_HOLDER = 10;
 const PARK = 11;
 const COMMIT_CLIENT_PREPARED = 12;
 const ROLLBACK = 13;
+const VOTERS = 14;
 /** The COMMIT of a group has its own kind, so that a version without groups fails instead of misreading it. */
 const COMMIT_GROUP = 20;
 
@@ -61,6 +62,8 @@ function toArray(command: LogCommand): unknown[] {
       return [EXCLUDE, command.node, command.epoch, command.reason, command.time, command.slow === true];
     case 'voter':
       return [VOTER, command.node, command.memory, command.time];
+    case 'voters':
+      return [VOTERS, command.voters];
     case 'lock': {
       const { node, epoch, session, request, lock, shared, wait } = command;
       return [LOCK, node, epoch, session, request, lock, shared, wait];
@@ -113,6 +116,8 @@ export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
       const [, node, memory, time] = fields as [number, NodeId, string, number];
       return { type: 'voter', node, memory, time };
     }
+    case VOTERS:
+      return { type: 'voters', voters: fields[1] as NodeId[] };
     case LOCK: {
       const [, node, epoch, session, request, lock, shared, wait] = fields as [
         ...[number, NodeId, Epoch, number, number],
@@ -180,6 +185,15 @@ function readFields(payload: Uint8Array): unknown[] {
   }
   if (Array.isArray(fields) && typeof fields[0] === 'number') return fields as unknown[];
   throw new Error('a decision log entry is damaged: its content is invalid');
+}
+
+/** The bytes with which every VOTERS entry begins: the header of an array of two elements, and the kind. */
+const [VOTERS_HEADER, VOTERS_KIND] = packCopy([VOTERS, []]);
+
+/** Returns the list of a VOTERS entry. Raft calls this for every entry, so other entries are not decoded. */
+export function votersOfEntry(payload: Uint8Array): readonly NodeId[] | undefined {
+  if (payload[0] !== VOTERS_HEADER || payload[1] !== VOTERS_KIND) return undefined;
+  return readFields(payload)[1] as NodeId[];
 }
 
 export function encodeSnapshot(snapshot: LogSnapshot): Uint8Array {

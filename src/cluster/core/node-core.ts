@@ -184,6 +184,8 @@ export class NodeCore {
         return this.#onMessage(event.from, event.message);
       case 'link-up':
         return this.#onLinkUp(event.peer);
+      case 'change-voters':
+        return proposals.changeVoters(event.voters);
       case 'peer-stopped':
         return this.#parts.exclusions.onStopped(event.peer);
       case 'leadership-confirmed':

@@ -168,6 +168,10 @@ export class Proposals {
     this.#proposeAsLeader({ type: 'voter', node, memory: logName, time: this.#view.wall() });
   }
 
+  changeVoters(voters: readonly NodeId[]): void {
+    this.#proposeAsLeader({ type: 'voters', voters });
+  }
+
   /** Runs the leader's periodic work: raises the log's protocol version, and frees expired advisory locks. */
   tick(now: number): void {
     this.#upgrade();

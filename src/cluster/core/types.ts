@@ -59,6 +59,8 @@ export type NodeEvent =
   | { readonly type: 'append-refused'; readonly index?: LogIndex | undefined }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: PeerMessage }
   | { readonly type: 'link-up'; readonly peer: NodeId }
+  /** Appends a VOTERS entry, if this node is the leader. node-list.ts decides on the list. */
+  | { readonly type: 'change-voters'; readonly voters: readonly NodeId[] }
   /**
    * The peer's proxy is not running. The event is repeated while that lasts. A false report loses no data. It causes
    * the peer's exclusion, after which the peer's reads can be stale until its membership proof ends.

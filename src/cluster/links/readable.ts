@@ -129,6 +129,7 @@ const COMMANDS: Variants<LogCommand, 'type'> = {
     slow: flag.optional(),
   },
   voter: { node: count, memory: text, time: number },
+  voters: { voters: z.array(count) },
   lock: { ...lockRequest, lock: text, shared: flag, wait: flag, attempt: count.optional() },
   unlock: {
     ...lockRequest,
@@ -218,6 +219,8 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     version: count.optional(),
     nodes: text.optional(),
     voters: text.optional(),
+    removes: count.optional(),
+    hasReferee: flag.optional(),
     security: count.optional(),
     health: health.optional(),
     proof: object<ProofRequest>({ duration: number, askedAt: number.optional(), isUrgent: flag }).optional(),

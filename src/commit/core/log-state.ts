@@ -32,6 +32,8 @@ export interface LogSnapshot {
    * gave it the voting right. Absent in snapshots of older versions.
    */
   readonly voters?: readonly (readonly [NodeId, string])[];
+  /** The list of the last VOTERS entry. Absent if there is none. */
+  readonly voterList?: readonly NodeId[];
   /** The advisory lock table. Absent if it tracks no session, and in snapshots of older versions. */
   readonly locks?: AdvisoryLocksSnapshot;
   /** The protocol version. Absent if it is FIRST_VERSION. */
@@ -68,7 +70,8 @@ export class LogState {
    * For each voter, the random name that identifies its copy of the log. The name comes from the last VOTER entry that
    * gave it the voting right.
    */
-  readonly #voters = new Map<NodeId, string>();
+  readonly #logNames = new Map<NodeId, string>();
+  #voters: readonly NodeId[] | undefined;
   #lastCommit = 0 as LogIndex;
   #locks = new AdvisoryLocks();
   /** The newest entry that concerns advisory locks. */
@@ -100,6 +103,11 @@ export class LogState {
   /** The cluster's protocol version, which every node supports. */
   get version(): number {
     return this.#version;
+  }
+
+  /** The list of the last VOTERS entry. Undefined before the first. */
+  get voters(): readonly NodeId[] | undefined {
+    return this.#voters;
   }
 
   get members(): Members {
@@ -149,7 +157,7 @@ export class LogState {
    * voting right, or undefined if there is no such entry.
    */
   logNameOf(node: NodeId): string | undefined {
-    return this.#voters.get(node);
+    return this.#logNames.get(node);
   }
 
   lastEpoch(node: NodeId): Epoch {
@@ -186,7 +194,9 @@ export class LogState {
         if (this.#clientPrepared.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
         return this.lastEpoch(command.node) === command.previous ? undefined : { type: 'no-change' };
       case 'voter':
-        return this.#voters.get(command.node) === command.memory ? { type: 'no-change' } : undefined;
+        return this.#logNames.get(command.node) === command.memory ? { type: 'no-change' } : undefined;
+      case 'voters':
+        return this.#voters?.join() === command.voters.join() ? { type: 'no-change' } : undefined;
       case 'upgrade':
         return command.version > this.#version ? undefined : { type: 'no-change' };
       case 'serializable-home':
@@ -282,7 +292,10 @@ export class LogState {
       case 'free-locks':
         return this.#locks.free(command.node, command.epoch);
       case 'voter':
-        this.#voters.set(command.node, command.memory);
+        this.#logNames.set(command.node, command.memory);
+        return NO_OUTCOMES;
+      case 'voters':
+        this.#voters = command.voters;
         return NO_OUTCOMES;
       case 'upgrade':
         this.#version = command.version;
@@ -372,7 +385,8 @@ export class LogState {
       members: [...this.#members],
       lastEpochs: [...this.#lastEpochs],
       lastCommit: this.#lastCommit,
-      voters: [...this.#voters],
+      voters: [...this.#logNames],
+      ...(this.#voters !== undefined && { voterList: this.#voters }),
       ...(clientPrepared !== undefined && { parked: clientPrepared }),
       ...(this.#locks.hasSessions && { locks: this.#locks.snapshot() }),
       ...(this.#version !== FIRST_VERSION && { version: this.#version }),
@@ -387,12 +401,13 @@ export class LogState {
     const logState = new LogState(recentLimit);
     logState.#index = logState.#recentFrom = logState.#locksChanged = snapshot.index;
     logState.#lastCommit = snapshot.lastCommit;
+    logState.#voters = snapshot.voterList;
     logState.#version = snapshot.version ?? FIRST_VERSION;
     logState.#clientPrepared = new ClientPreparedTransactions(snapshot.parked);
     if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);
     for (const [node, epoch] of snapshot.members) logState.#members.set(node, epoch);
     for (const [node, epoch] of snapshot.lastEpochs) logState.#lastEpochs.set(node, epoch);
-    for (const [node, memory] of snapshot.voters ?? []) logState.#voters.set(node, memory);
+    for (const [node, memory] of snapshot.voters ?? []) logState.#logNames.set(node, memory);
     if (snapshot.home === undefined) logState.#leaseHolder = longestServingMember(logState.#members);
     else {
       const [node, epoch, term] = snapshot.home;

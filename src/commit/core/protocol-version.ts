@@ -120,6 +120,7 @@ const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = {
   'serializable-home': LEASE_MOVES_SINCE,
   park: CLIENT_PREPARED_SINCE,
   rollback: CLIENT_PREPARED_SINCE,
+  voters: SINCE_0_11,
 };
 
 /** Returns the protocol version that the cluster must have reached before this command may be appended. */

@@ -141,6 +141,8 @@ export type LogCommand =
       /** The blocked sessions, all on the same node. */
       readonly blocks: readonly number[];
     }
+  /** Sets the voters of Raft, in ascending order. It takes effect on a node when it is appended there. */
+  | { readonly type: 'voters'; readonly voters: readonly NodeId[] }
   /** Makes `node` the lease holder, which also runs all SERIALIZABLE transactions that write. */
   | { readonly type: 'serializable-home'; readonly node: NodeId; readonly epoch: Epoch }
   /**

@@ -41,6 +41,7 @@ const commands: fc.Arbitrary<LogCommand> = fc.oneof(
   }),
   fc.record({ ...is('lock-waits'), ...session, blocks: fc.array(fc.nat()) }),
   fc.record({ ...is('free-locks'), node, epoch: session.epoch }),
+  fc.record({ ...is('voters'), voters: fc.array(node) }),
   fc.record({ ...is('upgrade'), version: fc.nat() }),
   fc.record({ ...is('serializable-home'), node, epoch: session.epoch }),
 );
