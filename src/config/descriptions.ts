@@ -214,9 +214,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   access:
     'Rules that the proxy checks before `pg_hba.conf`. The first match decides, and a client without a match is ' +
     'refused. An omitted condition matches all clients. See docs/how-to/client-access.md.',
-  'access[].addresses': 'Client addresses.',
-  'access[].users': 'Roles.',
-  'access[].databases': 'Databases.',
+  'access[].addresses': 'Client addresses, or `all`.',
+  'access[].users': 'Roles, or `all`.',
+  'access[].databases': 'Databases, or `all`.',
   'access[].action': 'What the rule requires of the client.',
   'access[].max_connections_per_user': 'Overrides `session.max_connections_per_user`.',
 

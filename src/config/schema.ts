@@ -1,5 +1,6 @@
 import * as z from 'zod';
 import { nodeId } from '../runtime/ids.ts';
+import { accessAddresses, accessNames } from './access-lists.ts';
 import { DEFAULTS } from './defaults.ts';
 import type { OwnPasswords, PASSWORDS } from './own-passwords.ts';
 import {
@@ -117,12 +118,10 @@ const session = group({
   unlisted_clients: choice(['refuse', 'password']).default(DEFAULTS.session.unlisted_clients),
 });
 
-const names = () => list(text('a name, or a pattern with *'), 'a list of names or patterns with *');
-
 const accessRule = group({
-  addresses: list(network(), 'a list of addresses or networks').optional(),
-  users: names().optional(),
-  databases: names().optional(),
+  addresses: accessAddresses().optional(),
+  users: accessNames('role').optional(),
+  databases: accessNames('database').optional(),
   action: choice(['allow', 'require-tls', 'require-certificate', 'reject']),
   max_connections_per_user: integer(1, 100_000).optional(),
 });

@@ -1,4 +1,4 @@
-import { isListedDatabase } from '../../config/databases.ts';
+import { ALL, isInAccessList } from '../../config/access-lists.ts';
 import type { AccessRule } from '../../config/schema.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { parseNetwork } from '../../runtime/networks.ts';
@@ -26,10 +26,12 @@ export function checkAccessRules(rules: readonly AccessRule[] | undefined, calle
 }
 
 function matches({ addresses, users, databases }: AccessRule, caller: Caller, address: string): boolean {
-  if (addresses?.some((network) => parseNetwork(network)?.contains(address)) === false) return false;
-  if (users !== undefined && !isListedDatabase(caller.user, users)) return false;
+  const contains = (network: string): boolean =>
+    network === ALL ? caller.address !== undefined : parseNetwork(network)?.contains(address) === true;
+  if (addresses?.some(contains) === false) return false;
+  if (users !== undefined && !isInAccessList(caller.user, users)) return false;
   // A rule that lists databases never matches physical replication, which reads all databases.
-  return databases === undefined || (!caller.physical && isListedDatabase(caller.database, databases));
+  return databases === undefined || (!caller.physical && isInAccessList(caller.database, databases));
 }
 
 function refusalReason({ action }: AccessRule, { encrypted, certifiedName, user }: Caller): string | undefined {
