@@ -15,6 +15,7 @@ import type { RecordSource } from '../replication/apply/pieces.ts';
 import { formatLsn, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { BypassLocation, BypassRecord } from './bypass-record.ts';
+import type { LineageReport } from './core/lineage.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
 import type { ClientCommits, CommitObserver } from './clients/client-commits.ts';
 import type { NodeEffect } from './core/types.ts';
@@ -55,6 +56,7 @@ export interface LocalDataOptions {
    * catch up once it has installed the copy. The index can be below this node's committed index.
    */
   readonly needed: () => LogIndex | undefined;
+  readonly lineage: () => LineageReport | undefined;
   readonly log: Logger;
   readonly observer: DataObserver;
 }
@@ -108,6 +110,10 @@ export class LocalData implements ReplicaEvents {
 
   get needed(): LogIndex | undefined {
     return this.#options.needed();
+  }
+
+  get lineage(): LineageReport | undefined {
+    return this.#options.lineage();
   }
 
   perform(effect: DataEffect): void {

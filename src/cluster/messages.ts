@@ -3,6 +3,7 @@ import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
 import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
+import type { LineageReport } from './core/lineage.ts';
 import type { HealthReport } from './core/health/report.ts';
 import type { ProofMessage, ProofRequest } from './core/proof/messages.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
@@ -334,6 +335,8 @@ export interface Heartbeat {
   readonly bypassed: boolean;
   /** The age of the copy from which the sender's data comes (early-writes.ts). Older versions omit and ignore it. */
   readonly copyMark?: number | undefined;
+  /** Sent while the lineage of any node's server is not settled. Older versions omit and ignore it. */
+  readonly lineage?: LineageReport | undefined;
   /** Whether the sender has its voting right. Not sent by older versions, which can always vote. */
   readonly votes?: boolean;
   /**

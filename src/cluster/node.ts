@@ -175,6 +175,7 @@ export class ClusterNode implements LocalNode {
       bypassed: data?.bypassed ?? false,
       copyMark: data?.copyMark,
       needed: data?.needed,
+      lineage: data?.lineage,
       // An unconfirmed log must not claim the right, or the peers would refuse the node's real log from then on.
       votes: this.#hasStartedVoting && core.votingRightProblem === undefined,
       decided: raft.decided,

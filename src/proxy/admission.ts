@@ -1,26 +1,22 @@
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
 import type { Refusal } from '../cluster/identity/identity.ts';
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
 import { connect } from '../postgres/connect.ts';
-import { REQUEST_FILE } from '../features/reclone/recloner.ts';
+import { errorCode } from '../postgres/errors.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { ServerCheck } from '../replication/databases/database-options.ts';
-import { MissingDatabase } from '../replication/databases/known-databases.ts';
 import { maintenanceDatabase } from '../features/reclone/logical-copy/names.ts';
-import {
-  isUntouched,
-  markPostgres,
-  readPostgresIdentity,
-  refuseUntestedServer,
-} from '../replication/postgres-identity.ts';
+import { markPostgres, readPostgresIdentity, refuseUntestedServer } from '../replication/postgres-identity.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import { AwaitsCopy } from '../replication/databases/connector.ts';
+import type { LineageCheck } from './lineage-check.ts';
+
+const NO_SUCH_DATABASE = '3D000';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;
+  readonly lineage: LineageCheck;
   /** The reason why the decision log on disk must not be used, if any. */
   readonly logRefusal: Refusal | undefined;
   /** Returns the index of the last log entry on disk. */
@@ -39,8 +35,8 @@ export interface AdmissionParts {
 export class ServerAdmission implements ServerCheck {
   readonly #config: Config;
   readonly #parts: AdmissionParts;
-  /** Whether the last check found that no proxy has ever used this server. */
-  #isNewServer = false;
+  /** Whether the last check has not shown that the server's data descends from the cluster's. */
+  #lacksLineage = false;
   #isAdopted = false;
 
   constructor(config: Config, parts: AdmissionParts) {
@@ -49,21 +45,24 @@ export class ServerAdmission implements ServerCheck {
   }
 
   /**
-   * The error for connecting clients while this node is fenced or waits for its first copy of the data. Without it, a
+   * The error for connecting clients while this node is fenced or its server lacks the cluster's data. Without it, a
    * client of a new node would read an empty database, or get 3D000, after which libpq does not try the next host.
    */
   get refusal(): PgError | undefined {
-    const { node, dataDir } = this.#config;
+    const { node } = this.#config;
+    const { lineage } = this.#parts;
     if (this.#parts.logRefusal?.code === 'superseded')
       return new PgError('57P03', 'the database system is not accepting connections', {
         severity: 'FATAL',
         detail: `Node ${node} is fenced: the cluster has continued without it.`,
         hint: 'Connect to another node.',
       });
-    if (this.#isAdopted || !existsSync(join(dataDir, REQUEST_FILE))) return undefined;
+    if (this.#isAdopted || !(this.#lacksLineage || lineage.isCopyRequested)) return undefined;
     return new PgError('57P03', 'the database system is not yet accepting connections', {
       severity: 'FATAL',
-      detail: `Node ${node} waits for a copy of another node's data.`,
+      detail: lineage.isCopyRequested
+        ? `Node ${node} waits for a copy of another node's data.`
+        : `The server of node ${node} is not known to have the cluster's data.`,
       hint: 'Connect to another node.',
     });
   }
@@ -89,47 +88,45 @@ export class ServerAdmission implements ServerCheck {
     onChecked();
   }
 
-  /**
-   * Calls `read`, which lists the server's databases. Throws AwaitsCopy if the server still waits for its first copy of
-   * the data.
-   *
-   * If `read` fails because a new server lacks a database, this node may still vote in Raft's elections. Otherwise it
-   * could wait forever: it cannot get a copy without a leader, and electing a leader may require its vote.
-   */
+  /** Calls `read`, which lists the server's databases. Throws unless the server's data descends from the cluster's. */
   async readDatabases<T>(read: () => Promise<T>): Promise<T> {
-    if (await this.#awaitsCopy()) throw new AwaitsCopy();
-    try {
-      return await read();
-    } catch (error) {
-      if (error instanceof MissingDatabase) await this.#checkNewServer();
-      throw error;
-    }
+    if (!this.#parts.identity.hasPostgres) await this.#checkLineage();
+    return read();
   }
 
   /**
-   * Whether the server is new and a copy of the data has been requested for it. Such a node must not become a member,
-   * because its data differs from the cluster's until the copy is installed.
+   * The node takes part in Raft meanwhile. Otherwise it could wait forever: it cannot get a copy without a leader, and
+   * electing a leader may require its vote.
    */
-  async #awaitsCopy(): Promise<boolean> {
-    const { identity } = this.#parts;
-    if (identity.hasPostgres || !existsSync(join(this.#config.dataDir, REQUEST_FILE))) return false;
-    if (!this.#isNewServer) await this.#checkNewServer();
-    return this.#isNewServer;
-  }
-
-  async #checkNewServer(): Promise<void> {
-    const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
-    if (identity.mayVote) return;
+  async #checkLineage(): Promise<void> {
+    const { identity, lineage, logRefusal, lastIndex, onChecked } = this.#parts;
     if (logRefusal !== undefined) throw new IdentityError(logRefusal);
-    const { databases, postgres } = this.#config;
-    const client = await connect(this.#config, maintenanceDatabase(databases, postgres.database), 'pgmm identity');
+    if (this.#lacksLineage && lineage.isCopyRequested) throw new AwaitsCopy();
+    const client = await this.#connect();
     try {
       await refuseUntestedServer(client, this.#config.postgres);
-      this.#isNewServer = await isUntouched(client);
-      if (this.#isNewServer) await identity.validateNew(await readPostgresIdentity(client), lastIndex());
+      const found = await readPostgresIdentity(client);
+      // `examine` judges every other mark.
+      const ancestor = identity.recognize(found) ? found.mark?.ancestor : undefined;
+      if (found.mark === undefined) await identity.validateNew(found, lastIndex());
+      this.#lacksLineage = found.mark === undefined || ancestor !== undefined;
+      onChecked();
+      if (found.mark === undefined) await lineage.checkNew(client, found.systemIdentifier);
+      else if (ancestor !== undefined) lineage.checkAdopted(ancestor);
+      this.#lacksLineage = false;
     } finally {
       await client.end();
     }
-    onChecked();
+  }
+
+  /** Connects to the first database, or to another if a new server lacks it. */
+  async #connect(): Promise<ControlClient> {
+    const { databases, postgres } = this.#config;
+    try {
+      return await connect(this.#config, databases[0], 'pgmm identity');
+    } catch (error) {
+      if (errorCode(error) !== NO_SUCH_DATABASE) throw error;
+      return connect(this.#config, maintenanceDatabase(databases, postgres.database), 'pgmm identity');
+    }
   }
 }

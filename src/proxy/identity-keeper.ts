@@ -37,10 +37,6 @@ export class IdentityKeeper {
     return this.#identity.doubtsData;
   }
 
-  get isFirstCatchUp(): boolean {
-    return this.#identity.isFirstCatchUp;
-  }
-
   /** Records that the server was rolled back, and restarts the proxy. */
   async onDataOutdated(): Promise<void> {
     await this.#settleData(false);

@@ -9,7 +9,7 @@ import type { Config } from '../config/schema.ts';
 import { LogCorruption } from '../consensus/log-recovery.ts';
 import { errorCode } from '../postgres/errors.ts';
 import type { ServerUsage } from '../postgres/server-usage.ts';
-import { AwaitsCopy } from '../replication/databases/connector.ts';
+import { AwaitsCopy, AwaitsPeers } from '../replication/databases/connector.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -164,5 +164,6 @@ export function asFailure(error: unknown): Failure {
   if (error instanceof LogCorruption) return { code: 'log-damaged', message };
   if (error instanceof StateFileDamaged) return { code: 'state-damaged', message };
   if (error instanceof AwaitsCopy) return { code: 'awaits-copy', message };
+  if (error instanceof AwaitsPeers) return { code: 'awaits-peers', message };
   return { code: errorCode(error) || (error instanceof PgError ? error.sqlstate : name), message };
 }

@@ -48,6 +48,7 @@ import { serveRepairs } from './repair-parts.ts';
 import { ResourceChecks } from './resource-checks.ts';
 import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
+import { LineageCheck } from './lineage-check.ts';
 import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
 import type { SequenceKeeper } from '../features/sequences/sequence-keeper.ts';
@@ -80,6 +81,7 @@ export class Proxy {
   readonly #node: ClusterNode;
   readonly #commits: ClientCommits;
   readonly #admission: ServerAdmission;
+  readonly #lineage: LineageCheck;
   readonly #replica: LocalReplica;
   readonly #databases: Databases;
   readonly #catchUp: CatchUp;
@@ -146,6 +148,8 @@ export class Proxy {
     // The local server and its data.
     this.#history = createHistoryClient(config, this.#voter, { node });
     this.#databases = this.#createDatabases();
+    const lastHeartbeatOf = (id: NodeId) => this.#node.lastHeartbeatOf(id);
+    this.#lineage = new LineageCheck(config, { identity: disk.identity, lastHeartbeatOf, log });
     this.#admission = this.#createAdmission();
     this.#catchUp = createCatchUp(config, {
       ...this.#replicaParts,
@@ -211,6 +215,7 @@ export class Proxy {
       stop: () => this.#voter.stop(),
     });
     services.add({ stop: () => this.#bypasses.stop() });
+    services.add({ stop: () => this.#lineage.stop() });
     services.add(this.#databases);
     services.add(this.#replica);
     services.add({ stop: () => this.#cloneServer.stop() });
@@ -300,6 +305,7 @@ export class Proxy {
   #createAdmission(): ServerAdmission {
     return new ServerAdmission(this.#config, {
       identity: this.#disk.identity,
+      lineage: this.#lineage,
       logRefusal: this.#identity.logRefusal,
       lastIndex: () => this.#voter.raft.status.durableIndex,
       onChecked: () => this.#startVoting(),
@@ -439,6 +445,7 @@ export class Proxy {
       bypasses: this.#bypasses,
       earlyWrites: this.#earlyWrites,
       needed: () => this.#recloner.copyIndex,
+      lineage: () => this.#lineage.report,
       log: this.#log,
     });
   }

@@ -99,6 +99,8 @@ export function createCloneServer(
   const server = localServer(config);
   const { node, reclone } = config;
   return new CloneServer(async ({ method = 'physical', major, architecture, databases: wanted = [], all }) => {
+    // The reader may have chosen this node by a heartbeat from before its server was replaced.
+    if (!replica.isUp) throw new Error(`node ${node} does not use its PostgreSQL server at present`);
     await earlyWrites.beforeCopy();
     if (method === 'physical') {
       if (architecture !== undefined && architecture !== process.arch)

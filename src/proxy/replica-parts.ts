@@ -104,11 +104,9 @@ export function createHistoryClient(
   });
 }
 
-const LOST_POSITIONS = 'this node has lost its data, and no history has the positions of its sequences';
-
 export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
   const { history, spool, identity, databases, replica, log } = parts;
-  const catchUp: CatchUp = new CatchUp({
+  return new CatchUp({
     databases: () => replica().databases,
     skipIfUnlisted: (database) => databases.skipIfUnlisted(database),
     markIncomplete: (database) => databases.markIncomplete(database),
@@ -121,7 +119,6 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
       // would not advance the sequences, which would then return the same values again.
       const isOwn = parseGid(gid)?.node === config.node;
       if (isOwn && identity.doubtsData) void identity.onDataOutdated();
-      else if (isOwn && identity.isFirstCatchUp) catchUp.requireCopy(LOST_POSITIONS, otherNodes(config));
       else replica().apply(gid, database, source);
     },
     inOrder: (database) => replica().hasJobs(database),
@@ -129,7 +126,6 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
     gapFilled: (from, to, entries) => parts.node().step({ type: 'gap-filled', from, to, entries }),
     onHistoryLost: (isSo) => parts.node().step({ type: 'history-gone', isLost: isSo }),
   });
-  return catchUp;
 }
 
 /**

@@ -14,9 +14,42 @@ export interface PostgresIdentity {
 /** The identity and state that were read from a PostgreSQL server. */
 export interface FoundPostgres extends PostgresIdentity {
   readonly inRecovery: boolean;
-  /** The row of `multimaster.membership`; undefined if the server has never been part of a cluster. */
-  readonly mark: { readonly cluster: string; readonly node: number; readonly log: string } | undefined;
+  /** Undefined if the server has never been part of a cluster, or if its first database is a copy; see MARK. */
+  readonly mark: Mark | undefined;
 }
+
+/** The row of `multimaster.membership`. */
+interface Mark {
+  readonly cluster: string;
+  readonly node: number;
+  readonly log: string;
+  /**
+   * The log to which the data belonged before `pgmm adopt`, until the cluster has recognized that log as one of its own.
+   * It is stored in the server, so that neither a new `data_dir` nor another adoption can erase it.
+   */
+  readonly ancestor?: string | undefined;
+}
+
+/** The log name in a logical copy that has not been adopted yet. */
+export const LOG_OF_COPY = 'copy';
+
+/** Separates `log` from `ancestor` in the column `log`. */
+const AFTER = ' after ';
+
+/**
+ * A copy of the first database alone can contain the mark, as one from CREATE DATABASE or a dump of the first release
+ * does. It lacks the replication origins that say which commits the data has, so its mark does not count. It is
+ * recognized by another system identifier or, on the same server, by having no part in the server's commits.
+ */
+const MARK = `
+SELECT m.cluster, m.node, m.log FROM multimaster.membership m
+WHERE EXISTS (
+    SELECT FROM multimaster.installation i, pg_catalog.pg_control_system() c
+    WHERE i.system_identifier = c.system_identifier)
+  AND (NOT $1 OR EXISTS (
+    SELECT FROM pg_catalog.pg_database d, pg_catalog.pg_replication_origin o
+    WHERE d.datname = pg_catalog.current_database()
+      AND pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_')))`;
 
 interface Row {
   readonly in_recovery: boolean;
@@ -46,11 +79,12 @@ SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE pg_catalog
 /** Reads the server's identity. This writes nothing, and works before the proxy's schema is installed. */
 export async function readPostgresIdentity(client: ControlClient): Promise<FoundPostgres> {
   const server = (await client.ask<Row>(SERVER)).rows[0];
+  const committed = logIndex(server.committed === null ? 0 : Number(parseLsn(server.committed)));
   const common = {
     systemIdentifier: server.system_identifier,
-    committed: logIndex(server.committed === null ? 0 : Number(parseLsn(server.committed))),
+    committed,
     inRecovery: server.in_recovery,
-    mark: await readMark(client),
+    mark: await readMark(client, committed > 0),
   };
   if (server.in_recovery) return { ...common, timeline: 0, flushed: parseLsn('0/0') };
   const wal = (await client.ask<{ timeline: string; flushed: string }>(WAL)).rows[0];
@@ -74,25 +108,22 @@ export async function refuseUntestedServer(
     throw new Error(untestedRefusal(version, override));
 }
 
-async function readMark(client: ControlClient): Promise<FoundPostgres['mark']> {
+async function readMark(client: ControlClient, hasCommits: boolean): Promise<Mark | undefined> {
   await client.ask(REFUSE_FOREIGN_SCHEMA);
   const { rows } = await client.ask<{ found: boolean }>(`SELECT ${hasOwnTable('membership')} AS found`);
   if (!rows[0].found) return undefined;
-  const marks = await client.ask<NonNullable<FoundPostgres['mark']>>(
-    'SELECT cluster, node, log FROM multimaster.membership',
-  );
-  return marks.rows.at(0);
+  const row = (await client.ask<Mark>(MARK, [hasCommits])).rows.at(0);
+  if (row === undefined) return undefined;
+  const names = row.log.split(AFTER);
+  return { ...row, log: names[0], ancestor: names.at(1) };
 }
 
 /** Permanently marks the server as this node's. The table from catalog/sql/base/schema.sql must already exist. */
-export async function markPostgres(
-  client: ControlClient,
-  { cluster, node, log }: NonNullable<FoundPostgres['mark']>,
-): Promise<void> {
+export async function markPostgres(client: ControlClient, { cluster, node, log, ancestor }: Mark): Promise<void> {
   await client.ask(
     `INSERT INTO multimaster.membership AS m (cluster, node, log) VALUES ($1, $2, $3)
      ON CONFLICT (only_row) DO UPDATE SET (cluster, node, log) = (excluded.cluster, excluded.node, excluded.log)
      WHERE (m.cluster, m.node, m.log) IS DISTINCT FROM (excluded.cluster, excluded.node, excluded.log)`,
-    [cluster, node, log],
+    [cluster, node, ancestor === undefined ? log : log + AFTER + ancestor],
   );
 }

@@ -9,19 +9,14 @@ while [ -e /var/lib/pgmm/hold ]; do sleep 1; done
 server='host=127.0.0.1 dbname=app'
 system=$(superuser_psql "$server" -c 'SELECT system_identifier FROM pg_control_system()')
 # Before the installation, the database's owner can give this name to a view.
-is_installed=$(superuser_psql "$server" -c "SELECT EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner
+is_node=$(superuser_psql "$server" -c "SELECT EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner
   WHERE c.oid = to_regclass('multimaster.membership') AND r.rolsuper)")
-is_node=f
-[ "$is_installed" = f ] || is_node=$(superuser_psql "$server" -c 'SELECT EXISTS (TABLE multimaster.membership)')
+[ "$is_node" = f ] || is_node=$(superuser_psql "$server" -c 'SELECT EXISTS (TABLE multimaster.membership)')
 
 if [ "$is_node" = t ] && [ ! -e /var/lib/pgmm/data/identity.json ]; then
   pgmm adopt --lost-log
 elif [ "$is_node" = f ] && [ -e "$KNOWN_SERVER" ] && [ "$(<"$KNOWN_SERVER")" != "$system" ]; then
   pgmm replace
-elif [ "$is_installed" = f ] && [ ! -e "$KNOWN_SERVER" ] && grep -Eq 'name\W.*-r[0-9a-f]{8}\b' /etc/pgmm/pgmm.yaml; then
-  # A restore and force-quorum add this suffix to the cluster's name. The log of such a cluster begins with existing
-  # data, so an empty server cannot catch up by replaying it. The node has no vote that --force could abandon.
-  pgmm replace --force
 fi
 echo "$system" | replace_file "$KNOWN_SERVER"
 exec pgmm run

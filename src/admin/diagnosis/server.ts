@@ -60,12 +60,29 @@ function refusedLogin(status: ClusterStatus, { message }: Failure): Finding {
   );
 }
 
-/** Whether the server only waits for other nodes, to send a copy or the decision log. */
-const isWaiting = ({ code }: Failure): boolean => code === 'awaits-copy' || code === 'log-behind';
+/** Whether the server only waits for other nodes, to send a copy or the decision log, or to confirm its data. */
+const isWaiting = ({ code }: Failure): boolean => ['awaits-copy', 'awaits-peers', 'log-behind'].includes(code);
 
 function unusableServer(status: ClusterStatus, { code, message }: Failure): Finding {
   const { node } = status;
   const hasDonor = status.nodes.length > 1;
+  if (code === 'founders-differ')
+    return finding(
+      'wrong-server',
+      [node],
+      'The cluster cannot begin, because its servers have different data',
+      `Found: ${message}. Choose the data to keep. Each node with other data needs a copy, which replaces its own.`,
+      [runHere(status, 'reclone --wait --force', "choosing another node's data")],
+    );
+  if (code === 'unrelated')
+    return finding(
+      'wrong-server',
+      [node],
+      `PostgreSQL on node ${node} does not have the cluster's data`,
+      `Found: ${message}. If ${status.postgres.address} is the intended server, ` +
+        `${hasDonor ? "replace its data with a copy of another node's" : 'see docs/how-to/backup.md'}.`,
+      hasDonor ? [reclone(status, 'making sure that this is the intended server')] : [],
+    );
   if (['went-back', 'other-timeline', 'other-server'].includes(code))
     return finding(
       'wrong-server',

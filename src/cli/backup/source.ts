@@ -18,6 +18,10 @@ export function examineSource(config: Config): Promise<FoundPostgres & SourceInf
     const found = await readPostgresIdentity(client);
     if (found.mark?.cluster !== cluster.name || found.mark.node !== node)
       throw new Error(`PostgreSQL at ${postgres.host}:${postgres.port} is not node ${node} of "${cluster.name}"`);
+    if (found.mark.ancestor !== undefined)
+      throw new Error(
+        'the cluster has not confirmed the adopted data yet: start the proxy, and wait until it is a member',
+      );
     return { ...found, ...(await client.ask<SourceInfo>(SOURCE_INFO)).rows[0] };
   });
 }

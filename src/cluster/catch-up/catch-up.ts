@@ -228,11 +228,6 @@ export class CatchUp {
     }
   }
 
-  /** Reports that no history can bring this node up to date, as if all `donors` had discarded theirs. */
-  requireCopy(problem: string, donors: readonly NodeId[]): void {
-    if (this.#problems.failed(COPY, problem, new Set(donors))) this.#options.log.warn(problem);
-  }
-
   /** Cancels a request that was made with `need`. */
   drop(gid: Gid): void {
     for (const [index, wanted] of this.#wanted) if (wanted.gid === gid) this.#wanted.delete(index);
@@ -559,8 +554,8 @@ export class CatchUp {
   }
 }
 
-/** The keys of `fillGap` and `requireCopy` in CatchUpProblems. All other keys identify databases. */
-const [GAP, COPY] = ['', '\0'];
+/** The key of `fillGap` in CatchUpProblems. All other keys identify databases. */
+const GAP = '';
 
 /** Returns the spool key of a fetched transaction. The key must also be valid as a file name. */
 const keyOf = (database: string, index: LogIndex): Gid => `history-${encodeURIComponent(database)}-${index}` as Gid;

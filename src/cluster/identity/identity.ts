@@ -9,6 +9,7 @@ import { FENCED } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
 import { count, readStateFile } from '../../runtime/state-file.ts';
+import type { DataDigest } from '../core/lineage.ts';
 import { SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
 
 /**
@@ -46,10 +47,12 @@ export interface Identity {
    */
   readonly data?: 'unconfirmed' | 'outdated' | undefined;
   /**
-   * Set from the first start with a new `data_dir` and a new server until the node has caught up. Both may replace
-   * those of a node that has already returned sequence values. Older versions ignore this field.
+   * Set from the first start with a new `data_dir` and a new server until the node has caught up, or has adopted a
+   * copy. Only in that time can the server be a founder's. Older versions ignore this field.
    */
   readonly isFirstCatchUp?: true | undefined;
+  /** The server and the data with which this node has founded the cluster, if it was compared with other founders'. */
+  readonly founding?: { readonly systemIdentifier: string; readonly data: DataDigest } | undefined;
 }
 
 export const OUTDATED = 'PostgreSQL lacks transactions that this node had committed';
@@ -66,7 +69,9 @@ export interface Refusal {
     | 'other-server'
     | 'other-timeline'
     | 'went-back'
-    | 'log-behind';
+    | 'log-behind'
+    | 'unrelated'
+    | 'founders-differ';
   readonly reason: string;
 }
 
@@ -104,7 +109,10 @@ export function validatePostgres(
 function validateMark(own: Identity, isNew: boolean, { mark, committed }: FoundPostgres): Refusal | undefined {
   if (mark === undefined) {
     if (own.postgres !== null)
-      return refusal('other-server', 'PostgreSQL has never been part of a cluster, but this node had another server');
+      return refusal(
+        'other-server',
+        "PostgreSQL is not this node's former server, or its first database was created again",
+      );
     return committed === 0
       ? undefined
       : refusal('other-server', 'PostgreSQL contains commits of a cluster, but no record of which cluster');
@@ -205,6 +213,12 @@ export function voterStateOf(own: Identity, { hardState, snapshot, entries }: Re
   return { name: own.log, ...(own.voice ?? { counts: wasUsed, founders: null }) };
 }
 
+/** Returns the names of the cluster's present and former decision logs, as far as this node has met them. */
+export function knownLogs({ log, voice, peers = {} }: Identity): string[] {
+  const founders = voice?.founders?.map(([, name]) => name) ?? [];
+  return [...new Set([log, ...founders, ...Object.values(peers).flatMap((peer) => [peer.log, ...peer.former])])];
+}
+
 const FOUNDERS = z.array(z.tuple([count, z.string()])).nullable();
 /** The format of identity.json. Older versions did not write the optional fields. */
 const FILE_SCHEMA = z.looseObject({
@@ -223,6 +237,12 @@ const FILE_SCHEMA = z.looseObject({
   voice: z.looseObject({ counts: z.boolean(), founders: FOUNDERS }).optional(),
   data: z.enum(['unconfirmed', 'outdated']).optional(),
   isFirstCatchUp: z.literal(true).optional(),
+  founding: z
+    .looseObject({
+      systemIdentifier: z.string(),
+      data: z.looseObject({ isEmpty: z.boolean(), major: count, portable: z.string(), exact: z.string() }),
+    })
+    .optional(),
   judgesClients: z.literal(true).optional(),
   peers: z
     .record(z.string(), z.looseObject({ log: z.string(), decided: count, former: z.array(z.string()) }))

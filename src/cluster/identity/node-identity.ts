@@ -4,6 +4,7 @@ import type { FoundPostgres } from '../../replication/postgres-identity.ts';
 import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
 import {
   IdentityFile,
+  knownLogs,
   validateLog,
   validatePostgres,
   voterStateOf,
@@ -80,6 +81,29 @@ export class NodeIdentity {
     return this.#own.isFirstCatchUp === true;
   }
 
+  /**
+   * Whether this node's log and server are among those that have founded the cluster. Undefined until the node has its
+   * voting right. `pgmm adopt` ends the first catch-up, so a server that takes the adopted one's place is no founder.
+   */
+  get origin(): 'founded' | 'joined' | undefined {
+    const { voice } = this.#own;
+    if (!this.isFirstCatchUp) return 'joined';
+    if (voice?.counts !== true) return undefined;
+    return voice.founders === null ? 'joined' : 'founded';
+  }
+
+  get founding(): Identity['founding'] {
+    return this.#own.founding;
+  }
+
+  get knownLogs(): readonly string[] {
+    return knownLogs(this.#own);
+  }
+
+  async persistFounding(founding: NonNullable<Identity['founding']>): Promise<void> {
+    await this.#save({ ...this.#own, founding });
+  }
+
   /** Records whether catch-up has shown the server to have all of this node's commits. The first result is final. */
   async settleData(isCurrent: boolean): Promise<void> {
     if (this.#own.data === 'unconfirmed') await this.#save({ ...this.#own, data: isCurrent ? undefined : 'outdated' });
@@ -121,7 +145,7 @@ export class NodeIdentity {
    * (`this.mark`) in multimaster.membership, and then call `adopt`.
    */
   async validate(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
-    this.#confirmed ||= found.mark?.log === this.#own.log;
+    this.recognize(found);
     const refused = validatePostgres(this.#own, this.#isNew && this.#own.postgres === null, found, lastIndex);
     if (refused !== undefined) throw new IdentityError(refused);
     // Create identity.json before the caller stores the log's name in PostgreSQL. In the other order, a crash in
@@ -129,10 +153,14 @@ export class NodeIdentity {
     if (this.#file.current === undefined) await this.#save({ ...this.#own, isFirstCatchUp: true });
   }
 
-  /**
-   * Like `validate`, but also allows voting at once. Meant for a server that no proxy has ever used, and that cannot
-   * store this node's identity yet because its databases are missing.
-   */
+  /** Allows voting if the server stores the name of this node's log. Returns whether it does. */
+  recognize({ mark }: FoundPostgres): boolean {
+    const isOwn = mark?.log === this.#own.log;
+    this.#confirmed ||= isOwn;
+    return isOwn;
+  }
+
+  /** Like `validate`, but also allows voting at once. Meant for a server that stores the identity of no node. */
   async validateNew(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     await this.validate(found, lastIndex);
     this.#confirmed = true;

@@ -9,6 +9,7 @@ import { count } from '../../runtime/state-file.ts';
 import { CONTENTIONS } from '../../ports/lease.ts';
 import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
 import { RESOURCES } from '../core/health/report.ts';
+import type { DataDigest } from '../core/lineage.ts';
 import type { HealthReport, Impairment, LinkReport, Slowness } from '../core/health/report.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';
@@ -203,6 +204,13 @@ const health = object<HealthReport>({
   ),
 });
 
+const digest = object<DataDigest>({ isEmpty: flag, major: count, portable: text, exact: text });
+const lineage = z.discriminatedUnion('state', [
+  z.looseObject({ state: z.enum(['unknown', 'withdrawn']) }),
+  z.looseObject({ state: z.literal('offered'), data: digest }),
+  z.looseObject({ state: z.literal('settled'), data: digest.optional(), logs: z.array(text).optional() }),
+]);
+
 const MESSAGES: Variants<PeerMessage, 't'> = {
   raft: { m: openUnion(RAFT, ofTerm) },
   beat: {
@@ -213,6 +221,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     postgres: flag,
     bypassed: flag.optional(),
     copyMark: count.optional(),
+    lineage: lineage.optional(),
     votes: flag.optional(),
     needed: count.optional(),
     decided: count.optional(),

@@ -3,7 +3,13 @@ import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { assumeBypasses, forgetBypasses, forgetRepairs, mayLackRepair } from '../../cluster/bypass-record.ts';
 import { recordAdoption } from '../../cluster/early-writes.ts';
-import { IdentityFile, validatePostgres, newIdentity, type Identity } from '../../cluster/identity/identity.ts';
+import {
+  IdentityFile,
+  knownLogs,
+  validatePostgres,
+  newIdentity,
+  type Identity,
+} from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
@@ -12,12 +18,13 @@ import { copyName } from '../../features/reclone/logical-copy/names.ts';
 import { connect } from '../../postgres/connect.ts';
 import { forgetSlots } from '../../replication/slots/database-slots.ts';
 import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replication/databases/known-databases.ts';
-import { markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
+import { LOG_OF_COPY, markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { commandText, FENCED } from '../../runtime/command-text.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { SavedSequencePositions } from '../../features/sequences/saved-positions.ts';
+import { otherNodes } from '../parts.ts';
 import { doubtBypasses, findDamaged, moveAside, recordsBypasses } from './damaged-files.ts';
 import { inDatabase } from './own-connection.ts';
 
@@ -58,6 +65,8 @@ type Copy = 'proxy' | 'manual';
 interface ServerData {
   readonly node: number;
   readonly committed: number;
+  /** The decision log from which the data descends; see cluster/core/lineage.ts. Undefined for a logical copy. */
+  readonly ancestor: string | undefined;
   readonly description: string;
 }
 
@@ -73,6 +82,10 @@ export async function adoptLocked(
   const before = damaged.includes('identity.json') ? undefined : new IdentityFile(dataDir).current;
   const own = nextIdentity(config, before, lostLog);
   const server = isWitness(config) ? undefined : await examineServer(config, own);
+  // Otherwise the proxy asks the other nodes, which may know newer logs than this one.
+  const isOnlyJudge = !lostLog && otherNodes(config).length === 0;
+  if (isOnlyJudge && server?.ancestor !== undefined && !knownLogs(own).includes(server.ancestor))
+    throw new Error(`this PostgreSQL belongs to another cluster that is named "${own.cluster}"`);
   // Giving up the voting right can cost the cluster its majority, which an intact log does not justify.
   const keepsLog = server !== undefined && damaged.length > 0 && damaged.every(recordsBypasses);
   const source = keepsLog ? 'its present decision log and voting right' : (server?.description ?? 'a new decision log');
@@ -125,10 +138,14 @@ async function examineServer(config: Config, own: Identity): Promise<ServerData>
   const refused = validatePostgres(own, false, marked, ANY_INDEX);
   if (refused !== undefined) throw new Error(refused.reason);
   if (mark === undefined)
-    throw new Error('this PostgreSQL has never been part of a cluster, so its data cannot be adopted');
+    throw new Error(
+      'this PostgreSQL has never been part of a cluster, or was loaded from a dump, so its data cannot be adopted: ' +
+        `start the proxy, and copy another node's data with "${commandText('reclone')}"`,
+    );
   if (mark.cluster !== own.cluster) throw new Error(`this PostgreSQL belongs to cluster "${mark.cluster}"`);
   const from = mark.node === config.node ? 'its own earlier data' : `a copy of node ${mark.node}`;
-  return { node: mark.node, committed, description: `${from}, which has committed entry ${committed}` };
+  const ancestor = mark.log === LOG_OF_COPY ? undefined : (mark.ancestor ?? mark.log);
+  return { node: mark.node, committed, ancestor, description: `${from}, which has committed entry ${committed}` };
 }
 
 /**
@@ -162,7 +179,7 @@ async function adoptServer(config: Config, identity: Identity, server: ServerDat
   await inDatabase(config, config.databases[0], async (client) => {
     await client.ask('BEGIN');
     await client.ask('SET LOCAL session_replication_role = replica');
-    await markPostgres(client, identity);
+    await markPostgres(client, { ...identity, ancestor: copy === 'manual' ? server.ancestor : undefined });
     await new IdentityFile(config.dataDir).save(identity);
     await client.ask('COMMIT');
   });

@@ -160,7 +160,7 @@ export class Connector {
         // Report the original cause. Losing one connection closes the others, which then fail with secondary errors.
         const cause = (generation === this.#generation ? undefined : this.#lossCause) ?? (error as Error);
         const { message } = cause;
-        const level = error instanceof AwaitsCopy ? 'info' : 'warn';
+        const level = error instanceof AwaitsCopy || error instanceof AwaitsPeers ? 'info' : 'warn';
         if (message !== reported) this.#options.log[level](`could not connect to the local PostgreSQL yet: ${message}`);
         reported = message;
         this.#problem = cause;
@@ -335,4 +335,9 @@ export class AwaitsCopy extends Error {
   constructor() {
     super("this PostgreSQL has never been part of the cluster, and will receive a copy of another node's data");
   }
+}
+
+/** The server is not used until other nodes have confirmed its data. This is normal at a cluster's first start. */
+export class AwaitsPeers extends Error {
+  override readonly name = 'AwaitsPeers';
 }

@@ -103,6 +103,7 @@ function setUp({ isBulkUp = true } = {}) {
       checkJobs: unused,
       checkSequences: () => undefined,
       needed: () => undefined,
+      lineage: () => undefined,
     }),
   });
   return { node, done, broadcast };

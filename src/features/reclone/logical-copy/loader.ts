@@ -5,7 +5,7 @@ import { ServerConnection } from '../../../postgres/connection.ts';
 import { ControlClient } from '../../../postgres/control-client.ts';
 import type { OwnSettings } from '../../../postgres/own-session.ts';
 import { APPLICATION_NAME } from '../../../replication/commit/origins.ts';
-import { markPostgres, refuseUntestedServer } from '../../../replication/postgres-identity.ts';
+import { LOG_OF_COPY, markPostgres, refuseUntestedServer } from '../../../replication/postgres-identity.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { BEGIN_RENUMBERING, END_RENUMBERING, reserveOids } from './copied-types.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
@@ -278,7 +278,7 @@ export class CopyLoader {
       // stores the donor's identity, which a physical copy would contain too. In other databases it only gets a
       // transaction ID, so that it writes a commit record.
       await client.ask('SET session_replication_role = replica');
-      if (name === databases[0]) await markPostgres(client, { cluster, node, log: 'copy' });
+      if (name === databases[0]) await markPostgres(client, { cluster, node, log: LOG_OF_COPY });
       else await client.ask('SELECT pg_catalog.pg_current_xact_id()');
     });
   }
