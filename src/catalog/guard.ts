@@ -35,13 +35,34 @@ async function fixGuard(query: Query): Promise<number> {
 }
 
 /**
- * A number that changes when a relation is created or altered, or a trigger is dropped. It is null if track_counts is
- * off.
+ * Counts of the rows that any session has written to catalogs that no trigger can guard. They stay the same if
+ * track_counts is off.
+ */
+export interface UnguardedWrites {
+  /** Roles, memberships, their settings, and databases. This count is the whole server's. */
+  readonly roles: string;
+  readonly largeObjects: string;
+}
+
+const writesTo = (...catalogs: string[]): string =>
+  catalogs
+    .flatMap((name) =>
+      ['inserted', 'updated', 'deleted'].map(
+        (kind) => `pg_catalog.pg_stat_get_tuples_${kind}('pg_catalog.${name}'::pg_catalog.regclass)`,
+      ),
+    )
+    .join(' + ');
+
+/**
+ * Reads UnguardedWrites, and a number that changes when a relation is created or altered, or a trigger is dropped. That
+ * number is null if track_counts is off.
  */
 const CATALOG_CHANGES = `SELECT CASE WHEN pg_catalog.current_setting('track_counts') = 'on' THEN
   pg_catalog.pg_stat_get_tuples_inserted('pg_catalog.pg_class'::pg_catalog.regclass)
     + pg_catalog.pg_stat_get_tuples_updated('pg_catalog.pg_class'::pg_catalog.regclass)
-    + pg_catalog.pg_stat_get_tuples_deleted('pg_catalog.pg_trigger'::pg_catalog.regclass) END AS changes`;
+    + pg_catalog.pg_stat_get_tuples_deleted('pg_catalog.pg_trigger'::pg_catalog.regclass) END AS changes,
+  ${writesTo('pg_authid', 'pg_auth_members', 'pg_db_role_setting', 'pg_database')} AS roles,
+  ${writesTo('pg_largeobject', 'pg_largeobject_metadata')} AS "largeObjects"`;
 
 /**
  * Maintains the guard's triggers in one database. Event triggers do that for new tables, and a search for other tables
@@ -51,14 +72,22 @@ export class GuardKeeper {
   readonly #query: Query;
   /** The value of CATALOG_CHANGES before the last search that left no table to retry. */
   #changes: string | null = null;
+  #unguardedWrites: UnguardedWrites | undefined;
 
   constructor(query: Query) {
     this.#query = query;
   }
 
+  /** The counts as of the last call of `fix`. */
+  get unguardedWrites(): UnguardedWrites | undefined {
+    return this.#unguardedWrites;
+  }
+
   /** Adds or drops triggers as needed, and returns the number of tables that are in use. Call it periodically. */
   async fix(): Promise<number> {
-    const [{ changes }] = (await this.#query<{ changes: string | null }>(CATALOG_CHANGES)).rows;
+    const { rows } = await this.#query<UnguardedWrites & { changes: string | null }>(CATALOG_CHANGES);
+    const [{ changes, ...writes }] = rows;
+    this.#unguardedWrites = writes;
     if (changes !== null && changes === this.#changes) return 0;
     const remaining = await fixGuard(this.#query);
     if (remaining === 0) this.#changes = changes;

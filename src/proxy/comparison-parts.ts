@@ -44,6 +44,8 @@ export function createComparison(
     bookmark: new Bookmark(config.dataDir, log),
     settings: () => config.comparison,
     databases: () => replica.databases,
+    unguardedWrites: (key) => (replica.hasJobs(key) ? undefined : replica.database(key)?.unguardedWrites),
+    ownRole: config.postgres.user,
     peers: () => {
       const { members, version } = node.core.logState;
       if (node.core.refusal !== undefined || version < COMPARISON_SINCE) return [];

@@ -1,4 +1,4 @@
-import { GuardKeeper, switchGuard } from '../catalog/guard.ts';
+import { GuardKeeper, switchGuard, type UnguardedWrites } from '../catalog/guard.ts';
 import { clearTemplateRecords, installCatalog, PUBLICATION } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
 import { SchemaModel } from '../catalog/model/schema-model.ts';
@@ -444,6 +444,10 @@ export class DatabaseReplica {
   async fixGuard(): Promise<void> {
     const left = await this.#guard.fix();
     if (left > 0) this.#options.log.info({ database: this.#options.database, tables: left }, GUARD_WAITS);
+  }
+
+  get unguardedWrites(): UnguardedWrites | undefined {
+    return this.#guard.unguardedWrites;
   }
 
   get committers(): DatabaseCommitters {

@@ -143,7 +143,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   it('repairs a table, and gets the replaced row back', async () => {
     const login = 'export PGHOST=127.0.0.1 PGUSER=app PGPASSWORD=app\n';
     await one.run(`${login}psql -p 6432 app -c 'CREATE TABLE orders (id int PRIMARY KEY)'`);
-    await three.run(`psql app -c 'INSERT INTO orders VALUES (7)'`, 'postgres');
+    await three.run(`psql app -c 'SET multimaster.guard = off' -c 'INSERT INTO orders VALUES (7)'`, 'postgres');
     await expect(one.run(block('how-to/verify', 'pgmm verify'))).rejects.toThrow('public.orders');
     await underLoad([one, two, three], async () => {
       const file = /on that node in (.*)/.exec(await one.run(block(REPAIR, '--dry-run')))![1];

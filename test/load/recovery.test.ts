@@ -70,7 +70,7 @@ describe.runIf(canRun)('a primary with standbys', { timeout: 600_000 }, () => {
       const prepare = printed('join --prepare', await paste(one, block(CONVERT, '--dry-run')));
       for (const host of [two, three]) await paste(host, prepare);
       const line = printed('join', await paste(one, block(CONVERT, '--standbys-prepared')));
-      await direct(one, 'INSERT INTO orders VALUES (-1)');
+      await direct(one, 'SET multimaster.guard = off; INSERT INTO orders VALUES (-1)');
       for (const host of [two, three]) expect(await paste(host, line)).toContain(MEMBER);
     } finally {
       await site.client.run('touch stop');

@@ -23,8 +23,8 @@ export interface Nodes {
 }
 
 const NOT_A_MEMBER =
-  'it is not a member; if it cannot catch up because of the difference, undo the write directly on its server, ' +
-  'or reclone it (docs/how-to/repair.md)';
+  'it is not a member; if it cannot catch up because of the difference, undo the write directly on its server ' +
+  '(docs/how-to/guard.md), or reclone it (docs/how-to/repair.md)';
 
 /** Reserves all members while `work` runs. They are reserved in a fixed order, so one of two commands succeeds. */
 export async function withMembers<T>(config: Config, work: (nodes: Nodes) => Promise<T>): Promise<T> {

@@ -1,7 +1,7 @@
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Reads } from '../../ports/reads.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import { DATABASE_ROLES, ROLES, type Chunk, type Range } from './chunk.ts';
+import { DATABASE_ROLES, LARGE_OBJECT_IDS, PASSWORDS, ROLES, type Chunk, type Range } from './chunk.ts';
 
 export interface ChunkReaderOptions {
   readonly connect: (database: string) => Promise<ControlClient>;
@@ -16,9 +16,13 @@ const BEGIN = `BEGIN; SET LOCAL statement_timeout = ${READ_TIMEOUT}; SET LOCAL l
 const ROWS = 'SELECT multimaster.digest_rows($4, $1, $2, $3) AS chunk';
 const SCHEMA = 'SELECT multimaster.digest_schema($1, $2, $3) AS chunk';
 const OF_ROLES = 'SELECT multimaster.digest_roles($1) AS chunk';
+const OF_PASSWORDS = 'SELECT multimaster.digest_passwords($1, $2) AS chunk';
+const OF_LARGE_OBJECTS = 'SELECT multimaster.digest_large_object_ids($1, $2, $3) AS chunk';
 
 function queryFor({ table, after, through }: Range, maxRows: number | null): [sql: string, values: unknown[]] {
   if (table === ROLES || table === DATABASE_ROLES) return [OF_ROLES, [table === ROLES]];
+  if (table === PASSWORDS) return [OF_PASSWORDS, [after?.[0], after?.[1]]];
+  if (table === LARGE_OBJECT_IDS) return [OF_LARGE_OBJECTS, [after, through, maxRows]];
   return table === null ? [SCHEMA, [after, through, maxRows]] : [ROWS, [after, through, maxRows, table]];
 }
 
@@ -37,7 +41,7 @@ export class ChunkReader {
   async tables(database: string): Promise<string[]> {
     const sql = 'SELECT multimaster.compared_tables() AS name';
     const { rows } = await this.#runSerially(database, (client) => client.ask<{ name: string }>(sql));
-    return rows.map(({ name }) => name);
+    return [...rows.map(({ name }) => name), LARGE_OBJECT_IDS];
   }
 
   /**

@@ -16,6 +16,12 @@ export interface Range {
  */
 export const [ROLES, DATABASE_ROLES] = ['pg_catalog.roles_1', 'pg_catalog.database_roles_1'];
 
+/** Likewise for the roles' passwords. `Range.after` has a key for their digests, and a role to omit. */
+export const PASSWORDS = 'pg_catalog.passwords_1';
+
+/** Likewise for the OIDs of the large objects, because an empty one has no row in pg_largeobject. */
+export const LARGE_OBJECT_IDS = 'pg_catalog.large_objects_1';
+
 /** The digest of the rows in each hash bucket. Empty buckets are omitted. */
 export type Digests = Readonly<Partial<Record<string, string>>>;
 

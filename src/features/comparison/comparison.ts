@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { ChunkStart } from './bookmark.ts';
-import type { Chunk, Range } from './chunk.ts';
+import { LARGE_OBJECT_IDS, type Chunk, type Range } from './chunk.ts';
 import { compareChunk, type RangeReaders } from './compare-chunk.ts';
 import { RoleComparison } from './role-comparison.ts';
 import type { ComparisonOptions, ComparisonStatus, Difference } from './types.ts';
@@ -12,6 +12,12 @@ const [ROWS, DEFINITIONS, DIVISOR] = [5000, 500, 16];
 const POLL_INTERVAL = 1000;
 /** Maximum length of each list in the status. */
 const MAX_STATUS_ENTRIES = 100;
+
+/** One sequence of comparisons, which keeps to `comparison.share` by itself. */
+interface Pace {
+  /** When it last woke from a pause, as `performance.now()`. */
+  resumedAt: number;
+}
 
 /** Compares this node's data and schema with those of the other members, a chunk at a time and with long pauses. */
 export class Comparison {
@@ -24,8 +30,8 @@ export class Comparison {
   /** The differences that a repair has removed, which a comparison in progress must not report again. */
   readonly #repaired = new WeakSet<Difference>();
   #last: Omit<ComparisonStatus, 'differences'> = { skipped: [], completedAt: null };
-  /** When the comparison last woke from a pause, as `performance.now()`. */
-  #resumedAt = 0;
+  /** The pace of the passes over all databases. */
+  readonly #pace: Pace = { resumedAt: 0 };
 
   constructor(options: ComparisonOptions) {
     this.#options = options;
@@ -43,7 +49,7 @@ export class Comparison {
 
   /** Removes a table's differences from the given nodes, if they were found before the table was proven equal. */
   forget(database: string, table: string, nodes: readonly number[], provenAt: string): void {
-    const key = JSON.stringify([database, table]);
+    const key = keyOf(database, table);
     const known = this.#found.get(key) ?? [];
     for (const one of known) if (nodes.includes(one.node) && one.at <= provenAt) this.#repaired.add(one);
     this.#keep(key, known);
@@ -56,7 +62,8 @@ export class Comparison {
   }
 
   start(): void {
-    Promise.all([this.#run(), this.#roles.run()]).catch((err: unknown) => {
+    const watches = ['pg_largeobject', LARGE_OBJECT_IDS].map((table) => this.#watchLargeObjects(table));
+    Promise.all([this.#run(), this.#roles.run(), ...watches]).catch((err: unknown) => {
       if (!this.#stop.signal.aborted) this.#options.log.error({ err }, 'the comparison of the nodes has stopped');
     });
   }
@@ -67,7 +74,7 @@ export class Comparison {
 
   async #run(): Promise<never> {
     const progress = this.#options.bookmark.read() ?? { pausedAt: Date.now() };
-    await this.#waitUntil(() => true);
+    await this.#waitUntil(this.#pace, () => true);
     // If a restart interrupted a pass over the databases, finish that pass first. The differences found before the
     // restart are lost, so the loop below then begins a full pass without waiting.
     await ('pausedAt' in progress ? this.#awaitPass(progress.pausedAt) : this.#pass(progress));
@@ -77,12 +84,36 @@ export class Comparison {
     }
   }
 
+  /** Compares large objects as soon as they have changed on this server, because the guard cannot refuse that. */
+  async #watchLargeObjects(table: string): Promise<never> {
+    const { databases, unguardedWrites, nameOf, log } = this.#options;
+    const pace: Pace = { resumedAt: 0 };
+    const compared = new Map<string, string | undefined>();
+    const writesIn = (database: string): string | undefined => unguardedWrites(database)?.largeObjects;
+    const hasChanged = (database: string): boolean =>
+      ![undefined, compared.get(database) ?? '0'].includes(writesIn(database));
+    for (;;) {
+      await this.#waitUntil(pace, () => databases().some(hasChanged));
+      for (const database of databases().filter(hasChanged)) {
+        compared.set(database, writesIn(database));
+        await this.#compare(pace, { database, table, after: null, through: null }).catch((err: unknown) => {
+          this.#stop.signal.throwIfAborted();
+          log.warn(
+            { err, database: nameOf(database) },
+            'could not compare the large objects with those of the other members',
+          );
+        });
+      }
+      await this.#pause(pace);
+    }
+  }
+
   async #awaitPass(pausedAt: number): Promise<void> {
     const { bookmark, settings } = this.#options;
     const elapsed = Math.max(0, Date.now() - pausedAt);
     const since = performance.now() - elapsed;
     await bookmark.write({ pausedAt: Date.now() - elapsed });
-    await this.#waitUntil(() => performance.now() - since >= settings().interval);
+    await this.#waitUntil(this.#pace, () => performance.now() - since >= settings().interval);
   }
 
   /**
@@ -105,9 +136,8 @@ export class Comparison {
       for (const table of [null, ...tables.toSorted()]) {
         if ((table ?? '') < (start.table ?? '')) continue;
         const after = table === start.table ? start.after : null;
-        const key = JSON.stringify([database, table]);
-        unvisited.delete(key);
-        await this.#compare(key, { database, table, after, through: null }).catch((error: unknown) =>
+        unvisited.delete(keyOf(database, table));
+        await this.#compare(this.#pace, { database, table, after, through: null }).catch((error: unknown) =>
           skip(table, error),
         );
       }
@@ -120,15 +150,17 @@ export class Comparison {
    * Compares one table, or the schema, with all peers. A new difference appears in the status at once. A known
    * difference is removed only after the whole table has been compared with the same node again.
    */
-  async #compare(key: string, whole: Range): Promise<void> {
+  async #compare(pace: Pace, whole: Range): Promise<void> {
+    const key = keyOf(whole.database, whole.table);
     const known = this.#found.get(key) ?? [];
     const found: Difference[] = [];
     const compared = new Set<number>(this.#options.peers());
     let after: Range['after'] = whole.after;
     do {
-      await this.#pause();
-      await this.#options.bookmark.write({ database: whole.database, table: whole.table, after });
-      const chunk = await this.#readNext({ ...whole, after });
+      await this.#pause(pace);
+      if (pace === this.#pace)
+        await this.#options.bookmark.write({ database: whole.database, table: whole.table, after });
+      const chunk = await this.#readNext(pace, { ...whole, after });
       if (chunk === null) return;
       const range = { ...whole, after, through: chunk.through };
       const peers: readonly NodeId[] = this.#options.peers();
@@ -144,11 +176,9 @@ export class Comparison {
       }
       after = chunk.through;
     } while (after !== null);
-    const left = [
-      ...found,
-      ...known.filter(({ node }) => !compared.has(node) && !found.some((one) => one.node === node)),
-    ];
-    this.#keep(key, left);
+    // A watch and a pass can compare the same table at once, so keep what the other has found meanwhile.
+    const unrefuted = (this.#found.get(key) ?? []).filter((one) => !known.includes(one) || !compared.has(one.node));
+    this.#keep(key, [...found, ...unrefuted.filter(({ node }) => !found.some((one) => one.node === node))]);
   }
 
   async #differences(peers: readonly NodeId[], range: Range, chunk: Chunk): Promise<Difference[]> {
@@ -167,24 +197,24 @@ export class Comparison {
    * Reads the next chunk. A read can fail because of wide rows, a lock or a lost connection, so it is retried with ever
    * smaller chunks.
    */
-  async #readNext(range: Range): Promise<Chunk | null> {
+  async #readNext(pace: Pace, range: Range): Promise<Chunk | null> {
     for (let maxRows = range.table === null ? DEFINITIONS : ROWS; ; maxRows = Math.ceil(maxRows / DIVISOR)) {
       try {
         return await this.#options.reader.read(range, maxRows);
       } catch (error) {
         if (maxRows < 2 * DIVISOR) throw error;
-        await this.#pause();
+        await this.#pause(pace);
       }
     }
   }
 
   /** Sleeps long enough to limit the comparison to `comparison.share` percent of the elapsed time. */
-  async #pause(): Promise<void> {
-    const [worked, since] = [performance.now() - this.#resumedAt, performance.now()];
-    await this.#waitUntil(() => performance.now() - since >= worked * (100 / this.#options.settings().share - 1));
+  async #pause(pace: Pace): Promise<void> {
+    const [worked, since] = [performance.now() - pace.resumedAt, performance.now()];
+    await this.#waitUntil(pace, () => performance.now() - since >= worked * (100 / this.#options.settings().share - 1));
   }
 
-  async #waitUntil(isDue: () => boolean): Promise<void> {
+  async #waitUntil(pace: Pace, isDue: () => boolean): Promise<void> {
     const { settings, peers } = this.#options;
     const { signal } = this.#stop;
     for (
@@ -194,10 +224,13 @@ export class Comparison {
     )
       await sleep(wait, undefined, { signal, ref: false });
     signal.throwIfAborted();
-    this.#resumedAt = performance.now();
+    pace.resumedAt = performance.now();
   }
 }
 
-const objectOf = (table: string | null): string => (table === null ? 'the schema' : `table ${table}`);
+const keyOf = (database: string, table: string | null): string => JSON.stringify([database, table]);
+
+const objectOf = (table: string | null): string =>
+  table === null ? 'the schema' : `table ${table === LARGE_OBJECT_IDS ? 'pg_largeobject_metadata' : table}`;
 
 const isSame = (a: Difference, b: Difference): boolean => a.node === b.node && a.object === b.object;

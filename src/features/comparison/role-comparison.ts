@@ -1,5 +1,6 @@
+import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { DATABASE_ROLES, ROLES, type Range } from './chunk.ts';
+import { DATABASE_ROLES, PASSWORDS, ROLES, type Range } from './chunk.ts';
 import { compareChunk, type RangeReaders } from './compare-chunk.ts';
 import type { ComparisonOptions, Difference } from './types.ts';
 
@@ -8,8 +9,13 @@ const POLL_INTERVAL = 1000;
 const AFTER_ADMISSION = 5000;
 /** Milliseconds after which a difference is checked again, so that its correction soon shows in the status. */
 const RECHECK_AFTER = 30_000;
+/** While roles keep changing, the pause between two comparisons is this many times as long as the last one took. */
+const PAUSE_FACTOR = 10;
 
-/** Compares this node's roles with those of the other members, when it has been admitted and at intervals. */
+/**
+ * Compares this node's roles with those of the other members: when it has been admitted, at intervals, and after each
+ * change on its server, because the guard cannot refuse a change that bypasses the proxy.
+ */
 export class RoleComparison {
   readonly #options: ComparisonOptions;
   readonly #readers: RangeReaders;
@@ -28,28 +34,38 @@ export class RoleComparison {
 
   /** Rejects when the signal is aborted. */
   async run(): Promise<never> {
-    const { peers, settings } = this.#options;
+    const { peers, settings, databases, unguardedWrites } = this.#options;
     let [admittedAt, comparedAt, isEqual] = [performance.now(), -Infinity, true];
+    let last: { readonly writes: string | undefined; readonly took: number } = { writes: undefined, took: 0 };
     for (;;) {
       await sleep(POLL_INTERVAL, undefined, { signal: this.#signal, ref: false });
       const [now, { share, interval }] = [performance.now(), settings()];
       if (peers().length === 0) [admittedAt, comparedAt] = [now, -Infinity];
       if (share === 0 || now - admittedAt < AFTER_ADMISSION) continue;
-      if (now - comparedAt < (isEqual ? interval : Math.min(interval, RECHECK_AFTER))) continue;
+      const writes = unguardedWrites(databases()[0])?.roles ?? last.writes;
+      const pause = Math.min(
+        interval,
+        isEqual ? Infinity : RECHECK_AFTER,
+        writes === last.writes ? Infinity : Math.min(PAUSE_FACTOR * last.took, RECHECK_AFTER),
+      );
+      if (now - comparedAt < pause) continue;
       isEqual = await this.#compareAll();
       comparedAt = performance.now();
+      last = { writes, took: comparedAt - now };
     }
   }
 
   /** Returns true if all databases were compared, and no difference was found. */
   async #compareAll(): Promise<boolean> {
-    const { databases, nameOf, log } = this.#options;
+    const { databases, nameOf, ownRole, log } = this.#options;
     const found: Difference[] = [];
     let isComplete = true;
     for (const [at, database] of databases().entries()) {
       try {
         const range = { database, table: at === 0 ? ROLES : DATABASE_ROLES, after: null, through: null };
         found.push(...(await this.#compare(range)));
+        if (at === 0)
+          found.push(...(await this.#compare({ ...range, table: PASSWORDS, after: [randomUUID(), ownRole] })));
       } catch (err) {
         this.#signal.throwIfAborted();
         log.warn({ err, database: nameOf(database) }, 'could not compare the roles with those of the other members');

@@ -1,3 +1,4 @@
+import type { UnguardedWrites } from '../../catalog/guard.ts';
 import type { Config } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -15,7 +16,7 @@ export interface Difference {
   /** The first range of primary keys whose rows differ; null for a difference in the schema. */
   readonly keys: Pick<Range, 'after' | 'through'> | null;
   readonly at: string;
-  /** True for a role, a membership, a list of settings, and the privileges on a database. */
+  /** True for a role, its password, a membership, a list of settings, and the privileges on a database. */
   readonly concernsRoles?: true;
 }
 
@@ -30,6 +31,10 @@ export interface ComparisonStatus {
 export interface ComparisonOptions {
   readonly settings: () => Config['comparison'];
   readonly databases: () => readonly string[];
+  /** Undefined while the counts are unknown, and during a job, which the nodes finish at different times. */
+  readonly unguardedWrites: (database: string) => UnguardedWrites | undefined;
+  /** The role of this proxy, whose password may differ between the nodes. */
+  readonly ownRole: string;
   readonly nameOf: (database: string) => string;
   /** Returns the other members. Empty while this node is not a member, or while a proxy is too old to send digests. */
   readonly peers: () => readonly NodeId[];

@@ -26,6 +26,8 @@ describe('the comparison after a restart', () => {
       settings: () => ({ share: 100, interval }),
       databases: () => ['a', 'b'],
       nameOf: String,
+      unguardedWrites: () => undefined,
+      ownRole: 'postgres',
       peers: () => [nodeId(2)],
       digests: { ask: () => Promise.resolve({}) },
       reader: {
@@ -66,6 +68,8 @@ describe('the comparison after a restart', () => {
       settings: () => ({ share: 100, interval: HOUR }),
       databases: () => ['a'],
       nameOf: String,
+      unguardedWrites: () => undefined,
+      ownRole: 'postgres',
       peers: () => [nodeId(2)],
       digests: { ask: (_, { table, after }) => Promise.resolve(table === 't' && after === null ? { 1: 'x' } : {}) },
       reader: {

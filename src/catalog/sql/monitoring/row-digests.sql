@@ -113,6 +113,34 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   ) o (name, digests)
 $function$;
 
+-- Returns a digest of each role's password verifier, in the format of digest_schema(). The digest includes `key`,
+-- because an MD5 verifier is enough to log in and must stay on its server.
+CREATE OR REPLACE FUNCTION multimaster.digest_passwords(key text, omitted_role text) RETURNS json
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+  SELECT json_build_object('through', NULL, 'buckets', coalesce(json_object_agg(
+    'password of role ' || quote_ident(a.rolname),
+    ARRAY[encode(sha256(convert_to(key || a.rolpassword, getdatabaseencoding())), 'hex'), a.xmin::text]), '{}'))
+  FROM pg_authid a WHERE a.rolpassword IS NOT NULL AND a.rolname <> omitted_role
+$function$;
+
+-- Returns the digests of a range of the large objects' OIDs, in the format of digest_rows().
+CREATE OR REPLACE FUNCTION multimaster.digest_large_object_ids(after text[], through text[], most int) RETURNS json
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  WITH object AS (
+    SELECT m.oid::bigint AS id, m.xmin::text AS version FROM pg_largeobject_metadata m
+    WHERE m.oid > coalesce(after[1], '0')::oid AND m.oid <= coalesce(through[1], '4294967295')::oid
+    ORDER BY m.oid LIMIT most
+  )
+  SELECT json_build_object(
+    'through', CASE WHEN most IS NULL THEN through
+      ELSE (SELECT ARRAY[max(o.id)::text] FROM object o HAVING count(*) = most) END,
+    'buckets', coalesce(json_object_agg(b.number, ARRAY[b.content, b.version]), '{}'))
+  FROM (
+    SELECT o.id & 63, sum(hashint8extended(o.id, 0))::text, sum(hashtextextended(o.version, 0))::text
+    FROM object o GROUP BY 1
+  ) b (number, content, version)
+$function$;
+
 -- @define is_user_schema
 n.nspname !~ '^(pg_|multimaster$|information_schema$)'
 
