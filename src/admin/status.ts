@@ -43,6 +43,8 @@ export interface ClusterStatus extends Build {
   readonly links?: readonly LinkStatus[];
   /** The Redis server that casts the third vote in a two-node cluster; null if none is configured. */
   readonly referee: RefereeStatus | null;
+  /** The voters that the decision log has recorded, with 64 for a referee; null if it has recorded none yet. */
+  readonly voters?: readonly number[] | null;
   /** Why this node has no voting right in elections; null if it has that right. */
   readonly voiceless: string | null;
   /** The other voters that report having no voting right. */

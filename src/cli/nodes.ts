@@ -63,8 +63,8 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   const differs = changesBetween(config, next).length > 0;
   const isMoved = differs && next.nodes.length === config.nodes.length;
   if (isMoved && !replace) throw new Error(`${file} has another entry for node ${id}: --replace overwrites it`);
-  // Ask the running proxy whether the change is safe, and only then write it to the file. If the file were written
-  // first and the proxy then restarted, it would adopt the new node list unchecked.
+  // Ask the running proxy whether the change is safe, and only then write it to the file. A proxy does not start
+  // with a file that lacks a voter.
   if (differs && !isMoved) await untilAgreed(config, id, entry === undefined, options.wait, print);
   const ids = next.nodes.map((one) => one.id).join(', ');
   if (dryRun) {
@@ -81,6 +81,8 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
       everyMs: POLL_INTERVAL_MS,
     },
   );
+  // The proxy has no objection to repeating a removal when the log has committed it.
+  if (entry === undefined) await untilAgreed(config, id, true, options.wait, () => undefined);
   for (const setting of applied) print(`applied: ${setting}`);
   for (const setting of afterRestart) print(`requires a restart of the proxy: ${setting}`);
   print(`node ${config.node} continues with nodes ${ids}`);
@@ -96,7 +98,7 @@ async function apply(
   text: string | undefined,
 ): Promise<ReloadAnswer> {
   if (text !== undefined) await rewriteConfig(file, text);
-  const answer = await askToReload(dataDir, { dryRun: false });
+  const answer = await askToReload(dataDir, { dryRun: false, isCommand: true });
   if (answer.problems.length === 0) return answer;
   if (text !== undefined) await rewriteConfig(file, before);
   throw new Error(answer.problems.join('; '));

@@ -101,8 +101,8 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       log,
       reloaded: () => proxy?.reloaded(),
       secrets: () => proxy?.secrets,
-      objection: (node, leaves) =>
-        proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves),
+      objection: (node, leaves, isCommand) =>
+        proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves, isCommand),
     });
     const readSetup = isWitness(config)
       ? undefined

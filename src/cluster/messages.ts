@@ -374,6 +374,3 @@ export interface Heartbeat {
  * closes. It is used only to warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
  */
 export const SECURITY_LEVEL = 4;
-
-/** Formats node IDs in sorted order, so that two sets can be compared as strings. */
-export const formatNodeIds = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

@@ -17,10 +17,10 @@ import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import type { CheckedEvent, CheckedResource } from './core/health/checks.ts';
 import { NodeCore } from './core/node-core.ts';
+import type { NodeList } from './core/node-list.ts';
 import type { ConfirmLeadership } from './core/proof/messages.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
 import {
-  formatNodeIds,
   SECURITY_LEVEL,
   type Heartbeat,
   type ComparisonMessage,
@@ -58,10 +58,8 @@ export interface ClusterNodeOptions {
   readonly heartbeatInterval: number;
   /** Durably records that this node has its voting right. */
   readonly persistVotingRight: (founders: Founders | null) => Promise<void>;
-  /** Whether to accept a node's request for the voting right; a refused node asks again. The default is to accept. */
-  readonly mayGrantVotingRight?: (node: NodeId) => boolean;
-  /** Returns the voters that this node's Raft counts. The default is all configured nodes. */
-  readonly countedVoters?: () => readonly NodeId[];
+  /** A function, because the list depends on this node. Without it, every node may vote and become a member. */
+  readonly nodeList?: () => Pick<NodeList, 'report' | 'mayGrantVotingRight' | 'mayAdmit'>;
   readonly log: Logger;
   readonly observer: ClusterObserver;
   readonly raft: DecisionLog;
@@ -176,13 +174,11 @@ export class ClusterNode implements LocalNode {
       copyMark: data?.copyMark,
       needed: data?.needed,
       lineage: data?.lineage,
-      // An unconfirmed log must not claim the right, or the peers would refuse the node's real log from then on.
-      votes: this.#hasStartedVoting && core.votingRightProblem === undefined,
+      votes: this.hasVotingRight,
       decided: raft.decided,
       version: PROTOCOL_VERSION,
       security: SECURITY_LEVEL,
-      nodes: formatNodeIds(this.#options.settings.voters),
-      voters: formatNodeIds(this.#options.countedVoters?.() ?? this.#options.settings.voters),
+      ...this.#options.nodeList?.().report,
     };
     const proof = core.proof.request(now);
     if (proof.isUrgent) this.#heartbeatPace.forceNext();
@@ -339,6 +335,11 @@ export class ClusterNode implements LocalNode {
     this.#options.raft.grantVotingRight();
   }
 
+  /** An unconfirmed log must not claim the right, or the peers would refuse the node's real log from then on. */
+  get hasVotingRight(): boolean {
+    return this.#hasStartedVoting && this.core.votingRightProblem === undefined;
+  }
+
   /** The peers whose heartbeats report that they have no voting right. */
   get withoutVotingRight(): readonly NodeId[] {
     return [...this.#lastHeartbeats].filter(([, { votes }]) => votes === false).map(([node]) => node);
@@ -401,7 +402,7 @@ export class ClusterNode implements LocalNode {
         this.heartbeatTimes.record(from, performance.now(), message.wall === undefined ? 0 : message.wall - Date.now());
         break;
       case 'let-in':
-        if (this.#options.mayGrantVotingRight?.(from) === false) return;
+        if (this.#options.nodeList?.().mayGrantVotingRight(from) === false) return;
         break;
       case 'vote':
         faultPoint('coordinator.vote.received');
@@ -414,6 +415,7 @@ export class ClusterNode implements LocalNode {
         break;
       case 'propose':
         faultPoint('leader.proposal.received');
+        if (message.command.type === 'admit' && this.#options.nodeList?.().mayAdmit(from) === false) return;
         break;
       case 'announce': {
         faultPoint('participant.announce.received');
@@ -468,8 +470,10 @@ export class ClusterNode implements LocalNode {
       if (command?.type === 'unlock' && command.node !== this.#options.settings.self)
         this.#options.commits?.advisoryLocks?.onReleasedElsewhere();
       if (command?.type === 'admit' || command?.type === 'exclude') this.#options.observer.membership(command);
-      // A restart reads old entries again, so warn only about new exclusions.
-      if (command?.type !== 'exclude' || entry.index <= this.#options.lastIndex) continue;
+      // A restart reads old entries again, so log only new ones.
+      if (entry.index <= this.#options.lastIndex) continue;
+      if (command?.type === 'voters') this.#options.log.info({ voters: command.voters }, 'the voters have changed');
+      if (command?.type !== 'exclude') continue;
       this.#options.observer.excluded?.(command.node, command.reason);
       this.#options.log.warn({ index: entry.index }, `node ${command.node} was excluded: ${command.reason}`);
     }

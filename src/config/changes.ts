@@ -150,7 +150,7 @@ export interface Change {
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
   /**
-   * The node that this change adds to `nodes`. Although `due` is `restart`, cluster/node-list.ts may be able to add the
+   * The node that this change adds to `nodes`. Although `due` is `restart`, cluster/core/node-list.ts may be able to add the
    * node to the running proxy.
    */
   readonly adds?: NodeId;

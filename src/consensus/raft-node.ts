@@ -184,9 +184,21 @@ export class RaftNode {
     this.#step({ type: 'counts' });
   }
 
-  /** Changes the voters. The list may differ from any other node's by at most one voter, so that majorities overlap. */
-  changeVoters(voters: readonly NodeId[], observers: readonly NodeId[]): void {
-    this.#step({ type: 'voters', voters, observers });
+  setObservers(observers: readonly NodeId[]): void {
+    this.#step({ type: 'observers', observers });
+  }
+
+  /** Makes one of two voters the only voter. `payload` is the entry that records this. */
+  continueAlone(payload: Uint8Array): void {
+    this.#step({ type: 'continueAlone', payload });
+  }
+
+  get voters(): readonly NodeId[] {
+    return this.#core.voters;
+  }
+
+  get voterLists(): readonly (readonly NodeId[])[] {
+    return this.#core.voterLists;
   }
 
   /** Returns the entries `from` to `to` inclusive from memory. Uncommitted entries among them may still be replaced. */

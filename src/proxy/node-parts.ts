@@ -27,15 +27,7 @@ import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts extends Pick<
   ClusterNodeOptions,
-  | 'persistVotingRight'
-  | 'mayGrantVotingRight'
-  | 'countedVoters'
-  | 'onHandover'
-  | 'onComparison'
-  | 'onCancel'
-  | 'onActivity'
-  | 'onReport'
-  | 'check'
+  'persistVotingRight' | 'nodeList' | 'onHandover' | 'onComparison' | 'onCancel' | 'onActivity' | 'onReport' | 'check'
 > {
   /** The index of the last log entry on this node's disk at startup. */
   readonly lastIndex: LogIndex;
@@ -68,9 +60,8 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
   const outcomes = createOutcomes(config, parts, () => created);
   const commits = createCommits(config, parts, { node: () => created.node, outcomes, observer });
   const node = new ClusterNode({
-    settings: nodeSettings(config, (id) => created.node.core.logState.lastEpoch(id) > 0),
-    mayGrantVotingRight: parts.mayGrantVotingRight,
-    countedVoters: parts.countedVoters,
+    settings: nodeSettings(config, () => created.node.core.logState),
+    nodeList: parts.nodeList,
     onHandover: parts.onHandover,
     onComparison: parts.onComparison,
     onCancel: parts.onCancel,

@@ -87,6 +87,7 @@ export class Observer {
         id,
         silentMs: node.heartbeatTimes.silenceOf(id, now),
         clockSkewMs: node.heartbeatTimes.skewOf(id),
+        nodes: node.lastHeartbeatOf(id)?.nodes?.split(' ').map(Number),
         handshake: dated(links.failedHandshake(id)),
         regression: dated(peerLogs.lastRegression(id)),
       })),

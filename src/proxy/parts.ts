@@ -2,12 +2,14 @@ import { Departure } from '../cluster/departure.ts';
 import type { ClusterNode, DecisionLog } from '../cluster/node.ts';
 import type { NodeSettings } from '../cluster/core/types.ts';
 import { LINK_TLS, type LinkTlsOptions } from '../cluster/links/link-tls.ts';
-import { NodeList } from '../cluster/node-list.ts';
+import { NodeList } from '../cluster/core/node-list.ts';
 import { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { Keyring } from '../cluster/secrets/keyring.ts';
 import { SecretChange } from '../cluster/secrets/secret-change.ts';
-import { decodeCommand, decodeSnapshot } from '../commit/log-codec.ts';
+import { initialVoters, VOTER_CODEC } from '../cluster/stored-voters.ts';
+import type { LogState } from '../commit/core/log-state.ts';
+import { encodeCommand } from '../commit/log-codec.ts';
 import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
@@ -52,11 +54,8 @@ export function ownClientAddress({ node, nodes, listen }: Pick<Config, 'node' | 
   return ['0.0.0.0', '::', '*'].includes(host) ? `port ${port} of this machine` : `${host}:${port}`;
 }
 
-/**
- * Returns the settings for NodeCore. The node lists are getters, so that they follow configuration reloads. `wasMember`
- * returns whether a node has ever been a member.
- */
-export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolean): NodeSettings {
+/** Returns the settings for NodeCore. The node lists are getters, so that they follow configuration reloads. */
+export function nodeSettings(config: Config, logState: () => LogState): NodeSettings {
   const { node, heartbeat, member, commit } = config;
   return {
     self: node,
@@ -67,7 +66,7 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
       return config.nodes.map(({ id }) => id);
     },
     get minimumMembers() {
-      return minimumMembers(this.nodes, wasMember);
+      return minimumMembers(this.nodes, logState());
     },
     heartbeatTimeout: heartbeat.timeout,
     voteTimeout: member.voteTimeout,
@@ -89,11 +88,11 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
  * majority of disks. There are two exceptions:
  *
  * - With two nodes, one member suffices. Otherwise the third vote of a witness or referee would be useless.
- * - A node that joins three or more others is not counted until its first admission, because it is still copying data.
+ * - A node that is neither a voter nor a member is not counted. It is still copying data, or has been removed.
  */
-export function minimumMembers(nodes: readonly NodeId[], wasMember: (node: NodeId) => boolean): number {
-  const isCopying = nodes.length > 3 && nodes.filter((node) => !wasMember(node)).length === 1;
-  const count = nodes.length - (isCopying ? 1 : 0);
+export function minimumMembers(nodes: readonly NodeId[], logState: Pick<LogState, 'voters' | 'members'>): number {
+  const { voters = nodes, members } = logState;
+  const count = nodes.filter((node) => voters.includes(node) || members.has(node)).length;
   return count <= 2 ? 1 : Math.floor(count / 2) + 1;
 }
 
@@ -214,17 +213,17 @@ export interface RaftParts {
   readonly failed: (error: Error) => void;
   /** The Redis server that casts the third vote in a two-node cluster, if configured. */
   readonly referee?: Referee | undefined;
-  readonly voters: readonly NodeId[];
 }
 
 export function createRaft(config: Config, parts: RaftParts): RaftNode {
-  const { restored, voterState, storage, links, node, installed, durable, late, failed, referee, voters } = parts;
+  const { restored, voterState, storage, links, node, installed, durable, late, failed, referee } = parts;
   return new RaftNode({
     config: {
       ...DEFAULT_LIMITS,
       id: config.node,
-      voters: [...voters, ...(referee === undefined ? [] : [REFEREE])],
-      observers: config.nodes.map(({ id }) => id).filter((id) => !voters.includes(id)),
+      voters: initialVoters(config, voterState, restored),
+      voterCodec: VOTER_CODEC,
+      observers: config.nodes.map(({ id }) => id),
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 2,
       // This is less than half of ELECTION_TICKS, so one delayed heartbeat does not make a follower start an election.
@@ -334,54 +333,22 @@ export function createReferee(
   });
 }
 
-/**
- * Returns the voters that Raft starts with, normally all configured nodes. A node that founded its cluster alone stays
- * the only voter until its log has granted another node the voting right. Otherwise the founder would need the new
- * node's vote in order to grant that right.
- */
-export function startingVoters(
-  { node, nodes }: Config,
-  { founders }: VoterState,
-  restored: Restored,
-): readonly NodeId[] {
-  const all = nodes.map(({ id }) => id);
-  if (founders?.length !== 1 || founders[0][0] !== node) return all;
-  const admittedVoters = restored.snapshot === null ? [] : (decodeSnapshot(restored.snapshot.state).voters ?? []);
-  const hasAdmittedVoter =
-    admittedVoters.some(([id]) => id !== node) ||
-    restored.entries.some(({ payload }) => {
-      const command = decodeCommand(payload);
-      return command?.type === 'voter' && command.node !== node;
-    });
-  return hasAdmittedVoter ? all : [node];
-}
-
 export function createNodeList(
   config: Config,
-  log: Logger,
-  parts: {
-    readonly voters: readonly NodeId[];
-    readonly node: ClusterNode;
-    readonly raft: RaftNode;
-    readonly links: PeerLinks;
-  },
+  { node, raft, links }: { readonly node: ClusterNode; readonly raft: RaftNode; readonly links: PeerLinks },
 ): NodeList {
-  const { voters, node, raft, links } = parts;
   return new NodeList({
     self: config.node,
-    voters,
     raft,
-    log,
     configured: () => config.nodes.map(({ id }) => id),
+    isWitness: (id) => !dataNodes(config).some((one) => one.id === id),
+    hasReferee: config.referee !== undefined,
+    hasVotingRight: () => node.hasVotingRight,
     lastHeartbeatOf: (id) => node.lastHeartbeatOf(id),
     isUp: (id) => links.isUp(id),
-    hasJoined: (id) => node.core.logState.lastEpoch(id) > 0 || !dataNodes(config).some((one) => one.id === id),
-    isExcluded: (id) => !node.core.logState.members.has(id) && dataNodes(config).some((one) => one.id === id),
-    decided: () => raft.status.deliveredIndex,
-    connect: (id) => {
-      const entry = config.nodes.find((one) => one.id === id);
-      if (entry !== undefined && !links.peers.includes(id)) links.add(id, entry.peer);
-    },
+    logState: () => node.core.logState,
+    propose: (voters) => node.step({ type: 'change-voters', voters }),
+    continueAlone: () => raft.continueAlone(encodeCommand({ type: 'voters', voters: [config.node] })),
   });
 }
 

@@ -227,7 +227,7 @@ export class Proxy {
     services.every(500, () => {
       this.#maintenance.poll();
       if (this.#maintenance.drainingSince !== null) this.#node.step({ type: 'lease-yield' });
-      this.#voter.nodes.poll();
+      this.#voter.poll();
       this.#earlyWrites.poll();
       // Send this node's status report to the peers in the same tick as the maintenance check above. When `pgmm
       // maintenance` sees the new state on this node, the report has then already been sent.
@@ -264,6 +264,7 @@ export class Proxy {
     return new Voter(this.#config, this.#log, {
       ...this.#disk,
       state: identity.voterState(restored),
+      isLogRefused: this.#identity.logRefusal !== undefined,
       peerLogs: new PeerLogs(identity.peers),
       metrics: this.#metrics,
       compactEvery: this.#config.raft.retainEntries,
@@ -357,8 +358,7 @@ export class Proxy {
       overview: () => this.#status.overview(),
       cause: (reason) => this.#status.cause(reason),
       persistVotingRight: (founders) => this.#disk.identity.persistVotingRight(founders),
-      mayGrantVotingRight: (id) => this.#voter.nodes.mayGrantVotingRight(id),
-      countedVoters: () => this.#voter.nodes.voters,
+      nodeList: () => this.#voter.nodes,
       onHandover: (from, message) => void this.#sequenceOrder.onMessage(from, message),
       onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
       onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
@@ -504,10 +504,8 @@ export class Proxy {
   }
 
   /** Returns why the given node cannot be added or removed while the proxy runs; undefined if it can. */
-  objection(node: NodeId, leaves: boolean): string | undefined {
-    return this.#voter.referee === undefined
-      ? this.#voter.nodes.objection(node, leaves)
-      : 'the cluster has a referee, which supports only two nodes';
+  objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
+    return this.#voter.nodes.objection(node, leaves, isCommand);
   }
 
   #persistIdentity(): Promise<void> {

@@ -192,6 +192,7 @@ export class NodeStatusSource implements StatusSource {
       witnesses: witnessesOf(config, (id) => this.observer.isReachable(id)),
       links: this.#parts.links.protections,
       referee: this.#parts.referee?.status ?? null,
+      voters: node.core.logState.voters ?? null,
       voiceless: node.core.votingRightProblem ?? null,
       voicelessPeers: node.withoutVotingRight,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),

@@ -1,17 +1,17 @@
 import type { Metrics } from '../admin/metrics.ts';
 import type { Departure } from '../cluster/departure.ts';
 import { LogCompaction } from '../cluster/log-compaction.ts';
-import type { NodeList } from '../cluster/node-list.ts';
+import type { NodeList } from '../cluster/core/node-list.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { SecretChange } from '../cluster/secrets/secret-change.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
+import { refuseOtherNodes } from '../cluster/stored-voters.ts';
 import type { Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
 import type { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
-import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import {
@@ -21,7 +21,6 @@ import {
   createRaft,
   createReferee,
   createSecretChange,
-  startingVoters,
   type LinkParts,
   type RaftParts,
 } from './parts.ts';
@@ -30,6 +29,8 @@ interface VoterOptions
   extends Pick<LinkParts, 'peerLogs' | 'node' | 'onLogRegressed'>, Pick<RaftParts, 'restored' | 'failed' | 'late'> {
   readonly store: LogStore;
   readonly state: VoterState;
+  /** Whether the log on disk is known to be incomplete. It is not used then, and says nothing about the voters. */
+  readonly isLogRefused?: boolean;
   readonly metrics: Metrics;
   /** The number of log entries between two compactions. */
   readonly compactEvery: number;
@@ -47,13 +48,13 @@ export class Voter {
   readonly #config: Config;
   readonly #log: Logger;
   readonly #options: VoterOptions;
-  readonly #voters: readonly NodeId[];
   #nodes!: NodeList;
   #departure!: Departure;
   #isStarted = false;
 
   constructor(config: Config, log: Logger, options: VoterOptions) {
     const { restored, store, state, metrics } = options;
+    if (options.isLogRefused !== true) refuseOtherNodes(config, state, restored);
     const raft = (): RaftNode => this.raft;
     this.#config = config;
     this.#log = log;
@@ -62,10 +63,8 @@ export class Voter {
     this.secrets = createSecretChange(config, log, { ...options, links: () => this.links });
     this.links = createLinks(config, log, { ...options, secrets: this.secrets, raft, ownLog: state.name });
     this.referee = createReferee(config, log, metrics, this.secrets.keyring, raft);
-    this.#voters = startingVoters(config, state, restored);
     this.raft = createRaft(config, {
       ...options,
-      voters: this.#voters,
       referee: this.referee,
       voterState: state,
       storage: store,
@@ -79,8 +78,8 @@ export class Voter {
 
   /** Creates `nodes` and `departure`. They depend on the ClusterNode, which depends on the other parts. */
   attach(node: ClusterNode): void {
-    const parts = { voters: this.#voters, node, raft: this.raft, links: this.links };
-    this.#nodes = createNodeList(this.#config, this.#log, parts);
+    const parts = { node, raft: this.raft, links: this.links };
+    this.#nodes = createNodeList(this.#config, parts);
     this.#departure = createDeparture(this.#config, this.#log, parts);
   }
 
@@ -97,12 +96,27 @@ export class Voter {
     this.#isStarted = true;
     const { node, state } = this.#options;
     this.raft.start();
+    this.#setObservers();
     node().startVoting(state);
     if (state.counts) this.referee?.start();
   }
 
+  /** Changes the voters if that is due. Called periodically. */
+  poll(): void {
+    this.#nodes.poll();
+    const { disagreement } = this.#nodes;
+    if (disagreement !== undefined) this.#options.failed(new Error(disagreement));
+  }
+
+  #setObservers(): void {
+    this.raft.setObservers(this.#config.nodes.map(({ id }) => id));
+  }
+
   /** Applies a reloaded `nodes` list. */
   reloaded(): void {
+    for (const { id, peer } of this.#config.nodes)
+      if (id !== this.#config.node && !this.links.peers.includes(id)) this.links.add(id, peer);
+    this.#setObservers();
     this.#nodes.reloaded();
     for (const removed of this.links.updatePeers(this.#config.nodes)) {
       this.#options.node().forget(removed);

@@ -129,9 +129,8 @@ export class Witness {
   #createNode(lastIndex: LogIndex): ClusterNode {
     const [raft, links, config] = [this.#voter.raft, this.#voter.links, this.#config];
     return new ClusterNode({
-      settings: nodeSettings(config, (id) => this.#node.core.logState.lastEpoch(id) > 0),
-      mayGrantVotingRight: (id) => this.#voter.nodes.mayGrantVotingRight(id),
-      countedVoters: () => this.#voter.nodes.voters,
+      settings: nodeSettings(config, () => this.#node.core.logState),
+      nodeList: () => this.#voter.nodes,
       lastIndex,
       heartbeatInterval: config.heartbeat.interval,
       persistVotingRight: (founders) => this.#persistIdentity({ voice: { counts: true, founders } }),
@@ -189,12 +188,12 @@ export class Witness {
   }
 
   /** Returns why the given node cannot be added or removed while the witness runs; undefined if it can. */
-  objection(node: NodeId, leaves: boolean): string | undefined {
-    return this.#voter.nodes.objection(node, leaves);
+  objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
+    return this.#voter.nodes.objection(node, leaves, isCommand);
   }
 
   async #housekeeping(): Promise<void> {
-    this.#voter.nodes.poll();
+    this.#voter.poll();
     this.secrets.poll();
     const index = this.#compactableIndex();
     if (index > this.#node.core.stored) this.#node.step({ type: 'committed', index });
@@ -289,6 +288,7 @@ export class Witness {
       witnesses: witnessesOf(this.#config, (id) => this.#observer.isReachable(id)),
       links: this.#voter.links.protections,
       referee: null,
+      voters: this.#node.core.logState.voters ?? null,
       voiceless: this.#node.core.votingRightProblem ?? null,
       voicelessPeers: this.#node.withoutVotingRight,
       inDoubt: [],

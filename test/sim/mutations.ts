@@ -3,6 +3,7 @@ import { OVERLAP_MUTATIONS } from './overlap-mutations.ts';
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { CLIENT_PREPARED_MUTATIONS } from './client-prepared-mutations.ts';
 import { PROOF_MUTATIONS } from './proof-mutations.ts';
+import { VOTER_MUTATIONS } from './voter-mutations.ts';
 
 /** A deliberate fault, given as replacements in the source text. */
 export interface Mutation {
@@ -49,6 +50,7 @@ export const MUTATIONS: readonly Mutation[] = [
   ...LEASE_MUTATIONS,
   ...HEALTH_MUTATIONS,
   ...PROOF_MUTATIONS,
+  ...VOTER_MUTATIONS,
   ...OVERLAP_MUTATIONS,
   { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
   { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },
@@ -64,12 +66,6 @@ export const MUTATIONS: readonly Mutation[] = [
         'return this.#parts.exclusions.onStopped(event.peer);',
         'return this.#node.settings.nodes.forEach((node) => this.#parts.exclusions.onStopped(node));',
       ],
-    ],
-  },
-  {
-    name: 'counts the vote of a removed node',
-    edits: [
-      ['src/cluster/node-list.ts', 'this.#voters = this.#voters.filter((node) => configured().includes(node));', ''],
     ],
   },
   {

@@ -1,6 +1,7 @@
 import { NodeCore } from '../../src/cluster/core/node-core.ts';
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
-import type { PeerMessage } from '../../src/cluster/messages.ts';
+import type { NodeList } from '../../src/cluster/core/node-list.ts';
+import type { Heartbeat, PeerMessage } from '../../src/cluster/messages.ts';
 import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { FIRST_VERSION, GROUPS_SINCE, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
@@ -23,6 +24,7 @@ import { DATABASE, PostgresModel } from './postgres.ts';
 import { Replica } from './replica.ts';
 import { RaftStorage } from './storage.ts';
 import { Violation } from './trace.ts';
+import { knowEachOther, nodeListOf, refusesToStart, SIM_VOTER_CODEC } from './voters.ts';
 import type { World } from './world.ts';
 import { PROXY_STOPPED } from '../../src/cluster/core/exclusion-causes.ts';
 
@@ -49,6 +51,8 @@ export class SimNode implements Endpoint {
   readonly leases: LeaseClients;
   core!: NodeCore;
   raft!: RaftCore;
+  nodeList!: NodeList;
+  readonly heartbeats = new Map<number, Heartbeat>();
   replica!: Replica;
   clock!: HybridClock;
   /** The `nodes` setting of the node's configuration. */
@@ -152,6 +156,7 @@ export class SimNode implements Endpoint {
 
   start(): void {
     const { settings, rng, loop } = this.world;
+    if (this.world.changesVoters && refusesToStart(this)) return;
     this.process.start();
     this.run++;
     this.version = this.run === 1 && rng.chance(settings.outdated) ? FIRST_VERSION : NEWEST_VERSION;
@@ -167,7 +172,9 @@ export class SimNode implements Endpoint {
       {
         ...DEFAULT_LIMITS,
         id: this.id,
-        voters: this.world.nodeIds,
+        voters: this.configured,
+        observers: this.configured,
+        voterCodec: SIM_VOTER_CODEC,
         electionTicks: 8,
         heartbeatTicks: 2,
         idleHeartbeatTicks: 3,
@@ -207,6 +214,8 @@ export class SimNode implements Endpoint {
     };
     const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
     this.core = new NodeCore(own, snapshot, this.raft.lastIndex);
+    this.nodeList = nodeListOf(this);
+    this.heartbeats.clear();
     this.replica = new Replica(this);
     this.storage.onPersisted = (seq) => this.stepRaft({ type: 'persisted', seq });
     this.world.network.reset(this.id);
@@ -263,12 +272,15 @@ export class SimNode implements Endpoint {
         bypassed: false,
         health: core.health.report(this.now),
         proof: core.proof.request(this.now),
+        ...this.nodeList.report,
         ...(this.version !== FIRST_VERSION && { version: this.version }),
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
       this.feed({ type: 'tick', now: this.now, wall: this.wall });
       this.leases.reportWaits();
-      this.#coreTick();
+      if (this.world.changesVoters) this.nodeList.poll();
+      if (this.nodeList.disagreement === undefined) this.#coreTick();
+      else this.crash();
     });
   }
 
@@ -463,7 +475,7 @@ export class SimNode implements Endpoint {
 
   send(to: NodeId, message: PeerMessage): void {
     this.world.oracle.sent(this, message);
-    this.world.network.send(this.id, to, message);
+    if (knowEachOther(this, to)) this.world.network.send(this.id, to, message);
   }
 
   onMessage(from: number, message: PeerMessage): void {
@@ -473,6 +485,8 @@ export class SimNode implements Endpoint {
     }
     if (message.t === 'fetch') return;
     if (message.t === 'read-index' || message.t === 'read-index-is') return this.locks.onMessage(from, message);
+    if (message.t === 'propose' && message.command.type === 'admit' && !this.nodeList.mayAdmit(nodeId(from))) return;
+    if (message.t === 'beat') this.heartbeats.set(from, message);
     if (message.t === 'beat') this.clock.receive(message.clock);
     if (message.t === 'announce') {
       this.clock.receive(parseGid(message.gid)!.clock);

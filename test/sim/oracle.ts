@@ -31,6 +31,8 @@ interface Logged {
  * in the cores cannot mislead it.
  */
 export class Oracle {
+  /** The last list of voters that the log has decided. */
+  #voters: readonly number[] | undefined;
   readonly freshness = new Freshness();
   /** Nodes whose port has refused a peer. */
   readonly reportedStopped = new Set<number>();
@@ -168,6 +170,8 @@ export class Oracle {
       this.clientPrepared.prepare(command.gid, command.name, [...members.keys()]);
     } else if (command?.type === 'rollback') {
       this.clientPrepared.end(command.gid, false);
+    } else if (command?.type === 'voters') {
+      this.#voters = command.voters;
     } else if (command?.type === 'admit') {
       members.set(command.node, index);
     } else if (command?.type === 'exclude') {
@@ -232,7 +236,8 @@ export class Oracle {
   /** Checks that a decided entry is on the disks of a majority, or was before one of those disks was erased. */
   durable(index: number, term: number): void {
     const holders = this.#nodes().filter(({ storage }) => storage.had(index, term)).length;
-    if (holders * 2 > Math.min(...this.#nodes().map(({ configured }) => configured.length))) return;
+    // An entry that is not decided yet may have removed one of the recorded voters.
+    if (holders * 2 > (this.#voters === undefined ? this.#nodes().length : this.#voters.length - 1)) return;
     throw new Violation('durable decision', `entry ${index} of term ${term} is decided, and on ${holders} disks only`);
   }
 

@@ -18,7 +18,7 @@ import { drawSettings, type SimSettings } from './settings.ts';
 import { scopeScenario } from './scope-scenarios.ts';
 import { Trace, Violation } from './trace.ts';
 import { TransactionManager } from './two-phase.ts';
-import { nodeListOf } from './removal.ts';
+import { votersScenario } from './voters.ts';
 import { checkSalvage } from './salvage.ts';
 import { mainWriterScenario } from './main-writer.ts';
 
@@ -45,6 +45,8 @@ export class World {
   readonly manager = new TransactionManager(this);
   readonly #faults: Faults;
   acceptsWork = true;
+  /** Whether the nodes record their voters in the log, which the last part of some runs then changes. */
+  changesVoters = false;
   /** The node whose first client repeatedly locks all hot rows, while all other clients write steadily. */
   precedence: SimNode | undefined;
   readonly lockEnds: LockEnds = new Map();
@@ -135,7 +137,7 @@ export class World {
       for (const [what, isSo] of mainWriterScenario(this)) this.#until(what, isSo);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();
-    if (this.seed % 4 === 0) this.#removeNodes();
+    if (this.seed % 4 === 0) this.#changeVoters();
   }
 
   /**
@@ -306,28 +308,12 @@ export class World {
     this.#until('all nodes are members', () => this.nodes.every((one) => one.core.state === 'member'));
   }
 
-  /**
-   * Removes nodes one by one. The remaining nodes learn of each removal at different times, and must keep committing.
-   */
-  #removeNodes(): void {
-    const lists = new Map(this.nodes.map((node) => [node, nodeListOf(node)]));
-    const staying = this.rng.shuffle([...this.nodes]);
-    while (staying.length > 1) {
-      const leaving = staying.pop()!;
-      this.record('====', `node ${leaving.id} is removed`);
-      leaving.crash();
-      for (const node of staying) {
-        const [list, due] = [lists.get(node)!, this.loop.now + this.rng.between(0, this.settings.heartbeatTimeout)];
-        this.#until(`node ${node.id} agrees`, () => this.loop.now >= due && !list.objection(leaving.id, true));
-        node.configured = node.configured.filter((id) => id !== leaving.id);
-        list.reloaded();
-      }
-      const goesOn = ({ core }: SimNode) => core.refusal === undefined && !core.logState.members.has(leaving.id);
-      this.#until('the other nodes take writes', () => staying.every(goesOn));
-      for (const node of staying) this.#probe(node);
-      this.#until('all is settled', () => staying.every((node) => this.#isSettled(node)));
-      this.count('nodes removed');
-    }
+  #changeVoters(): void {
+    const probe = (nodes: readonly SimNode[]): void => {
+      for (const node of nodes) this.#probe(node);
+      this.#until('all is settled', () => nodes.every((node) => this.#isSettled(node)));
+    };
+    for (const [what, isSo] of votersScenario(this, probe)) this.#until(what, isSo);
   }
 
   #isSettled(node: SimNode): boolean {

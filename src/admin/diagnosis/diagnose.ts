@@ -15,6 +15,7 @@ import {
 import { isWitness, runHere, type ProxyDown } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 import { diagnoseImpairments, isImpaired } from './impairments.ts';
+import { diagnoseNodeLists } from './node-lists.ts';
 import {
   diagnoseAbsence,
   diagnoseClocks,
@@ -62,6 +63,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
   return [
     ...own,
     ...(facts.leader === null ? withoutLeader(facts, peers, own) : withLeader(facts, peers, own)),
+    ...diagnoseNodeLists(facts, peers),
     ...diagnoseLowDisks(facts),
     ...diagnoseClocks(facts, peers),
     ...diagnoseDrift(facts),

@@ -42,6 +42,7 @@ export const SEVERITIES = {
   'node-slow': 'warning',
   'node-silent': 'warning',
   'no-leader': 'warning',
+  'nodes-differ': 'warning',
   'referee-down': 'warning',
   'writes-refused': 'warning',
   'slots-not-ready': 'warning',

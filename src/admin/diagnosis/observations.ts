@@ -43,6 +43,8 @@ export interface PeerObservations {
   readonly regression?: Dated<string> | undefined;
   /** The milliseconds by which the peer's clock is ahead; absent if the clocks agree or the peer sends no time. */
   readonly clockSkewMs?: number | undefined;
+  /** The IDs in the peer's `nodes` setting, according to its last heartbeat. */
+  readonly nodes?: readonly number[] | undefined;
   /** The peer's findings about itself. The peer sends every change, so they are current while it is reachable. */
   readonly problems?: readonly ReportedProblem[] | undefined;
   /** The log index after which the peer has history. */

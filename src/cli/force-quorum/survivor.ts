@@ -5,6 +5,7 @@ import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { Config } from '../../config/schema.ts';
+import { EMPTY } from '../../consensus/core/types.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared, type Prepared } from '../../proxy/operations/prepared.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
@@ -37,7 +38,13 @@ export interface Salvage {
   readonly outcomes: FormerOutcomes;
 }
 
-const NO_LOG: StoredLog = { snapshot: undefined, entries: [], lastIndex: logIndex(0), lastCommit: logIndex(0) };
+const NO_LOG: StoredLog = {
+  snapshot: undefined,
+  entries: [],
+  restored: EMPTY,
+  lastIndex: logIndex(0),
+  lastCommit: logIndex(0),
+};
 const NONE_IN_DOUBT = 'no transaction is in doubt';
 
 const WRITTEN_TABLES = `

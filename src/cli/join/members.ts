@@ -7,7 +7,7 @@ import {
   type Invitation,
   type SignedInvitation,
 } from '../../features/join/invitation.ts';
-import { formatNodeIds } from '../../cluster/messages.ts';
+import { formatNodeIds } from '../../cluster/core/node-list.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';

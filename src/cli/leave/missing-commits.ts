@@ -115,7 +115,7 @@ function wasRequiredMember(config: Config, { snapshot, entries }: StoredLog, dec
   const state = snapshot === undefined ? new LogState() : LogState.restore(snapshot);
   const nodes = dataNodes(config).map(({ id }) => id);
   const isRequired = (): boolean =>
-    state.members.has(config.node) && state.members.size <= minimumMembers(nodes, (id) => state.lastEpoch(id) > 0);
+    state.members.has(config.node) && state.members.size <= minimumMembers(nodes, state);
   for (const { index, command } of entries) {
     if (index > decided && !isRequired()) return false;
     state.apply(index, command);

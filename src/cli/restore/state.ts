@@ -4,7 +4,7 @@ import { mkdtemp, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as z from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
-import { formatNodeIds } from '../../cluster/messages.ts';
+import { formatNodeIds } from '../../cluster/core/node-list.ts';
 import { sync } from '../../features/reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';

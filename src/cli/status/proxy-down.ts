@@ -7,6 +7,7 @@ import { readBypasses } from '../../cluster/bypass-record.ts';
 import { readEarlyWrites } from '../../cluster/early-writes.ts';
 import { IdentityError, NodeIdentity } from '../../cluster/identity/node-identity.ts';
 import { commandSecrets } from '../../cluster/secrets/keyring.ts';
+import { refuseOtherNodes } from '../../cluster/stored-voters.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { RefereeRecordFile } from '../../consensus/referee/record-file.ts';
 import { errorCode } from '../../postgres/errors.ts';
@@ -56,6 +57,8 @@ async function readFiles(config: Config): Promise<void> {
   const refusal = identity.logRefusal(log?.lastIndex ?? logIndex(0), log === undefined);
   // A witness replaces a lost log by itself.
   if (refusal !== undefined && !(isWitness(config) && refusal.code === 'log-lost')) throw new IdentityError(refusal);
+  if (log !== undefined && refusal === undefined)
+    refuseOtherNodes(config, identity.voterState(log.restored), log.restored);
   readBypasses(dataDir);
   readEarlyWrites(dataDir);
   if (config.referee !== undefined) new RefereeRecordFile(dataDir);

@@ -39,18 +39,19 @@ export class Leader {
     this.#term = term;
     this.#log = log;
     this.#send = send;
-    this.reconfigure(config);
     this.noop = log.append(term, new Uint8Array(0)).index;
+    this.reconfigure(config);
   }
 
-  /** Updates the set of followers: the other voters, and the nodes that are about to become voters (`observers`). */
+  /** Updates the set of followers: the other voters, and the observers. */
   reconfigure(config: RaftConfig): void {
     this.#config = config;
     const others = [...config.voters, ...(config.observers ?? [])].filter((one) => one !== config.id);
     for (const known of this.#followers.keys()) if (!others.includes(known)) this.#followers.delete(known);
+    // A new follower is probed with the last entry, because an idle log may not get another.
     for (const other of others)
       if (!this.#followers.has(other))
-        this.#followers.set(other, new Progress(at(this.#log.lastIndex + 1), config.maxInflightBatches));
+        this.#followers.set(other, new Progress(this.#log.lastIndex, config.maxInflightBatches));
   }
 
   /** Returns the progress of the followers that are voters. */
@@ -222,8 +223,8 @@ export class Leader {
   }
 
   transfer(to: NodeId): void {
-    // An unknown node, or a node without a voting right, cannot be elected.
-    if (this.#followers.get(to)?.learner !== null) return;
+    // Only a voter that has its voting right can be elected.
+    if (this.#followers.get(to)?.learner !== null || !this.#config.voters.includes(to)) return;
     this.#transferTo = to;
     this.#transferSent = false;
   }

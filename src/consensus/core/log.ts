@@ -7,12 +7,14 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
 import type { Entry, Snapshot } from './entries.ts';
 import type { PersistBatch } from './types.ts';
+import { VoterLists, type VoterCodec } from './voter-lists.ts';
 
 type Unsaved = Pick<PersistBatch, 'truncateFrom' | 'snapshot' | 'entries'>;
 
 const at = (n: number): LogIndex => n as LogIndex;
 
 export class RaftLog {
+  readonly voters: VoterLists;
   /**
    * The index and term just before the first entry in memory. This can be older than the snapshot, because compaction
    * keeps some entries for followers that are slightly behind.
@@ -27,7 +29,9 @@ export class RaftLog {
   #unsaved: Entry[] = [];
   #received: Snapshot | null = null;
 
-  constructor(snapshot: Snapshot | null, entries: readonly Entry[]) {
+  constructor(snapshot: Snapshot | null, entries: readonly Entry[], codec?: VoterCodec) {
+    this.voters = new VoterLists(codec);
+    if (snapshot !== null) this.voters.reset(snapshot);
     this.#snapshot = snapshot;
     this.#base = { index: snapshot?.index ?? at(0), term: snapshot?.term ?? 0 };
     this.#commit = this.#base.index;
@@ -118,6 +122,7 @@ export class RaftLog {
       invariant(from > this.#commit, () => `entry ${from} is to be replaced but ${this.#commit} is committed`);
       for (const removed of this.#entries.splice(from - this.firstIndex))
         this.#uncommittedBytes -= removed.payload.length;
+      this.voters.truncate(from);
       this.#truncateFrom = from;
     }
     for (const entry of entries.slice(fresh)) {
@@ -143,6 +148,7 @@ export class RaftLog {
     this.#entries = [];
     this.#commit = snapshot.index;
     this.#uncommittedBytes = 0;
+    this.voters.reset(snapshot);
     this.#received = snapshot;
   }
 
@@ -173,6 +179,7 @@ export class RaftLog {
     invariant(entry.index === this.lastIndex + 1, () => `entry ${entry.index} after ${this.lastIndex}`);
     invariant(entry.term >= this.lastTerm, () => `entry ${entry.index} has term ${entry.term} after ${this.lastTerm}`);
     this.#entries.push(entry);
+    this.voters.append(entry);
     this.#uncommittedBytes += entry.payload.length;
   }
 }

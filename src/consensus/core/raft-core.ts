@@ -2,8 +2,8 @@
  * One Raft voter as a pure state machine. types.ts defines its events and effects.
  *
  * It implements these extensions from Ongaro's Raft thesis, to which all section numbers refer: pre-vote (9.6), check
- * quorum (6.2), leader stickiness (4.2.3), read index (6.4), and pipelined appends that the leader writes to disk in
- * parallel with its followers (10.2).
+ * quorum (6.2), leader stickiness (4.2.3), read index (6.4), single-server changes (4.1), and pipelined appends that the
+ * leader writes to disk in parallel with its followers (10.2).
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { Follower } from './follower.ts';
@@ -28,12 +28,15 @@ import type {
   Restored,
   Role,
 } from './types.ts';
+import { isSingleChange } from './voter-lists.ts';
 
 /** Ticks between the campaigns of successive voters after the leader has stopped. The delay avoids a split vote. */
 const CAMPAIGN_STAGGER = 3;
 
 export class RaftCore {
+  /** Its `voters` follow the log. */
   #config: RaftConfig;
+  readonly #initialVoters: readonly NodeId[];
   readonly #prng: Prng;
   readonly #replica: LogReplica;
   readonly #log: RaftLog;
@@ -78,10 +81,12 @@ export class RaftCore {
     invariant(heartbeatTicks >= 1 && electionTicks > heartbeatTicks, 'electionTicks must exceed heartbeatTicks');
     invariant(config.maxInflightBatches >= 1 && config.maxBatchBytes >= 1, 'limits must be positive');
     this.#config = config;
+    this.#initialVoters = voters;
     this.#learner = config.learner ?? null;
     this.#prng = new Prng(config.seed ^ Math.imul(id, 0x9e3779b9));
-    this.#replica = new LogReplica(restored, config.retainEntries);
+    this.#replica = new LogReplica(restored, config.retainEntries, config.voterCodec);
     this.#log = this.#replica.log;
+    this.#adoptVoters();
     this.#term = restored.hardState.term;
     this.#votedFor = restored.hardState.votedFor;
     this.#reported = this.#leadership();
@@ -128,6 +133,14 @@ export class RaftCore {
     return this.#log.snapshot;
   }
 
+  get voters(): readonly NodeId[] {
+    return this.#config.voters;
+  }
+  /** The last committed list of voters and all later ones. Empty if the log has no list. */
+  get voterLists(): readonly (readonly NodeId[])[] {
+    return this.#log.voters.since(this.#log.commit);
+  }
+
   /** Returns the entries `from` to `to` inclusive. Both must be between `firstIndex` and `lastIndex`. */
   entries(from: LogIndex, to: LogIndex): readonly Entry[] {
     return this.#log.slice(from, to);
@@ -165,6 +178,7 @@ export class RaftCore {
     // If the step throws, the flag stays set, so that a half-updated core is never used again.
     this.#broken = true;
     this.#handle(event);
+    this.#adoptVoters();
     const effects = this.#finish();
     this.#broken = false;
     return effects;
@@ -204,23 +218,37 @@ export class RaftCore {
       case 'counts':
         this.#learner = null;
         return;
-      case 'voters':
-        this.#changeVoters(event);
+      case 'observers':
+        this.#reconfigure({ observers: event.observers });
+        return;
+      case 'continueAlone':
+        this.#continueAlone(event.payload);
     }
   }
 
-  #changeVoters({ voters, observers }: Extract<RaftEvent, { type: 'voters' }>): void {
-    const before = this.#config.voters;
-    const [added, removed] = [
-      voters.filter((one) => !before.includes(one)),
-      before.filter((one) => !voters.includes(one)),
-    ];
-    invariant(added.length + removed.length <= 1 && voters.includes(this.id), 'more than one voter changes at a time');
-    this.#config = { ...this.#config, voters, observers };
-    this.#lead?.reconfigure(this.#config);
-    // Abandon an election in progress, because its votes were collected from the previous set of voters.
-    if (this.#role === 'preCandidate' || this.#role === 'candidate') this.#becomeFollower(this.#term, null);
+  // ---- voters
+
+  #adoptVoters(): void {
+    const voters = this.#log.voters.last ?? this.#initialVoters;
+    if (voters !== this.#config.voters) this.#reconfigure({ voters });
   }
+
+  #reconfigure(change: Partial<Pick<RaftConfig, 'voters' | 'observers'>>): void {
+    this.#config = { ...this.#config, ...change };
+    this.#lead?.reconfigure(this.#config);
+  }
+
+  /** The entry gets a term of its own. The other voter cannot lead that term, because it lacks this node's vote. */
+  #continueAlone(payload: Uint8Array): void {
+    invariant(this.#counts && new Set(this.voterLists.flat()).size === 2, 'only one of two voters can continue alone');
+    this.#becomeFollower(this.#term + 1, null);
+    this.#votedFor = this.id;
+    this.#log.append(this.#term, payload);
+    this.#adoptVoters();
+    this.#campaign();
+  }
+
+  // ---- time
 
   #tick(): void {
     this.#electionElapsed++;
@@ -247,8 +275,7 @@ export class RaftCore {
 
   #receive(from: NodeId, message: Message): void {
     const { voters, observers = [] } = this.#config;
-    // An observer is about to become a voter. Accept its messages too, because other nodes may already treat it as a
-    // voter, and may have elected it.
+    // Accept an observer's messages too. Entries that this node lacks may have made it a voter, and it may be the leader.
     if (from === this.id || !(voters.includes(from) || observers.includes(from))) return;
     // A pre-vote names a term that may never begin, so it must not raise this node's term.
     if (message.type === 'preVote') {
@@ -310,7 +337,7 @@ export class RaftCore {
         this.#lead?.learnerReplied(from, message);
         return;
       case 'timeoutNow':
-        if (this.#learner === null && this.#role === 'follower' && from === this.#leader) this.#becomeCandidate(true);
+        if (this.#counts && this.#role === 'follower' && from === this.#leader) this.#becomeCandidate(true);
         return;
       case 'stale':
         return;
@@ -388,8 +415,13 @@ export class RaftCore {
     this.#electionTimeout = Math.min(this.#electionTimeout, this.#electionElapsed + 1 + rank * CAMPAIGN_STAGGER);
   }
 
+  /** Whether this node is a voter, and has its voting right. */
+  get #counts(): boolean {
+    return this.#learner === null && this.#config.voters.includes(this.id);
+  }
+
   #campaign(): void {
-    if (this.#learner !== null) return this.#resetTimer();
+    if (!this.#counts) return this.#resetTimer();
     this.#changeRole('preCandidate', null);
     const { lastIndex, lastTerm } = this;
     for (const to of this.#others()) this.#send(to, { type: 'preVote', term: this.#term + 1, lastIndex, lastTerm });
@@ -445,7 +477,7 @@ export class RaftCore {
     this.#following ??= new Follower({
       term: this.#term,
       replica: this.#replica,
-      isMajority: () => this.#learner === null && majority(this.#config.voters.length) <= 2,
+      isMajority: () => this.#counts && majority(this.#config.voters.length) <= 2,
       send: (reply) => this.#send(leader, this.#toLeader(reply)),
       sendAfterSync: (reply) => this.#sendAfterSync(leader, this.#toLeader(reply)),
     });
@@ -473,7 +505,7 @@ export class RaftCore {
 
   #propose(payload: Uint8Array, expectedTerm: number): void {
     invariant(payload.length > 0, 'a proposal is empty, which is reserved for no-op entries');
-    const reason = this.#refusal() ?? this.#refuseProposal(expectedTerm);
+    const reason = this.#refusal() ?? this.#refuseProposal(expectedTerm) ?? this.#refuseVoters(payload);
     if (reason === null) {
       const { index, term } = this.#log.append(this.#term, payload);
       this.#proposal = { accepted: true, index, term };
@@ -492,6 +524,17 @@ export class RaftCore {
     if (expectedTerm !== this.#term) return 'wrong-term';
     if (this.#lead?.transferring === true) return 'transferring';
     return this.#log.uncommittedBytes >= this.#config.maxUncommittedBytes ? 'overloaded' : null;
+  }
+
+  /**
+   * The leader is ready, and so has committed an entry of its own term. Without that, its change could compete with one
+   * that an earlier leader has left uncommitted, and the two lists could have disjoint majorities.
+   */
+  #refuseVoters(payload: Uint8Array): RejectReason | null {
+    const voters = this.#config.voterCodec?.ofEntry(payload);
+    if (voters === undefined) return null;
+    const isSafe = voters.includes(this.id) && isSingleChange(this.voters, voters);
+    return isSafe && this.#log.voters.isCommitted(this.#log.commit) ? null : 'unsafe-voters';
   }
 
   #readIndex(context: number): void {

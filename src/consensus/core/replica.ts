@@ -9,6 +9,7 @@ import { invariant } from './invariant.ts';
 import { RaftLog } from './log.ts';
 import type { Entry, Snapshot } from './entries.ts';
 import type { HardState, Outgoing, PersistBatch, Restored } from './types.ts';
+import type { VoterCodec } from './voter-lists.ts';
 
 const at = (n: number): LogIndex => n as LogIndex;
 
@@ -24,8 +25,8 @@ export class LogReplica {
   #delivered: LogIndex;
   #compacted: Snapshot | null = null;
 
-  constructor(restored: Restored, retainEntries: number) {
-    this.log = new RaftLog(restored.snapshot, restored.entries);
+  constructor(restored: Restored, retainEntries: number, codec?: VoterCodec) {
+    this.log = new RaftLog(restored.snapshot, restored.entries, codec);
     invariant(restored.hardState.term >= this.log.lastTerm, 'the restored term is below that of the log');
     this.#durability = new Durability(restored.hardState, this.log.lastIndex);
     this.#retainEntries = retainEntries;

@@ -7,6 +7,7 @@
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Entry, Snapshot } from './entries.ts';
 import type { Message } from './messages.ts';
+import type { VoterCodec } from './voter-lists.ts';
 
 /** The state that a voter persists beside its log: currentTerm and votedFor in figure 2 of the Raft paper. */
 export interface HardState {
@@ -25,9 +26,11 @@ export const EMPTY: Restored = { hardState: { term: 0, votedFor: null }, snapsho
 
 export interface RaftConfig {
   readonly id: NodeId;
-  /** All voters, this node among them. Only the `voters` event changes them. */
+  /** The voters, this node among them, until the log has a list of voters. */
   readonly voters: readonly NodeId[];
-  /** Nodes that are about to become voters. The leader sends them the log, but they do not count toward a majority. */
+  /** Without it, no entry changes the voters. */
+  readonly voterCodec?: VoterCodec;
+  /** Nodes that get the log even if they are not voters. Only voters count toward a majority. */
   readonly observers?: readonly NodeId[];
   /**
    * The minimum number of ticks without a leader before a voter campaigns. Each actual timeout is chosen at random from
@@ -95,13 +98,13 @@ export type RaftEvent =
   | { readonly type: 'stopped'; readonly voter: NodeId }
   /** This voter has gained its voting right, and has persisted that fact. */
   | { readonly type: 'counts' }
+  | { readonly type: 'observers'; readonly observers: readonly NodeId[] }
   /**
-   * Changes the set of voters. Nodes may disagree about the set for a time: they get this event at different moments,
-   * and may restart with either list. So add or remove only one voter, and make no further change until all nodes use
-   * the same list. Every majority of the old list then overlaps every majority of the new list, as Raft requires
-   * (section 4.1).
+   * Appends `payload`, which lists only this node as a voter, without a majority. Every entry that two voters have
+   * committed is on both disks, so one of two loses nothing by this. The operator must ensure that the other voter does
+   * not do the same.
    */
-  | { readonly type: 'voters'; readonly voters: readonly NodeId[]; readonly observers: readonly NodeId[] };
+  | { readonly type: 'continueAlone'; readonly payload: Uint8Array };
 
 /**
  * One request to storage. Its parts are written in this order: hard state, truncation, snapshot, entries. A crash may
@@ -141,6 +144,8 @@ export type RejectReason =
   | 'not-ready'
   /** `expectedTerm` is not the leader's term. */
   | 'wrong-term'
+  /** The entry changes the voters by more than one, omits the leader, or follows a change that is not committed. */
+  | 'unsafe-voters'
   /** Leadership is being handed over. */
   | 'transferring'
   /** maxUncommittedBytes or maxPendingReads is reached. */

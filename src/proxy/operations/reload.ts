@@ -31,6 +31,8 @@ export interface ReloadRequest {
    * configuration file.
    */
   readonly about?: { readonly node: NodeId; readonly leaves: boolean };
+  /** Set by `pgmm nodes`. A file alone cannot make one of two nodes continue without the other. */
+  readonly isCommand?: true;
   /** If set, the proxy only reports or finishes a change of the cluster's secret, and does not read the file. */
   readonly secret?: 'show' | 'finish' | 'force';
 }
@@ -58,7 +60,7 @@ export interface ReloaderOptions {
   readonly config: Config;
   readonly log: Logger;
   /** Returns why the given node cannot be added to the running cluster, or removed from it; undefined if it can. */
-  readonly objection: (node: NodeId, leaves: boolean) => string | undefined;
+  readonly objection: (node: NodeId, leaves: boolean, isCommand: boolean) => string | undefined;
   /** Returns undefined until the proxy has started. */
   readonly secrets: () => SecretChange | undefined;
   /** Called after a reload has been applied. */
@@ -94,7 +96,7 @@ export class Reloader {
   async addNode(entry: { readonly id: number }): Promise<void> {
     const { file, config, objection, log } = this.#options;
     if (config.nodes.some(({ id }) => id === entry.id)) throw new Error(`node ${entry.id} already exists`);
-    const reason = this.#isAdding ? 'another node is being added' : objection(nodeId(entry.id), false);
+    const reason = this.#isAdding ? 'another node is being added' : objection(nodeId(entry.id), false, true);
     if (reason !== undefined) throw new Error(reason);
     this.#isAdding = true;
     try {
@@ -163,15 +165,15 @@ export class Reloader {
     }
   }
 
-  #reload({ id, dryRun, about }: ReloadRequest = { id: '', dryRun: false }): ReloadAnswer {
+  #reload({ id, dryRun, about, isCommand }: ReloadRequest = { id: '', dryRun: false }): ReloadAnswer {
     const { config, log, file } = this.#options;
     if (about !== undefined) {
-      const objection = this.#options.objection(about.node, about.leaves) ?? null;
+      const objection = this.#options.objection(about.node, about.leaves, true) ?? null;
       return { id, applied: [], afterRestart: [], problems: [], objection };
     }
     let changes: Change[];
     try {
-      changes = this.#withNodeChange(readChanges(config, file));
+      changes = this.#withNodeChange(readChanges(config, file), isCommand === true);
       this.#beginSecretChange(changes, dryRun);
     } catch (error) {
       const problems = (error as Error).message.split('\n');
@@ -196,13 +198,15 @@ export class Reloader {
    * accept the change now, so that the whole reload fails. Reporting it as needing a restart would be wrong, because a
    * restart would not help.
    */
-  #withNodeChange(changes: Change[]): Change[] {
+  #withNodeChange(changes: Change[], isCommand: boolean): Change[] {
     const { file, objection } = this.#options;
     const ofNodes = changes.filter(({ adds, removes }) => (adds ?? removes) !== undefined);
     for (const { setting, adds, removes } of ofNodes) {
       const leaves = adds === undefined;
       const reason =
-        ofNodes.length > 1 ? 'only one node can be added or removed at a time' : objection((adds ?? removes)!, leaves);
+        ofNodes.length > 1
+          ? 'only one node can be added or removed at a time'
+          : objection((adds ?? removes)!, leaves, isCommand);
       if (reason !== undefined)
         throw new Error(`${file}: ${setting}: cannot be ${leaves ? 'removed' : 'added'} now: ${reason}`);
     }

@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest';
+import { LogState } from '../../../src/commit/core/log-state.ts';
 import { changesBetween } from '../../../src/config/changes.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { nodeSettings } from '../../../src/proxy/parts.ts';
@@ -10,12 +11,12 @@ nodes: [{ id: 1, peer: { host: a, port: 6433 }, postgres: { host: a, port: 5432 
 const configWith = (text: string) => parseConfig(BASE + text, 'pgmm.yaml');
 
 it('does not follow the main writer if reads are refused without a leader', () => {
-  expect(nodeSettings(configWith('reads: { outside_cluster: refuse }'), () => true).followWriter).toBe(0);
+  expect(nodeSettings(configWith('reads: { outside_cluster: refuse }'), () => new LogState()).followWriter).toBe(0);
 });
 
 it('applies a reloaded election.follow_writer', () => {
   const running = configWith('');
-  const settings = nodeSettings(running, () => true);
+  const settings = nodeSettings(running, () => new LogState());
   expect(settings.followWriter).toBe(5000);
   const [change] = changesBetween(running, configWith('election: { follow_writer: 1s }'));
   change.apply();
