@@ -32,10 +32,10 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   peer_listen: 'Where the other nodes connect.',
 
-  peer_tls: 'TLS between the nodes, which is off without this group. See docs/security.md.',
+  peer_tls: 'Certificates for the links between the nodes, which are always encrypted. See docs/security.md.',
   'peer_tls.mode':
-    '`require` refuses a node without a valid certificate. `prefer` uses TLS where both nodes have it, and only ' +
-    'reports certificate problems.',
+    '`require` refuses a node without a valid certificate. `prefer` uses certificates where both nodes have one, ' +
+    'and only reports their problems.',
   'peer_tls.ca_file': "The authorities that issue the nodes' certificates.",
   'peer_tls.cert_file': "This node's certificate chain, valid for both server and client use.",
   'peer_tls.key_file': 'The private key, without a passphrase.',

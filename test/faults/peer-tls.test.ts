@@ -113,7 +113,7 @@ describe('TLS between nodes', () => {
       rmSync(join(folder, `${node}.json`));
     }
     await Promise.all(NODES.map(start));
-    expect(await links(1)).toEqual([2, 3].map((id) => ({ id, encrypted: false, problem: null })));
+    expect(await links(1)).toEqual(encrypted(2, 3));
     for (const mode of ['prefer', 'require'] as const)
       for (const node of NODES) {
         const others = NODES.filter((id) => id !== node);

@@ -16,7 +16,7 @@ export async function checkPeerTls({ peerTls, node, nodes }: Config): Promise<Ch
   if (self === undefined) return [];
   if (peerTls === undefined) {
     if (nodes.length === 1) return [];
-    return [ok(title, 'not set: connections between the nodes are not encrypted')];
+    return [ok(title, 'not set: connections between the nodes are encrypted with a key from cluster.secret')];
   }
   const credentials = readCredentials(peerTlsFiles(peerTls), LINK_TLS);
   const name = certificateName(self);

@@ -4,10 +4,10 @@ import * as z from 'zod';
 import { COMMANDS_SINCE } from '../../commit/core/protocol-version.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { CommandChannel, CommandError, serveChannel, UNREACHABLE, type CommandService } from './command-channel.ts';
-import { greet, HANDSHAKE_TIMEOUT } from './handshake.ts';
+import { greet, HANDSHAKE_TIMEOUT, type DiallerSecurity } from './handshake.ts';
 import type { Address, OutgoingLinkOptions } from './outgoing-link.ts';
 
-type Credentials = Pick<OutgoingLinkOptions, 'self' | 'cluster' | 'secrets' | 'tls'>;
+type Credentials = Pick<OutgoingLinkOptions, 'self' | 'cluster' | 'secrets' | 'tls'> & DiallerSecurity;
 
 /** The input of the first request on a command link, which selects a node and one of its services. */
 const DESTINATION = z.object({ node: z.number(), service: z.string() });
@@ -17,7 +17,7 @@ const MAX_LINKS = 64;
 
 /** Opens a command link to the proxy of node `via`, which serves or relays it. Rejects with a CommandError. */
 export async function dialService(
-  { self, cluster, secrets, tls }: Credentials,
+  { self, cluster, secrets, ...security }: Credentials,
   via: Address & { readonly node: NodeId },
   destination: z.infer<typeof DESTINATION>,
 ): Promise<CommandService> {
@@ -29,8 +29,7 @@ export async function dialService(
   try {
     await once(socket, 'connect');
     const hello = { cluster, node: self, to: via.node, kind: 'command' } as const;
-    const offer = tls && { isRequired: tls.isRequired, begin: (plain: net.Socket) => tls.begin(plain, via.node) };
-    const greeting = await greet(socket, secrets.keyring.accepted, hello, () => undefined, offer);
+    const greeting = await greet(socket, secrets.keyring.accepted, hello, () => undefined, security);
     if (!secrets.add(greeting)) throw new Error('connection closed during the handshake');
     const channel = new CommandChannel(greeting.socket, name);
     clearTimeout(timer);

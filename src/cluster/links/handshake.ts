@@ -1,8 +1,9 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Socket } from 'node:net';
-import type { TLSSocket } from 'node:tls';
-import type { LogIndex } from '../../runtime/ids.ts';
+import { TLSSocket } from 'node:tls';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PresentedLog, LogRegression } from '../identity/peer-logs.ts';
+import { acceptWithKey, connectWithKey } from './start-tls.ts';
 
 /**
  * The first message of the handshake that begins each peer connection. The connecting node (the dialler) and the
@@ -12,11 +13,14 @@ import type { PresentedLog, LogRegression } from '../identity/peer-logs.ts';
  * 1. The dialler sends this hello.
  * 2. The acceptor sends a challenge and its own proof. If it has several secrets, it sends a proof for each, and the
  *    dialler chooses one.
- * 3. The dialler sends its proof, and the name and last index of its decision log.
- * 4. If the acceptor knows that this log has lost entries, it sends an objection and disconnects.
+ * 3. The dialler sends its proof. Both start TLS, with a key that they derive from the secret and these messages.
+ * 4. The dialler sends the name and last index of its decision log.
+ * 5. If the acceptor knows that this log has lost entries, it sends an objection and disconnects.
  *
- * The dialler can offer TLS in its hello. An acceptor that has TLS too answers with `START_TLS`, and the handshake
- * starts again inside TLS. Any other acceptor, including an older proxy, continues unencrypted.
+ * A dialler with a certificate offers TLS in its hello. An acceptor that has one too answers with `START_TLS`, and the
+ * handshake starts again inside TLS. Its proofs are then valid only in that TLS session, and step 3 starts no other.
+ *
+ * A proxy before SINCE_0_11 encrypts only with certificates, and sends steps 3 and 4 in one line.
  */
 export interface Hello {
   readonly protocol: number;
@@ -29,7 +33,7 @@ export interface Hello {
   readonly nonce: string;
   /** The random ID of the sender's process. Older proxies send none. */
   readonly run?: string;
-  /** Whether the sender offers to switch to TLS. */
+  /** Whether the sender offers to switch to TLS with certificates. */
   readonly tls?: boolean;
 }
 
@@ -62,6 +66,36 @@ function proof(secret: string, role: string, hello: Hello, challenge: string): s
   );
   return createHmac('sha256', secret).update(text).digest('hex');
 }
+
+/**
+ * Begins the nonce and the challenge of every proxy since SINCE_0_11. Older proxies sign both values without reading
+ * them. Nobody on the network can therefore remove the mark to obtain an unencrypted link.
+ */
+const ENCRYPTS = 'encrypts-';
+
+const randomValue = (): string => ENCRYPTS + randomBytes(16).toString('hex');
+
+/** Whether the proxy that chose this nonce or challenge encrypts without certificates. */
+export const encrypts = (value: string): boolean => value.startsWith(ENCRYPTS);
+
+/**
+ * Returns the roles with which the two ends sign. Inside TLS they name the session, so that a proof cannot be passed on
+ * by someone in between, whose certificate `peer_tls.mode: prefer` would accept.
+ */
+function rolesOn(socket: Socket, peerEncrypts: boolean): Record<'acceptor' | 'dialler', string> {
+  const session =
+    peerEncrypts && socket instanceof TLSSocket
+      ? ` ${socket.exportKeyingMaterial(32, 'EXPORTER-Channel-Binding', Buffer.alloc(0)).toString('hex')}`
+      : '';
+  return { acceptor: `acceptor${session}`, dialler: `dialler${session}` };
+}
+
+const tlsKey = (secret: string, hello: Hello, challenge: string): Buffer =>
+  Buffer.from(proof(secret, 'tls key', hello, challenge), 'hex');
+
+/** The reason to refuse an unencrypted link once the cluster has reached SINCE_0_11. */
+export const cannotEncrypt = (node: number): string =>
+  `node ${node} runs a release before 0.11, whose links are not encrypted: upgrade it`;
 
 function sameProof(a: unknown, b: string): boolean {
   const [given, right] = [Buffer.from(typeof a === 'string' ? a : ''), Buffer.from(b)];
@@ -97,7 +131,8 @@ function invalidField({
   if (!isCount(node)) return 'node';
   if (!isCount(to)) return 'to';
   if (kind !== 'control' && kind !== 'bulk' && kind !== 'command') return 'kind';
-  if (typeof nonce !== 'string') return 'nonce';
+  // A line break would move the boundary between the nonce and the challenge in the signed text.
+  if (typeof nonce !== 'string' || nonce.includes('\n')) return 'nonce';
   return run === undefined || typeof run === 'string' ? undefined : 'run';
 }
 
@@ -152,10 +187,12 @@ export interface Greeting {
   readonly secret: string;
 }
 
-/** The TLS support of the connecting node. `begin` is called if the peer accepts its offer of TLS. */
-export interface DiallerTls {
-  readonly isRequired: boolean;
-  begin(socket: Socket): Promise<TLSSocket>;
+/** What the connecting node offers and demands. */
+export interface DiallerSecurity {
+  /** Present if it has a certificate. `begin` is called if the peer accepts its offer of TLS. */
+  readonly tls?: { readonly isRequired: boolean; begin(socket: Socket, node: NodeId): Promise<TLSSocket> } | undefined;
+  /** Whether the cluster has reached SINCE_0_11, so that no link may be unencrypted. */
+  readonly mustEncrypt?: (() => boolean) | undefined;
 }
 
 /**
@@ -167,28 +204,37 @@ export async function greet(
   secrets: string | readonly string[],
   identity: Omit<Hello, 'nonce' | 'protocol'>,
   ownLog: () => PresentedLog | undefined,
-  tls?: DiallerTls,
+  { tls, mustEncrypt }: DiallerSecurity = {},
 ): Promise<Greeting> {
-  const nonce = randomBytes(16).toString('hex');
-  const hello: Hello = { ...identity, protocol: PROTOCOL, nonce, ...(tls && { tls: true }) };
+  const hello: Hello = { ...identity, protocol: PROTOCOL, nonce: randomValue(), ...(tls && { tls: true }) };
   socket.write(`${JSON.stringify(hello)}\n`);
   const answer = readRecord(await readLine(socket));
   const { refused } = answer;
   if (refused !== undefined) throw new Error(`refused by node ${identity.to}: ${asText(refused)}`);
-  if (tls !== undefined && answer['tls'] === true) return greet(await tls.begin(socket), secrets, identity, ownLog);
+  if (tls !== undefined && answer['tls'] === true)
+    return greet(await tls.begin(socket, identity.to as NodeId), secrets, identity, ownLog);
   if (tls?.isRequired === true)
     throw new Error(`node ${identity.to} does not use TLS for its peers, which peer_tls.mode requires here`);
   const challenge = asText(answer['challenge'] ?? '');
+  const roles = rolesOn(socket, encrypts(challenge));
   const proofs: unknown[] = [answer['proof'], answer['proofs']].flat();
   const secret = [secrets].flat().find((one) => {
-    const expected = proof(one, 'acceptor', hello, challenge);
+    const expected = proof(one, roles.acceptor, hello, challenge);
     return proofs.some((given) => sameProof(given, expected));
   });
   if (secret === undefined) {
     throw new WrongSecret(`node ${identity.to} does not know this cluster's secret`);
   }
-  socket.write(`${JSON.stringify({ proof: proof(secret, 'dialler', hello, challenge), log: ownLog() })}\n`);
-  return { socket, hello, challenge, secret };
+  const own = proof(secret, roles.dialler, hello, challenge);
+  if (socket instanceof TLSSocket || !encrypts(challenge)) {
+    if (!(socket instanceof TLSSocket) && mustEncrypt?.() === true) throw new Error(cannotEncrypt(identity.to));
+    socket.write(`${JSON.stringify({ proof: own, log: ownLog() })}\n`);
+    return { socket, hello, challenge, secret };
+  }
+  socket.write(`${JSON.stringify({ proof: own })}\n`);
+  const secured = await connectWithKey(socket, tlsKey(secret, hello, challenge));
+  secured.write(`${JSON.stringify({ log: ownLog() })}\n`);
+  return { socket: secured, hello, challenge, secret };
 }
 
 /**
@@ -237,26 +283,31 @@ export async function receive(
   // position now. Otherwise a heartbeat during the handshake could advance it beyond the reported position, and the
   // peer would appear to have lost entries.
   const checkLog = logCheckFor(hello);
-  const challenge = randomBytes(16).toString('hex');
+  const challenge = randomValue();
+  const roles = rolesOn(socket, encrypts(hello.nonce));
   const secrets = typeof secretsFor === 'string' ? [secretsFor] : secretsFor(hello).slice(0, MAX_PROOFS);
-  const [first, ...proofs] = secrets.map((one) => proof(one, 'acceptor', hello, challenge));
+  const [first, ...proofs] = secrets.map((one) => proof(one, roles.acceptor, hello, challenge));
   socket.write(`${JSON.stringify({ challenge, proof: first, ...(proofs.length > 0 && { proofs }) })}\n`);
-  const { proof: given, log } = readRecord(await readLine(socket));
-  const secret = secrets.find((one) => sameProof(given, proof(one, 'dialler', hello, challenge)));
+  const answer = readRecord(await readLine(socket));
+  const secret = secrets.find((one) => sameProof(answer['proof'], proof(one, roles.dialler, hello, challenge)));
   if (secret === undefined) {
     socket.end();
     throw new Error(`node ${hello.node} at ${socket.remoteAddress} does not know this cluster's secret`);
   }
+  const startsTls = !(socket instanceof TLSSocket) && encrypts(hello.nonce);
+  const link = startsTls ? await acceptWithKey(socket, tlsKey(secret, hello, challenge)) : socket;
+  const { log } = startsTls ? readRecord(await readLine(link)) : answer;
   if (log !== undefined && !isShownLog(log)) throw new Error(`node ${hello.node} did not identify its decision log`);
   const wentBack = checkLog(log);
   if (wentBack !== undefined) {
     const { reason: refused, had } = wentBack;
     // Sign this refusal, because it makes the peer stop using its decision log.
     const own = proof(secret, OBJECTOR, hello, `${challenge} ${had}`);
-    socket.end(`${JSON.stringify({ refused, had, proof: own })}\n`);
+    // Wait until TLS has passed the line on, because the caller closes the underlying socket.
+    await new Promise<void>((resolve) => link.end(`${JSON.stringify({ refused, had, proof: own })}\n`, resolve));
     throw new Error(refused);
   }
-  return { socket, hello, challenge, secret, log };
+  return { socket: link, hello, challenge, secret, log };
 }
 
 const otherProtocol = (protocol: unknown): string =>

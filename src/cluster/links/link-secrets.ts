@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
 import type { SignatureSecrets } from '../../catalog/signature.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Greeting, Hello } from './handshake.ts';
@@ -56,6 +57,11 @@ export class LinkSecrets {
   closeUnproved(): void {
     for (const { socket, proved } of this.#connections)
       if (!this.keyring.accepted.some((secret) => proved.has(secret))) socket.destroy();
+  }
+
+  /** Closes the connections with programs before SINCE_0_11 that have no certificates. */
+  closeUnencrypted(): void {
+    for (const { socket } of this.#connections) if (!(socket instanceof TLSSocket)) socket.destroy();
   }
 
   #incoming(peer: NodeId): Connection | undefined {

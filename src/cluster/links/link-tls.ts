@@ -1,17 +1,18 @@
 import type { Socket } from 'node:net';
 import { duplexPair, type Duplex } from 'node:stream';
-import { checkServerIdentity, connect, createServer, type Server, type TLSSocket } from 'node:tls';
+import { checkServerIdentity, createServer, type Server, type TLSSocket } from 'node:tls';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Credentials, TlsFiles } from '../../runtime/tls-files.ts';
 import { HANDSHAKE_TIMEOUT } from './handshake.ts';
+import { connectTls } from './start-tls.ts';
 
 /** Every version of the proxy that supports TLS between nodes supports TLS 1.3. */
 export const LINK_TLS = { minVersion: 'TLSv1.3' } as const;
 
 export interface LinkTlsOptions {
   /**
-   * Whether every link must be encrypted, with a certificate that names the peer. If false, a link uses TLS only when
-   * both ends support it.
+   * Whether every link needs a certificate that names the peer. If false, a link uses certificates only when both ends
+   * have one.
    */
   readonly isRequired: boolean;
   readonly files: TlsFiles;
@@ -19,7 +20,7 @@ export interface LinkTlsOptions {
   readonly nameOf: (node: NodeId) => string;
 }
 
-/** Mutual TLS on the links between nodes: both ends present a certificate. */
+/** The TLS of `peer_tls` on the links between nodes: both ends present a certificate. */
 export class LinkTls {
   readonly isRequired: boolean;
   readonly #files: TlsFiles;
@@ -59,7 +60,7 @@ export class LinkTls {
    * certificate is not valid for `node`.
    */
   async begin(socket: Socket, node: NodeId): Promise<TLSSocket> {
-    const secured = await connectTls(socket, this.#files.current);
+    const secured = await connectWithCertificate(socket, this.#files.current);
     const problem = this.isRequired ? this.problem(secured, node) : undefined;
     // The caller closes the connection, with this error as the reason.
     if (problem !== undefined) throw new Error(problem);
@@ -86,17 +87,9 @@ export class LinkTls {
  */
 const ASK_FOR_CERTIFICATE = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT };
 
-function connectTls(socket: Duplex, { context }: Credentials): Promise<TLSSocket> {
-  return new Promise((resolve, reject) => {
-    // `problemOf` validates the certificate later, against the name of its node.
-    const skipValidation = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
-    const secured = connect({ socket, secureContext: context, ...skipValidation });
-    // Forward TLS errors to the underlying socket, because the caller listens for errors there.
-    secured.on('error', (error: Error) => socket.destroy(error));
-    socket.once('close', () => reject(new Error('connection closed during the TLS handshake')));
-    secured.once('secureConnect', () => resolve(secured));
-  });
-}
+/** `problemOf` validates the other end's certificate later, against the name of its node. */
+const connectWithCertificate = (socket: Duplex, { context }: Credentials): Promise<TLSSocket> =>
+  connectTls(socket, { secureContext: context, rejectUnauthorized: false, checkServerIdentity: () => undefined });
 
 function problemOf(socket: TLSSocket, node: number, name: string): string | undefined {
   const certificate = socket.getPeerCertificate();
@@ -137,7 +130,7 @@ export async function ownCertificateProblem(
       server.once('secureConnection', resolve).once('tlsClientError', reject);
     });
     server.emit('connection', there);
-    const [caller, called] = await Promise.all([connectTls(here, credentials), accepted]);
+    const [caller, called] = await Promise.all([connectWithCertificate(here, credentials), accepted]);
     return problemOf(caller, node, name) ?? problemOf(called, node, name);
   } finally {
     here.destroy();

@@ -46,6 +46,8 @@ export interface OutgoingLinkOptions {
   readonly peers: ReadonlyMap<NodeId, Address>;
   readonly keepalive: KeepaliveSettings;
   readonly tls: LinkTls | undefined;
+  /** Whether the cluster has reached SINCE_0_11, so that no link may be unencrypted. */
+  readonly mustEncrypt: () => boolean;
   readonly traffic: PeerTraffic;
   readonly log: Logger;
   readonly ownLog: () => PresentedLog;
@@ -112,7 +114,13 @@ export class OutgoingLink {
     if (address === undefined) throw new Error(`node ${this.#peer} has no peer address`);
     const socket = net.connect({ host: address.host, port: address.port, noDelay: true });
     this.#socket = socket;
-    const timer = setTimeout(() => socket.destroy(new Error('handshake timed out')), HANDSHAKE_TIMEOUT);
+    let timer: NodeJS.Timeout | undefined;
+    const startTimer = (): void => {
+      timer = setTimeout(() => socket.destroy(new Error('handshake timed out')), HANDSHAKE_TIMEOUT);
+    };
+    // The lookup of a name has the resolver's own timeout. A slow one that succeeds must still lead to a link.
+    if (net.isIP(address.host) === 0) socket.once('lookup', () => socket.destroyed || startTimer());
+    else startTimer();
     const nextAttempt = performance.now() + RECONNECT_INTERVAL;
     socket.once('close', () => {
       clearTimeout(timer);
@@ -171,14 +179,14 @@ export class OutgoingLink {
   stop(): void {
     this.#lifecycle.stop();
     this.#writer?.flush();
-    this.#socket?.destroySoon();
+    if (this.isUp) this.#socket?.destroySoon();
+    else this.#socket?.destroy();
   }
 
   #handshake(socket: net.Socket): Promise<Greeting> {
-    const { self, cluster, run, secrets, ownLog, tls } = this.#options;
+    const { self, cluster, run, secrets, ownLog } = this.#options;
     const hello = { cluster, node: self, to: this.#peer, kind: this.#kind, run };
-    const offer = tls && { isRequired: tls.isRequired, begin: (plain: net.Socket) => tls.begin(plain, this.#peer) };
-    return greet(socket, secrets.keyring.accepted, hello, ownLog, offer);
+    return greet(socket, secrets.keyring.accepted, hello, ownLog, this.#options);
   }
 
   #onAuthenticated(greeting: Greeting): void {

@@ -1,4 +1,6 @@
 import { randomUUID } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
+import { SINCE_0_11 } from '../../commit/core/protocol-version.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
@@ -33,8 +35,8 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   readonly onWentBack: (had: LogIndex, reason: string) => void;
 }
 
-/** Milliseconds between two checks whether the certificate files have changed. */
-const CERTIFICATE_CHECK_INTERVAL = 1000;
+/** Milliseconds between two checks whether the certificate files or the cluster's version have changed. */
+const CHECK_INTERVAL = 1000;
 
 /**
  * The links between this proxy and its peers. A node sends only on connections that it has opened, and receives only on
@@ -49,15 +51,17 @@ export class PeerLinks {
   readonly #incoming: IncomingLinks;
   readonly #listener: PeerListener;
   readonly #tls: LinkTls | undefined;
-  #certificateTimer: NodeJS.Timeout | undefined;
+  #checkTimer: NodeJS.Timeout | undefined;
 
   constructor(options: PeerLinksOptions) {
     this.#options = options;
     this.#tls = options.tls && new LinkTls(options.tls);
     this.#incoming = new IncomingLinks(options, this.traffic);
-    this.#outgoingOptions = { ...options, run: randomUUID(), tls: this.#tls, traffic: this.traffic };
-    this.commands = new CommandLinks(this.#outgoingOptions, () => options.version?.() ?? 0);
-    this.#listener = new PeerListener(options, this.#tls, this.#incoming, this.commands);
+    const version = (): number => options.version?.() ?? 0;
+    const mustEncrypt = (): boolean => version() >= SINCE_0_11;
+    this.#outgoingOptions = { ...options, run: randomUUID(), tls: this.#tls, mustEncrypt, traffic: this.traffic };
+    this.commands = new CommandLinks(this.#outgoingOptions, version);
+    this.#listener = new PeerListener({ ...options, mustEncrypt }, this.#tls, this.#incoming, this.commands);
     for (const peer of options.peers.keys()) if (peer !== options.self) this.#createLinks(peer);
   }
 
@@ -66,12 +70,14 @@ export class PeerLinks {
     const { host, port } = this.#options.listen;
     await this.#listener.listen(host, port);
     for (const link of this.#linksTo(this.peers)) link.connect();
-    if (this.#tls !== undefined)
-      this.#certificateTimer = setInterval(() => this.#checkCertificates(), CERTIFICATE_CHECK_INTERVAL);
+    this.#checkTimer = setInterval(() => {
+      if (this.#outgoingOptions.mustEncrypt()) this.#options.secrets.closeUnencrypted();
+      this.#checkCertificates();
+    }, CHECK_INTERVAL);
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.#certificateTimer);
+    clearInterval(this.#checkTimer);
     for (const link of this.#linksTo(this.peers)) link.stop();
     await this.#listener.stop();
   }
@@ -92,7 +98,12 @@ export class PeerLinks {
       this.#options.peers.delete(peer);
       this.#incoming.closeControl(peer);
     }
-    for (const { id, peer } of nodes) this.#options.peers.set(id, peer);
+    for (const { id, peer } of nodes) {
+      const hasMoved = !isDeepStrictEqual(peer, this.#options.peers.get(id));
+      this.#options.peers.set(id, peer);
+      // An attempt may still be waiting for the lookup of the former name.
+      if (hasMoved) for (const link of this.#linksTo([id])) if (!link.isUp) link.reconnect('the address has changed');
+    }
     return removed;
   }
 

@@ -6,7 +6,7 @@ import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
 import { SUPERSEDED, type PeerLogs, type PresentedLog, type LogRegression } from '../identity/peer-logs.ts';
 import type { CommandLinks } from './command-links.ts';
-import { HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
+import { cannotEncrypt, encrypts, HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
 import type { IncomingLinks } from './incoming-links.ts';
 import type { LinkSecrets } from './link-secrets.ts';
 import type { LinkTls } from './link-tls.ts';
@@ -23,6 +23,8 @@ export interface PeerListenerOptions {
   readonly peerLogs: PeerLogs;
 }
 
+type Options = PeerListenerOptions & { readonly mustEncrypt: () => boolean };
+
 /**
  * The maximum number of refusal reasons remembered per address. A reason can quote the peer's input, so the set could
  * otherwise grow without bound.
@@ -31,7 +33,7 @@ const MAX_REASONS = 20;
 
 /** Listens on the peer port, and passes on the connections that authenticate as a node of this cluster. */
 export class PeerListener {
-  readonly #options: PeerListenerOptions;
+  readonly #options: Options;
   readonly #tls: LinkTls | undefined;
   readonly #incoming: IncomingLinks;
   readonly #commands: CommandLinks;
@@ -40,7 +42,7 @@ export class PeerListener {
   /** The refusal reasons already logged, by remote address. A successful handshake clears its address's entry. */
   readonly #loggedRefusals = new Map<string, Set<string>>();
 
-  constructor(options: PeerListenerOptions, tls: LinkTls | undefined, incoming: IncomingLinks, commands: CommandLinks) {
+  constructor(options: Options, tls: LinkTls | undefined, incoming: IncomingLinks, commands: CommandLinks) {
     this.#options = options;
     this.#tls = tls;
     this.#incoming = incoming;
@@ -66,7 +68,7 @@ export class PeerListener {
     await closed;
   }
 
-  /** Authenticates a new connection. If the connection switches to TLS, this runs again with the TLS socket. */
+  /** Authenticates a new connection. If it switches to certificates, this runs again with the TLS socket. */
   #onConnection(socket: net.Socket): void {
     const { log, secrets, peerLogs } = this.#options;
     this.#sockets.add(socket);
@@ -85,7 +87,7 @@ export class PeerListener {
       (peer) => {
         clearTimeout(timer);
         if (peer === undefined) tls?.accept(socket);
-        else if (secrets.add(peer)) this.#onAuthenticated(socket, peer.hello, peer.log);
+        else if (secrets.add(peer)) this.#onAuthenticated(peer.socket, peer.hello, peer.log);
       },
       (error: unknown) => {
         // Do not log connections that sent nothing, such as those of "pgmm check" and of port monitors.
@@ -124,10 +126,12 @@ export class PeerListener {
     return this.#tlsRefusal(hello, socket) ?? this.#duplicateRefusal(hello);
   }
 
-  #tlsRefusal({ node }: Hello, socket: net.Socket): string | undefined {
-    if (this.#tls?.isRequired !== true) return undefined;
-    if (socket instanceof TLSSocket) return this.#tls.problem(socket, node as NodeId);
-    return `node ${this.#options.self} requires TLS (peer_tls.mode), which node ${node} does not use`;
+  #tlsRefusal({ node, nonce }: Hello, socket: net.Socket): string | undefined {
+    const { self, mustEncrypt } = this.#options;
+    const required = this.#tls?.isRequired === true ? this.#tls : undefined;
+    if (socket instanceof TLSSocket) return required?.problem(socket, node as NodeId);
+    if (required !== undefined) return `node ${self} requires TLS (peer_tls.mode), which node ${node} does not use`;
+    return !encrypts(nonce) && mustEncrypt() ? cannotEncrypt(node) : undefined;
   }
 
   /**

@@ -182,8 +182,13 @@ async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promi
       await startAll([machine]);
       await cluster.changeSchema(machine);
     });
+    // A link is encrypted as soon as both ends run the current program.
+    const links = others.map((other) => ({ id: all.indexOf(other) + 1, encrypted: other.main === undefined }));
+    await expect.poll(async () => (await statusOf(machine)).links).toMatchObject(links);
   }
   await cluster.expectIntact();
+  for (const machine of all)
+    expect((await statusOf(machine)).links).toMatchObject([{ encrypted: true }, { encrypted: true }]);
 
   if (backup === undefined) return;
   // The manual's first step. Without it, the archive grows when the first restore stops the archiving server.

@@ -99,9 +99,9 @@ it('an authenticated peer that sends garbage loses only its connection', async (
     await once(socket, 'connect');
     // The fake peer reports a decision log that no node knows.
     const log = () => ({ name: 'another', last: logIndex(0) });
-    await greet(socket, one.cluster.secret, { cluster: one.cluster.name, node: 3, to: 1, kind }, log);
-    socket.write(frame(new Packr().pack(payload)));
-    socket.resume();
+    const link = await greet(socket, one.cluster.secret, { cluster: one.cluster.name, node: 3, to: 1, kind }, log);
+    link.socket.write(frame(new Packr().pack(payload)));
+    link.socket.resume();
     await closed;
   }
   await witness.query('INSERT INTO t VALUES (2)');

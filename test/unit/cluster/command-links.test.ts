@@ -129,8 +129,8 @@ it.each([1, 2])('closes a relayed link when node %i retires its secret', async (
 it('disconnects a command that has fallen silent', async () => {
   const { address } = await start();
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
-  const socket = net.connect(address);
-  await greet(socket, 'secret', { cluster: 'test', node: 1, to: 1, kind: 'command' }, () => undefined);
+  const hello = { cluster: 'test', node: 1, to: 1, kind: 'command' } as const;
+  const { socket } = await greet(net.connect(address), 'secret', hello, () => undefined);
   const closed = once(socket.on('data', ignore), 'close');
   await vi.waitUntil(() => vi.getTimerCount() > 0);
   vi.advanceTimersByTime(60_000);

@@ -26,7 +26,7 @@ async function greeted(): Promise<{ dialler: Socket; acceptor: Socket; greeting:
   );
   const [greeting, caller] = await Promise.all([said, heard]);
   expect(caller?.log).toEqual(LOG);
-  return { dialler, acceptor, greeting };
+  return { dialler: greeting.socket, acceptor: caller!.socket, greeting };
 }
 
 test.each([

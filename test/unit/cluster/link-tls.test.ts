@@ -83,18 +83,18 @@ async function speak(first: End, second: End): Promise<void> {
 }
 
 describe('links between two nodes', () => {
-  it.each<[Mode, Mode, boolean]>([
-    ['require', 'require', true],
-    ['require', 'prefer', true],
-    ['prefer', 'prefer', true],
-    ['prefer', undefined, false],
-    [undefined, undefined, false],
-  ])('with TLS %s and %s carry messages, encrypted: %s', async (a, b, encrypted) => {
+  it.each<[Mode, Mode, string | null]>([
+    ['require', 'require', null],
+    ['require', 'prefer', null],
+    ['prefer', 'prefer', null],
+    ['prefer', undefined, 'node 2 presented no certificate'],
+    [undefined, undefined, null],
+  ])('with peer_tls %s and %s carry encrypted messages', async (a, b, problem) => {
     const start = await pair();
     const [first, second] = [await start(one, a, good), await start(two, b, other)];
     await speak(first, second);
-    expect(first.links.protections).toEqual([{ id: 2, encrypted, problem: null }]);
-    expect(second.links.protections).toEqual([{ id: 1, encrypted, problem: null }]);
+    expect(first.links.protections).toEqual([{ id: 2, encrypted: true, problem }]);
+    expect(second.links.protections).toEqual([{ id: 1, encrypted: true, problem: null }]);
     const piece = { gid: 'pgmm:test:1:1:1:1' as never, offset: 0, bytes: Buffer.alloc(3 * MEGABYTE, 7), last: true };
     expect(await first.links.sendBulk(two, piece)).toBe(true);
     await waitFor('the large one arrives', () => second.heard.includes(`${3 * MEGABYTE} bytes`));

@@ -29,8 +29,8 @@ describe('the links between two nodes', () => {
     const socket = net.connect({ host: '127.0.0.1', port });
     socket.on('error', () => undefined);
     await once(socket, 'connect');
-    await greet(socket, 'secret', { cluster: 'test', node: 2, to: 1, kind }, () => ({ name: 'b', last: logIndex(0) }));
-    return socket;
+    const log = { name: 'b', last: logIndex(0) };
+    return (await greet(socket, 'secret', { cluster: 'test', node: 2, to: 1, kind }, () => log)).socket;
   }
 
   async function pair(): Promise<(self: 1 | 2, log: PresentedLog, logs: PeerLogs, setting?: Setting) => Promise<End>> {
