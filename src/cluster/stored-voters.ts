@@ -33,10 +33,11 @@ export function initialVoters({ node, nodes, referee }: Nodes, { founders }: Vot
 
 /**
  * Throws if the configuration disagrees with the voters of the log. A node without a voting right is exempt: it counts
- * toward no majority, and may have received only the beginning of the log.
+ * toward no majority, and may have received only the beginning of the log. That excludes a node whose file lists no
+ * other, because it would grant itself the right.
  */
 export function refuseOtherNodes({ nodes }: Nodes, state: VoterState, restored: Restored): void {
-  if (!state.counts) return;
+  if (!state.counts && nodes.length > 1) return;
   const configured = nodes.map(({ id }) => id);
   const problem = disagreement(configured, lastList(restored) ?? [...configured, ...knownVoters(state, restored)]);
   if (problem !== undefined) throw new Error(problem);

@@ -72,8 +72,9 @@ describe('the nodes of a starting proxy', () => {
     expect(() => start(released, [1, 2], founded(1, 2, 3))).not.toThrow();
   });
 
-  it('are not checked before the node has its voting right', () => {
+  it('are not checked before the node has its voting right, unless it would found a cluster alone', () => {
     expect(() => start(logOf(voters(2)), [1, 3, 4], LEARNER)).not.toThrow();
+    expect(() => start(grown, [1], LEARNER)).toThrow('lacks nodes 2, 3');
   });
 });
 
