@@ -12,6 +12,7 @@ import { IdentityError, type NodeIdentity } from '../cluster/identity/node-ident
 import type { Heartbeat } from '../cluster/messages.ts';
 import { FIRST_VERSION, SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import type { Config } from '../config/schema.ts';
+import { RESTORE_FILE, RESTORE_SCHEMA } from '../features/backup/restore-file.ts';
 import { areEmpty, digestData } from '../features/comparison/server-digest.ts';
 import { foreignSlots } from '../features/reclone/foreign-slots.ts';
 import { REQUEST_FILE } from '../features/reclone/recloner.ts';
@@ -20,6 +21,7 @@ import { AwaitsCopy, AwaitsPeers } from '../replication/databases/connector.ts';
 import { chooseDatabases, findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import { readStateFile } from '../runtime/state-file.ts';
 import { localServer } from './job-parts.ts';
 import { otherNodes } from './parts.ts';
 
@@ -127,7 +129,8 @@ export class LineageCheck {
     }
     if (verdict.type === 'unrelated') await this.#requestCopyIfEmpty(client);
     const isDue = reading === undefined || now - reading.endedAt >= PAUSE_FACTOR * (reading.endedAt - reading.begunAt);
-    if (!isCurrent && (isDue || verdict.type === 'descends')) await this.#beginReading(client, snapshot);
+    if (!isCurrent && (isDue || verdict.type === 'descends'))
+      await this.#beginReading(client, systemIdentifier, snapshot);
     if (this.#failure !== undefined) throw this.#failure;
     if (verdict.type === 'unrelated')
       throw new IdentityError({
@@ -140,13 +143,16 @@ export class LineageCheck {
   }
 
   /** Reads the data in the background, because that can take hours, during which the status must say why. */
-  async #beginReading(client: ControlClient, snapshot: string): Promise<void> {
+  async #beginReading(client: ControlClient, systemIdentifier: string, snapshot: string): Promise<void> {
     if (this.#running !== undefined) return;
     const config = this.#config;
     const begunAt = performance.now();
     const databases = pickDatabases(await findDatabases(client), config.databases);
     const options = { withTypeOids: config.typeOids === 'cluster', signal: this.#stopping.signal };
-    this.#running = digestData(localServer(config), databases, options)
+    const restored = restoredData(config, systemIdentifier);
+    this.#running = (
+      restored === undefined ? digestData(localServer(config), databases, options) : Promise.resolve(restored)
+    )
       .then(
         (data) => {
           this.#reading = { data, snapshot, begunAt, endedAt: performance.now() };
@@ -177,6 +183,13 @@ export class LineageCheck {
     writeFileSync(join(config.dataDir, REQUEST_FILE), '', { flag: 'a' });
     throw new AwaitsCopy();
   }
+}
+
+/** Servers that were restored from one backup to one target are equal, so a recovery need not wait until all is read. */
+function restoredData({ dataDir, cluster }: Config, systemIdentifier: string): DataDigest | undefined {
+  const restore = readStateFile(join(dataDir, RESTORE_FILE), RESTORE_SCHEMA);
+  if (restore?.cluster !== cluster.name || restore.systemIdentifier !== systemIdentifier) return undefined;
+  return { isEmpty: false, major: 0, portable: `restored as ${cluster.name}`, exact: '' };
 }
 
 function reportIn(beat: Heartbeat | undefined): LineageReport {

@@ -2,19 +2,18 @@ import { createHash, randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import * as z from 'zod';
+import type * as z from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { formatNodeIds } from '../../cluster/core/node-list.ts';
+import { RESTORE_FILE, RESTORE_SCHEMA } from '../../features/backup/restore-file.ts';
 import { sync } from '../../features/reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
 import type { Restoration } from './recovery.ts';
 
-/** The state file in `data_dir` while a restore is in progress. It is renamed to `FINISHED` at the end. */
+/** The state file in `data_dir` while a restore is in progress. It is renamed to `RESTORE_FILE` at the end. */
 const UNFINISHED = 'restore-unfinished.json';
-const FINISHED = 'restore.json';
-const STATE_SCHEMA = z.object({ former: z.string(), cluster: z.string() });
 
 /**
  * Matches the files in `data_dir` that a restore moves aside: the decision log, and the proxy's state that depends on
@@ -75,12 +74,13 @@ export class RestoreState {
   /** Whether a restore with this backup and target is already complete, and no proxy has run since. */
   readonly isDone: boolean;
   readonly #former: string;
+  readonly #systemIdentifier: string;
   readonly #directory: string;
 
   constructor({ dataDir, cluster, nodes }: Config, { backup, plan }: Restoration) {
-    const unfinished = readStateFile(join(dataDir, UNFINISHED), STATE_SCHEMA);
+    const unfinished = readStateFile(join(dataDir, UNFINISHED), RESTORE_SCHEMA);
     const hasRun = new IdentityFile(dataDir).current !== undefined;
-    const finished = hasRun ? undefined : readStateFile(join(dataDir, FINISHED), STATE_SCHEMA);
+    const finished = hasRun ? undefined : readStateFile(join(dataDir, RESTORE_FILE), RESTORE_SCHEMA);
     // An earlier attempt may already have renamed the cluster in this node's configuration. Use the original name, so
     // that this node derives the same new name as the other nodes.
     this.#former = (unfinished ?? finished)?.former ?? cluster.name;
@@ -90,15 +90,20 @@ export class RestoreState {
     this.cluster = `${baseClusterName(cluster.name)}-r${digest.slice(0, 8)}`;
     this.isDone = unfinished === undefined && finished?.cluster === this.cluster && cluster.name === this.cluster;
     this.#directory = dataDir;
+    this.#systemIdentifier = backup.systemIdentifier;
   }
 
   async begin(): Promise<void> {
-    const state: z.infer<typeof STATE_SCHEMA> = { former: this.#former, cluster: this.cluster };
+    const state: z.infer<typeof RESTORE_SCHEMA> = {
+      former: this.#former,
+      cluster: this.cluster,
+      systemIdentifier: this.#systemIdentifier,
+    };
     await replaceDurably(join(this.#directory, UNFINISHED), JSON.stringify(state));
   }
 
   async finish(): Promise<void> {
-    await rename(join(this.#directory, UNFINISHED), join(this.#directory, FINISHED));
+    await rename(join(this.#directory, UNFINISHED), join(this.#directory, RESTORE_FILE));
     await sync(this.#directory);
   }
 }
