@@ -81,3 +81,28 @@ describe.runIf(has('postgresql-15'))('the survivor of a lost majority', { timeou
     expect(await outcome(two, replay)).toBe('unknown');
   });
 });
+
+describe.runIf(has('postgresql-15'))('a lost node that joins again', { timeout: 180_000 }, () => {
+  let machines: Machine[];
+  beforeAll(async () => {
+    machines = [await Machine.create(), await Machine.create()];
+    await Promise.all(machines.map((machine) => machine.install(DEBIAN_BIN)));
+  });
+  afterAll(() => Promise.all(machines.map((machine) => machine.remove())));
+
+  it('does not keep a database that the survivor has dropped', async () => {
+    const [survivor, lost] = machines;
+    for (const machine of machines) machine.configure(machines, { admin: { port: machine.port + 2 } });
+    await startAll(machines);
+    await survivor.values('CREATE DATABASE gone');
+    await Promise.all(machines.map((machine) => machine.stopProxy('SIGKILL')));
+    const output = await survivor.pgmm('force-quorum', '--confirm', 'test');
+    await startAll([survivor]);
+    await survivor.values('DROP DATABASE gone');
+    const line = output.slice(output.lastIndexOf('pgmm join')).trim().split(' ').slice(1);
+    await lost.pgmm(...line.filter((word) => word !== '--start'), ...lost.options);
+    await startAll([lost]);
+    expect(await lost.values(`SELECT datname FROM pg_database WHERE datname = 'gone'`, { direct: true })).toEqual([]);
+    await survivor.values('CREATE DATABASE gone');
+  });
+});
