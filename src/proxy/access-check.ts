@@ -70,6 +70,8 @@ async function connectForAccessCheck({ postgres, keepalive }: Config): Promise<S
     applicationName: 'pgmm access',
     settings: {
       search_path: undefined,
+      // The access check writes nothing, and must see the server's value.
+      default_transaction_read_only: undefined,
       client_min_messages: 'error',
       statement_timeout: '10s',
     },

@@ -76,7 +76,10 @@ class Worker {
       balancers: () => mirror.settings.config.listen.proxyProtocolFrom,
       server: sessionServer(config, this.#log),
       databases: { find: (name) => core.request('findDatabase', name) },
-      accessCheck: { check: (caller) => core.request('checkAccess', caller) },
+      accessCheck: {
+        check: (caller) => core.request('checkAccess', caller),
+        isServerReadOnly: () => core.request('isServerReadOnly'),
+      },
       closed: () => core.callSync('closed'),
       routingStatus: () => core.callSync('routingStatus'),
       places: {

@@ -171,6 +171,11 @@ export class Engine implements ConflictVictim {
     return this.#link.toServer;
   }
 
+  /** Takes the server's default_transaction_read_only, which applies from the next transaction on. */
+  setDefaultReadOnly(isOn: boolean): void {
+    this.#link.defaultReadOnly = isOn;
+  }
+
   /** True if so much input is buffered that the client's socket should be paused. */
   get congested(): boolean {
     if (this.#context.activity.state === 'authenticating') return this.#buffered > AUTHENTICATION_BYTES;

@@ -125,6 +125,7 @@ export interface StateCalls {
 export interface ClientCalls {
   findDatabase(name: string): Promise<string | undefined>;
   checkAccess: AccessCheck['check'];
+  isServerReadOnly: AccessCheck['isServerReadOnly'];
   closed(): PgError | undefined;
   routingStatus(): RoutingStatus;
   isFull: ConnectionCounters['isFull'];

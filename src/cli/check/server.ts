@@ -156,7 +156,7 @@ function checkModes(settings: Settings): CheckResult[] {
   }
   if (setting('default_transaction_read_only') === 'on') {
     const fix = `ALTER SYSTEM SET default_transaction_read_only = off;  ${RELOAD}`;
-    results.push(failed('default_transaction_read_only', 'on: transactions could not be replayed', fix));
+    results.push(warning('default_transaction_read_only', "on: this node's clients are read-only by default", fix));
   }
   for (const name of ['fsync', 'full_page_writes']) {
     if (setting(name) === 'on') continue;

@@ -6,18 +6,21 @@ import { plainAddress } from './addresses.ts';
 import type { Caller } from './caller.ts';
 import { networksOf } from './networks.ts';
 import { checkAccessRules } from './own-rules.ts';
+import { readReadOnlyDefault } from './read-only-default.ts';
 import type { Reserve } from './reserve.ts';
 import type { Origin } from './rules.ts';
 import { namesHosts } from './rules.ts';
-import { BrokenRules, readFacts, readRules } from './server-rules.ts';
+import { BrokenRules, readFacts, readLoadTime, readRules } from './server-rules.ts';
 import type { ClientFacts, Queries, ServerRules } from './server-rules.ts';
 import { checkClient } from './verdict.ts';
 import type { Unlisted, AccessVerdict } from './verdict.ts';
 
 export interface AccessDecision {
   readonly verdict: AccessVerdict;
-  /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
-  readonly readOnly: boolean;
+  /** The value that ALTER ROLE or ALTER DATABASE gives default_transaction_read_only for this client, if any. */
+  readonly readOnly?: boolean | undefined;
+  /** The value of default_transaction_read_only in the server's configuration. */
+  readonly isServerReadOnly: boolean;
   readonly serializable?: boolean;
   readonly reserve?: Reserve;
   /** The connection limit for the client's role, from the matching rule of the `access` setting. */
@@ -28,6 +31,8 @@ export interface AccessDecision {
 export interface AccessCheck {
   /** Rejects if PostgreSQL cannot be queried. */
   check(caller: Caller): Promise<AccessDecision>;
+  /** Returns the value of default_transaction_read_only in the server's configuration, which a reload may change. */
+  isServerReadOnly(): Promise<boolean>;
   close(): void;
 }
 
@@ -59,6 +64,7 @@ export class HbaAccessCheck implements AccessCheck {
   readonly #options: AccessCheckOptions;
   #connection: Promise<Connection> | undefined;
   #cachedRules: (ServerRules & { readonly loaded: string }) | undefined;
+  #readOnlyDefault: { readonly loaded: string; readonly isOn: boolean } | undefined;
   readonly #lifecycle = new Lifecycle();
 
   constructor(options: AccessCheckOptions) {
@@ -67,7 +73,7 @@ export class HbaAccessCheck implements AccessCheck {
 
   async check(caller: Caller): Promise<AccessDecision> {
     const own = checkAccessRules(this.#options.ownRules?.(), caller);
-    if (own.type === 'refused') return { verdict: own, readOnly: false };
+    if (own.type === 'refused') return { verdict: own, isServerReadOnly: false };
     return { ...(await this.#checkHba(caller)), maxConnections: own.maxConnections };
   }
 
@@ -80,6 +86,17 @@ export class HbaAccessCheck implements AccessCheck {
       if (connection.closed === undefined) throw error;
       return await this.#checkOn(await this.#connect(), caller);
     }
+  }
+
+  async isServerReadOnly(): Promise<boolean> {
+    const connection = await this.#connect();
+    return await this.#readOnlyAt(connection, await readLoadTime(connection));
+  }
+
+  async #readOnlyAt(connection: Connection, loaded: string): Promise<boolean> {
+    if (this.#readOnlyDefault?.loaded !== loaded)
+      this.#readOnlyDefault = { loaded, isOn: await readReadOnlyDefault(connection) };
+    return this.#readOnlyDefault.isOn;
   }
 
   close(): void {
@@ -108,6 +125,7 @@ export class HbaAccessCheck implements AccessCheck {
     return {
       verdict: checkClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
       readOnly,
+      isServerReadOnly: await this.#readOnlyAt(connection, facts.loaded),
       serializable,
       reserve,
     };

@@ -1,7 +1,10 @@
 import { isWithin } from './addresses.ts';
 import type { Network } from './addresses.ts';
 
-/** One line of pg_hba.conf as pg_hba_file_rules shows it, with included files expanded and quotes removed. */
+/**
+ * One line of pg_hba.conf as pg_hba_file_rules shows it, with included files expanded. A database, user or host name
+ * that is quoted in the file is enclosed in quotes here too, so that it equals no keyword; see `nameIn`.
+ */
 export interface HbaRule {
   /** The file's name, without its directory. */
   readonly file: string;
@@ -16,6 +19,9 @@ export interface HbaRule {
   readonly method: string;
   readonly options: readonly string[];
 }
+
+/** Returns an entry of a rule without its enclosing quotes. */
+export const nameIn = (entry: string): string => (entry.startsWith('"') ? entry.slice(1, -1) : entry);
 
 /** Where a connection comes from, as its server sees it. */
 export interface Origin {
@@ -63,13 +69,13 @@ function matchesDatabase(entry: string, { user, database, physical, roles, datab
     case 'replication':
       return false;
     default:
-      return entry === database || databasePatterns.has(entry);
+      return nameIn(entry) === database || databasePatterns.has(nameIn(entry));
   }
 }
 
 function matchesUser(entry: string, { user, roles, userPatterns }: Applicant): boolean {
   if (entry.startsWith('+')) return roles.has(entry.slice(1));
-  return entry === 'all' || entry === user || userPatterns.has(entry);
+  return entry === 'all' || nameIn(entry) === user || userPatterns.has(nameIn(entry));
 }
 
 function matchesOrigin(rule: HbaRule, origin: Origin): boolean {
@@ -92,7 +98,7 @@ function matchesAddress({ address, netmask }: HbaRule, from: string, { hostName,
     case 'samenet':
       return networks.some((own) => isWithin(from, own));
     default:
-      return hostName !== undefined && matchesHostName(address.toLowerCase(), hostName.toLowerCase());
+      return hostName !== undefined && matchesHostName(nameIn(address).toLowerCase(), hostName.toLowerCase());
   }
 }
 

@@ -2,8 +2,9 @@ import { basename } from 'node:path';
 import type { NamedStatement } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readBoolean } from '../../sql/transactions.ts';
+import { AuthFiles, type Field } from './auth-file.ts';
 import type { Reserve } from './reserve.ts';
-import type { Applicant, HbaRule } from './rules.ts';
+import { nameIn, type Applicant, type HbaRule } from './rules.ts';
 
 /** A superuser connection from the proxy to PostgreSQL. */
 export interface Queries {
@@ -29,6 +30,9 @@ const PATTERNS_SINCE = 160_000;
 /** Identifies the loaded version of pg_hba.conf. The value changes with each reload and restart. */
 const LOADED = `pg_catalog.pg_conf_load_time()::pg_catalog.text`;
 
+export const readLoadTime = async (connection: Queries): Promise<string> =>
+  (await connection.query(`SELECT ${LOADED}`))[0][0] ?? '';
+
 const FILE = `pg_catalog.current_setting('hba_file')`;
 
 /**
@@ -48,16 +52,34 @@ export async function readRules(connection: Queries): Promise<ServerRules> {
   const lines = rows.map(
     ([text]) => JSON.parse(text ?? '') as Omit<HbaRule, 'type'> & { type: HbaRule['type'] | null; error: string },
   );
+  const files = new AuthFiles((sql) => connection.query(sql));
   const rules: HbaRule[] = [];
   for (const { error, type, ...line } of lines) {
     if (type === null) throw new BrokenRules(`line ${line.line} of ${line.file}: ${error}`);
-    rules.push({ ...line, type, file: basename(line.file) });
+    const fields = await files.fieldsAt(line.file, line.line);
+    rules.push({ ...withQuotes({ ...line, type }, fields), file: basename(line.file) });
   }
   const [[proxyAddress, serverAddress, isNewer]] = await connection.query(
     `SELECT pg_catalog.host(pg_catalog.inet_client_addr()), pg_catalog.host(pg_catalog.inet_server_addr()),
        (pg_catalog.pg_stat_file(${FILE}, true)).modification > pg_catalog.pg_conf_load_time()`,
   );
   return { rules, proxyAddress, serverAddress, isNewer: isNewer === 't' };
+}
+
+/** Restores the quotes that pg_hba_file_rules omits. `fields` are those of the rule's line in the file. */
+function withQuotes(rule: HbaRule, fields: readonly Field[]): HbaRule {
+  const quote = (entries: readonly string[], field: Field | undefined): string[] => {
+    if (field?.length !== entries.length)
+      throw new BrokenRules(`line ${rule.line} of ${rule.file}: it differs from its row in pg_hba_file_rules`);
+    return entries.map((entry, at) => (field[at].isQuoted ? `"${entry}"` : entry));
+  };
+  const { databases, users, address, netmask } = rule;
+  return {
+    ...rule,
+    databases: quote(databases, fields.at(1)),
+    users: quote(users, fields.at(2)),
+    address: address === null || netmask !== null ? address : quote([address], fields.at(3))[0],
+  };
 }
 
 /** The error for a pg_hba.conf that PostgreSQL cannot parse, and with which it would refuse to start. */
@@ -74,8 +96,8 @@ export class BrokenRules extends PgError {
 export interface ClientFacts {
   readonly loaded: string;
   readonly applicant: Applicant;
-  /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
-  readonly readOnly: boolean;
+  /** The value that ALTER ROLE or ALTER DATABASE gives default_transaction_read_only for this client, if any. */
+  readonly readOnly: boolean | undefined;
   /** Whether ALTER ROLE or ALTER DATABASE has set default_transaction_isolation to SERIALIZABLE for this client. */
   readonly serializable: boolean;
   readonly reserve: Reserve;
@@ -131,7 +153,7 @@ export async function readFacts(
 ): Promise<ClientFacts> {
   const patterns = (column: 'databases' | 'users'): string => {
     const entries = connection.serverVersion < PATTERNS_SINCE ? [] : rules.flatMap((rule) => rule[column]);
-    return JSON.stringify([...new Set(entries.filter((entry) => entry.startsWith('/')))]);
+    return JSON.stringify([...new Set(entries.map(nameIn).filter((entry) => entry.startsWith('/')))]);
   };
   const values = [user, database, patterns('databases'), patterns('users')];
   const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation, ...reserve]] = await connection.execute(
@@ -147,7 +169,7 @@ export async function readFacts(
       isSuperuser: isSuperuser === 't',
       isPrivileged: isPrivileged === 't',
     },
-    readOnly: readBoolean(readOnly ?? '') ?? false,
+    readOnly: readBoolean(readOnly ?? ''),
     serializable: isolation?.toLowerCase() === 'serializable',
     applicant: {
       user,

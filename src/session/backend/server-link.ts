@@ -75,9 +75,12 @@ export class ServerLink implements ServerSink {
   serverReadOnly = true;
   /** The value of default_transaction_read_only that the client sees. */
   clientReadOnly: boolean;
-  #startupReadOnly: boolean;
-  /** The value of `clientReadOnly` before the current transaction changed it, to be restored on rollback. */
-  #readOnlyBefore: boolean | undefined;
+  /** The value that RESET gives `clientReadOnly`. A reload of the server's configuration may change it. */
+  defaultReadOnly: boolean;
+  /** The value that the client has set, if any. */
+  #chosenReadOnly: boolean | undefined;
+  /** The state of `#chosenReadOnly` before the current transaction changed it, to be restored on rollback. */
+  #readOnlyBefore: { readonly chosen: boolean | undefined } | undefined;
   encoding = 'UTF8';
   standardStrings = true;
   /** The session user. */
@@ -104,7 +107,7 @@ export class ServerLink implements ServerSink {
     this.toClient = toClient;
     this.#statements = statements;
     this.clientReadOnly = readOnly;
-    this.#startupReadOnly = readOnly;
+    this.defaultReadOnly = readOnly;
     this.#events = events;
   }
 
@@ -227,8 +230,14 @@ export class ServerLink implements ServerSink {
 
   /** Sets the client's value of default_transaction_read_only. With `inTransaction`, a rollback undoes the change. */
   setReadOnly(value: boolean | 'reset', inTransaction: boolean): void {
-    if (inTransaction) this.#readOnlyBefore ??= this.clientReadOnly;
-    this.clientReadOnly = value === 'reset' ? this.#startupReadOnly : value;
+    if (inTransaction) this.#readOnlyBefore ??= { chosen: this.#chosenReadOnly };
+    this.#chosenReadOnly = value === 'reset' ? undefined : value;
+    this.updateReadOnly();
+  }
+
+  /** Makes `clientReadOnly` the value that the client has set, or else the current default. */
+  updateReadOnly(): void {
+    this.clientReadOnly = this.#chosenReadOnly ?? this.defaultReadOnly;
     this.reportReadOnly();
   }
 
@@ -240,9 +249,9 @@ export class ServerLink implements ServerSink {
   /** Undoes an uncommitted change of `clientReadOnly`. Called when the transaction ends. */
   undoReadOnly(): void {
     if (this.#readOnlyBefore === undefined) return;
-    this.clientReadOnly = this.#readOnlyBefore;
+    this.#chosenReadOnly = this.#readOnlyBefore.chosen;
     this.#readOnlyBefore = undefined;
-    this.reportReadOnly();
+    this.updateReadOnly();
   }
 
   /** Sends the client a ParameterStatus if its value of default_transaction_read_only has changed. */
@@ -330,7 +339,7 @@ export class ServerLink implements ServerSink {
         // The proxy keeps this setting on in the backend, and tracks the client's value separately. So "off" must come
         // from the client, for example through a function. "on" comes from the proxy or from a rollback, and does not
         // affect the client's value.
-        if (!this.serverReadOnly) this.clientReadOnly = false;
+        if (!this.serverReadOnly && this.clientReadOnly) this.clientReadOnly = this.#chosenReadOnly = false;
         this.reportReadOnly();
         return false;
       }

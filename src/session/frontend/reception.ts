@@ -12,10 +12,10 @@ import { startupMessage } from '../../wire/startup-packet.ts';
 import { Authentication } from '../access/authentication.ts';
 import type { Balancers } from '../access/balancers.ts';
 import { bindingPasses } from '../access/channel-binding.ts';
-import type { AccessCheck } from '../access/access-check.ts';
+import type { AccessCheck, AccessDecision } from '../access/access-check.ts';
 import { INPUT_TOO_LARGE, SESSIONS, countForRole, counterOfAddress } from '../access/limits.ts';
 import type { ConnectionCounters } from '../access/limits.ts';
-import { NO_RESERVE, checkRoom, takeSession, type Reserve } from '../access/reserve.ts';
+import { NO_RESERVE, checkRoom, takeSession } from '../access/reserve.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
 import type { ClientSource, Refusal } from './client-source.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
@@ -32,6 +32,7 @@ import type { OtherSessions } from '../../ports/other-sessions.ts';
 import type { DdlAnnouncer } from '../../ports/schema.ts';
 import { BackendSocket } from '../backend/backend-socket.ts';
 import { Backend } from '../backend/backend.ts';
+import { ReadOnlyWatch } from './read-only-watch.ts';
 import { Relay } from './relay.ts';
 import { awaitTableLocks } from '../running-reads.ts';
 import { Session } from '../session.ts';
@@ -75,7 +76,7 @@ export interface ReceptionOptions {
    * database. If the promise rejects, the client is refused.
    */
   readonly databases: { find(name: string): Promise<string | undefined> };
-  readonly accessCheck: Pick<AccessCheck, 'check'>;
+  readonly accessCheck: Pick<AccessCheck, 'check' | 'isServerReadOnly'>;
   /** Returns the error with which all new clients are currently refused, if any. */
   readonly closed?: () => PgError | undefined;
   readonly routingStatus?: () => RoutingStatus;
@@ -110,7 +111,7 @@ interface WorkerHooks {
 }
 
 type Defaults = Pick<EngineOptions, 'readOnly' | 'serializable'>;
-type Admitted = Defaults & { readonly authenticate: (server: Socket) => Authentication; readonly reserve?: Reserve };
+type Admitted = Omit<AccessDecision, 'verdict'> & { readonly authenticate: (server: Socket) => Authentication };
 
 /** Handles new connections (TLS, startup packet, access check and limits), and owns the sessions of one process. */
 export class Reception {
@@ -126,11 +127,13 @@ export class Reception {
   readonly #sockets = new Set<Socket>();
   readonly #connecting = new Set<Socket>();
   readonly #statusStreams: StatusStreams | undefined;
+  readonly #readOnlyWatch: ReadOnlyWatch;
   #shutdown: PgError | undefined;
 
   constructor(options: ReceptionOptions) {
     this.#options = options;
     this.#secure = secureContext(options.tls);
+    this.#readOnlyWatch = new ReadOnlyWatch(() => options.accessCheck.isServerReadOnly(), options.log);
     this.#statusStreams = options.routingStatus && new StatusStreams(options.routingStatus);
   }
 
@@ -239,7 +242,7 @@ export class Reception {
     if (plan === undefined) return;
     const admitted = await this.#admit(socket, address, plan.who);
     if (admitted === undefined) return;
-    const { authenticate, readOnly, serializable, reserve = NO_RESERVE } = admitted;
+    const { authenticate, readOnly, isServerReadOnly, serializable, reserve = NO_RESERVE } = admitted;
     if (this.#refuse(socket, (limit) => checkRoom(places, reserve, limit))) return;
     const server = await this.#connect(socket);
     if (server === undefined) return;
@@ -263,9 +266,10 @@ export class Reception {
       authentication,
       database: plan.database,
       isRouted: routing === ROUTED_SESSION,
-      readOnly: plan.readOnly ?? readOnly,
+      readOnly: plan.readOnly ?? readOnly ?? isServerReadOnly,
       serializable: plan.serializable ?? serializable,
     });
+    if ((plan.readOnly ?? readOnly) === undefined) this.#readOnlyWatch.add(session.engine);
     session.start(startupMessage(packet.version, plan.parameters), rest);
   }
 
@@ -394,6 +398,7 @@ export class Reception {
         session.engine.closed();
         this.#sessions.delete(session);
         this.#throttle.delete(session);
+        this.#readOnlyWatch.delete(session.engine);
         places.leave(SESSIONS);
         places.leave(addressCounter);
         if (backend.key === undefined) return;

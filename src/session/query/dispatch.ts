@@ -91,6 +91,8 @@ export class Dispatcher {
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined || this.#context.slice?.allowsMessage() === false) return 'wait';
+    // As in PostgreSQL, a reloaded default_transaction_read_only takes effect with the next transaction.
+    if (link.status === 'I' && link.queue.length === 0) link.updateReadOnly();
     if (this.#context.phase.mustFailBlock && executesStatement(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
       // An unanswered Parse may have reused the name of a prepared statement such as COMMIT. If that Parse fails, the

@@ -29,6 +29,7 @@ export class ServedClients {
     this.calls = {
       findDatabase: (name) => ports.databases.find(name),
       checkAccess: (caller) => ports.accessCheck.check(caller),
+      isServerReadOnly: () => ports.accessCheck.isServerReadOnly(),
       closed: () => ports.closed?.(),
       routingStatus: () => ports.routingStatus!(),
       isFull: (name, limit) => places.isFull(name, limit),

@@ -160,6 +160,21 @@ describe.each(BOTH_VERSIONS)('client access on $name', ({ postgresBin: bin }) =>
     expect(ann.startsWith('28000')).toBe(proxy.postgres.major < 16);
   });
 
+  it('takes a quoted keyword for a name, also in a list from another file', async () => {
+    await admin.query(`CREATE ROLE "all" LOGIN; CREATE ROLE "+staff" LOGIN; CREATE ROLE "@ann" LOGIN`);
+    writeFileSync(`${file}.names`, '"all", \\\n "+staff" # ann\n');
+    await rule(
+      'local all all trust',
+      'host "replication","sameuser","all" all all trust',
+      'host all all "all" trust',
+      `host all @${file}.names,"@ann" \\`,
+      '  all trust',
+    );
+    const callers = ['all', '+staff', '@ann', 'ann'].map((user) => ({ user }));
+    const outcomes = await same(...callers, { user: 'walter', replication: 'true' }, { user: 'bob', database: 'bob' });
+    expect(outcomes.map((text) => text.split(' ')[0])).toEqual(['all', '+staff', '@ann', '28000', '28000', '28000']);
+  });
+
   it('is checked by a query that is not planned again for each client', async () => {
     const { host, port } = proxy.postgres;
     const options = { host, port, user: 'postgres', database: 'postgres', applicationName: 'pgmm test' };

@@ -27,7 +27,10 @@ function listenerFor(
     listen: { host: HOST, port: 0 },
     server: { host: HOST, port: serverPort },
     databases: { find: async (name) => name },
-    accessCheck: { check: async () => ({ verdict: { type: 'admitted', proof: 'nothing' }, readOnly: false }) },
+    accessCheck: {
+      check: async () => ({ verdict: { type: 'admitted', proof: 'nothing' }, isServerReadOnly: false }),
+      isServerReadOnly: async () => false,
+    },
     commits,
     ddl,
     locks,

@@ -23,6 +23,7 @@ function serverWith(...lines: string[]): Queries {
   });
   const query = (sql: string): Promise<(string | null)[][]> => {
     if (sql.includes('pg_hba_file_rules')) return Promise.resolve(rules.map((rule) => [rule]));
+    if (sql.includes('pg_read_binary_file')) return Promise.resolve([[Buffer.from(lines.join('\n')).toString('hex')]]);
     if (sql.includes('inet_client_addr')) return Promise.resolve([[null, null, 'f']]);
     return Promise.resolve([['app'], ['postgres']]);
   };
