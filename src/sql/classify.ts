@@ -36,6 +36,7 @@ import {
   TRUNCATE,
   WRITE,
   mayCall,
+  onlyReads,
   unsupported,
 } from './kinds.ts';
 import { listenLater, unlistenLater } from './notifications/listening.ts';
@@ -50,6 +51,7 @@ import { isTemporaryReleasing } from './advisory-locks/releasing-routines.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
 import { foreseeLocks } from './schema/table-locks.ts';
+import { copyOfPossibleTemporary } from './temporary/copy-to.ts';
 import { temporaryFunction } from './temporary/temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary/temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
@@ -197,7 +199,7 @@ function classifyStatement(
   if (kind.type === 'ddl' && instead !== undefined) return { ...kind, instead };
   if (kind.type === 'ddl' && hasComputedBound(statement))
     return asNestedStatement(statement, textOf(statement, sql, charset));
-  if (!mayCall(kind)) return kind;
+  if (!mayCall(kind) || onlyReads(kind)) return kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
   if (statement.name === 'PrepareStmt' && calling === LOCAL && statement.end - statement.start <= MAX_EXPANDED) {
     const command = sql.toString('latin1', statement.start, statement.end);
@@ -257,7 +259,7 @@ const COPY_OUT: StatementKind = { type: 'read', runsQuery: true };
 
 function classifyCopy(node: CopyStmt): StatementKind {
   if (node.is_from) return (node.filename ?? '') === '' && !node.is_program ? COPY_IN : WRITE;
-  if (node.query === undefined) return COPY_OUT;
+  if (node.query === undefined) return copyOfPossibleTemporary(node.relation ?? {}) ?? COPY_OUT;
   const select = unwrap(node.query, 'SelectStmt');
   return select !== undefined && select.withClause === undefined && !namesLocks(select) ? COPY_OUT : POSSIBLE_WRITE;
 }

@@ -99,6 +99,8 @@ type Handling =
       readonly asksReadOnly?: true;
       /** SQL that the session runs before the statement, in the same transaction. */
       readonly prelude?: string;
+      /** Set for a read that is handled as a write only for the sake of its `prelude`. It needs no lease. */
+      readonly onlyReads?: true;
       readonly serializes?: Serializes;
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
@@ -250,6 +252,8 @@ export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.prelude === undefined &&
   kind.serializes === undefined &&
   kind.asksReadOnly === undefined;
+
+export const onlyReads = (kind: StatementKind): boolean => kind.type === 'write' && kind.onlyReads === true;
 
 export const rewriteOf = (kind: StatementKind): Rewrite | undefined => ('instead' in kind ? kind.instead : undefined);
 

@@ -113,6 +113,7 @@ const FILES: readonly string[] = [
   'streams/change-streams.sql',
   'monitoring/row-digests.sql',
   'repair/tables.sql',
+  'temporary/privacy.sql',
   'temporary/tables.sql',
   'temporary/on-commit.sql',
   'temporary/catalog-changes.sql',

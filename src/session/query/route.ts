@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { LOCK_OIDS } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { isSetting, locksTables, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
+import { isSetting, locksTables, onlyReads, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
 import type { Demand, Prepared } from '../backend/statements.ts';
@@ -210,7 +210,7 @@ export const isReadOnly = ({ transaction: { accessMode }, link }: Context): bool
 
 function mayWrite(context: Context, { kind, locks }: Demand): boolean {
   if (kind.type === 'write' && kind.certain) return kind.temporary === undefined;
-  if (isReadOnly(context)) return false;
+  if (isReadOnly(context) || onlyReads(kind)) return false;
   if (kind.type === 'write') return kind.temporary === undefined && kind.listens === undefined;
   return kind.type === 'locking' || (locks && takesSnapshot(kind) && !isSetting(kind) && kind.type !== 'lock');
 }
@@ -222,7 +222,7 @@ function mayWrite(context: Context, { kind, locks }: Demand): boolean {
  */
 export function readsBeforeMigration(context: Context, kind: StatementKind): boolean {
   if (context.commits.lease.migrations?.databases.includes(context.database) !== true) return false;
-  return kind.type === 'read' && !isReadOnly(context);
+  return (kind.type === 'read' || onlyReads(kind)) && !isReadOnly(context);
 }
 
 /** Whether a statement, such as FETCH or SET CONSTRAINTS, may take locks that earlier statements have deferred. */

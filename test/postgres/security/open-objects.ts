@@ -91,7 +91,9 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'has_other_kind(regclass[])',
     'has_own_temporary()',
     'has_temporary_parent()',
+    'keep_private(oid,oid)',
     'note_filled(boolean,bigint)',
+    'refuse_other_temporary(text)',
     'passing_functions()',
     'vacuums_without_workers(regclass)',
   ),
@@ -183,6 +185,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'hold(text)': "The decoder accepts the message only with the proxy's signature.",
   'is_enabled(oid,boolean)': 'It shows what every role can read in pg_subscription.subenabled on one server.',
   'look_last(boolean)': "It queues one more check of the caller's transaction.",
+  'make_private(regclass)': "It only keeps other sessions from a temporary table of the caller's session.",
   'note_listening(text)':
     'It changes a setting that any role may change, and takes the weakest lock on an empty table.',
   'open_temporary_schema()': 'To create something in that schema still needs TEMPORARY.',

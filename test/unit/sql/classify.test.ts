@@ -245,9 +245,11 @@ describe('the classification of a statement', () => {
 
   it('covers the remaining kinds', () => {
     expect(kindOf('copy t from stdin')).toEqual({ type: 'write', certain: true, copyIn: true });
-    for (const sql of ['copy t to stdout', 'copy (select 1) to stdout', 'explain update t set a = 1', 'show all']) {
+    for (const sql of ['copy s.t to stdout', 'copy (select 1) to stdout', 'explain update t set a = 1', 'show all']) {
       expect(kindOf(sql), sql).toEqual({ type: 'read', ...(sql.startsWith('copy') && { runsQuery: true }) });
     }
+    for (const sql of ['copy t to stdout', 'copy pg_temp_3.t to stdout'])
+      expect(kindOf(sql), sql).toMatchObject({ type: 'write', certain: false, onlyReads: true });
     expect(kindOf('commit and chain')).toEqual({ type: 'commit', chain: true });
     expect(kindOf('end')).toEqual({ type: 'commit', chain: false });
     expect(kindOf('abort')).toEqual({ type: 'rollback', chain: false });

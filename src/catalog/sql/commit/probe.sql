@@ -41,7 +41,8 @@ BEGIN
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs AND {{has_had_temporary}} THEN
     IF {{unseen_rows(OPERATOR(pg_catalog.+))}}
-      OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.=) 0
+      OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620)
+      OPERATOR(pg_catalog.=) multimaster.private_tables()
     THEN
       {{refuse_entered_schema}}
       has_changed_catalogs := NOT multimaster.defines_only_temporary();

@@ -40,16 +40,16 @@ BEGIN
     string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
       CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
   INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0
-    AND t.tgenabled <> 'D';
+    AND t.tgenabled <> 'D' AND t.tgfoid <> 'multimaster.on_private_write'::regproc;
   IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
   PERFORM multimaster.refuse_catalog_writes();
   -- CASCADE affects only tables that must be emptied anyway. ONLY spares child tables, which have their own ON COMMIT
   -- clause. execute_quietly() is not used, because rebuilding the indexes can call the owner's functions, which must
   -- not run with all triggers disabled.
   --
-  -- CASCADE scans pg_constraint, and is needless for tables without triggers, which no foreign key references.
+  -- CASCADE scans pg_constraint, and is needless for tables without the triggers of a foreign key.
   PERFORM multimaster.truncate_at_commit(filled,
-    EXISTS (SELECT FROM pg_class c WHERE c.oid = ANY (emptied::oid[]) AND c.relhastriggers));
+    EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgconstrrelid <> 0));
   PERFORM multimaster.note_catalog_locks();
   IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
 END

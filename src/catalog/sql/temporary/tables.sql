@@ -2,8 +2,8 @@
 -- temporary table (relpersistence 't'; "own kind" in names), because its pages are in the backend's local memory.
 --
 -- An _emulated_ temporary table is an unlogged table in the session's temporary schema. It is found by the same names,
--- is private to the session, and is dropped with it, but a prepared transaction can use it. Neither its rows nor its
--- definition are replicated.
+-- is private to the session (privacy.sql), and is dropped with it, but a prepared transaction can use it. Neither its
+-- rows nor its definition are replicated.
 --
 -- PostgreSQL recognizes a temporary schema by its name, and creates only true temporary tables there. So the schema is
 -- renamed while the table is created. No other session sees that, because the name is restored before the transaction
@@ -196,6 +196,7 @@ BEGIN
   GET DIAGNOSTICS filled = ROW_COUNT;
   PERFORM multimaster.note_filled(is_new, filled);
   PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
+  IF is_new THEN PERFORM multimaster.make_private(own::pg_catalog.regclass); END IF;
   IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
     PERFORM multimaster.set_on_commit(own::pg_catalog.regclass, at_commit);
   END IF;

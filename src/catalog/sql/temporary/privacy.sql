@@ -1,0 +1,105 @@
+-- Keeps other sessions from the rows of an emulated temporary table (tables.sql). PostgreSQL does that only for true
+-- temporary tables. Superusers, and members of pg_read_all_data and pg_write_all_data, can use every temporary schema.
+--
+-- - The table has a statistics object on a call of an immutable function. PostgreSQL evaluates that call whenever it
+--   plans a scan of the table, for every role, and the function fails in other sessions.
+-- - A trigger does the same for INSERT, COPY FROM and TRUNCATE, which plan no scan.
+-- - The proxy checks before COPY TO, which neither plans nor fires a trigger (sql/temporary/copy-to.ts).
+-- - Autovacuum is off, as for a true temporary table, because it would show values in pg_stats.
+--
+-- Row security would not stop superusers or roles with BYPASSRLS, and would take COPY FROM from the table's session.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.on_private_write() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  {{refuse_other_session}}
+END
+$function$;
+
+-- Fails if another session plans a query of the table. ANALYZE, CLUSTER and REINDEX of a whole database also make the
+-- call, and must succeed. They hold none of the locks that a query takes.
+--
+-- The function has no SET clause, which would slow down the queries of the table's own session.
+CREATE OR REPLACE FUNCTION multimaster.keep_private(temporary_schema oid, private_table oid) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+  IF temporary_schema OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() THEN RETURN true; END IF;
+  IF EXISTS (
+    SELECT FROM pg_catalog.pg_locks l
+    WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.relation OPERATOR(pg_catalog.=) private_table
+      AND l.mode OPERATOR(pg_catalog.=) ANY ('{AccessShareLock,RowShareLock,RowExclusiveLock}'::pg_catalog.text[])
+  ) THEN
+    {{refuse_other_session}}
+  END IF;
+  RETURN true;
+END
+$function$;
+
+-- How many triggers make_private() has created in this transaction. They are not deferred, so the probe ignores them.
+CREATE OR REPLACE FUNCTION multimaster.private_tables() RETURNS bigint
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN ('0' || multimaster.get_sealed('private_tables', transaction_timestamp()))::bigint;
+END
+$function$;
+
+-- Protects a new table. The session's temporary schema must be renamed; see enter_temporary_schema().
+CREATE OR REPLACE FUNCTION multimaster.make_private(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF (pg_identify_object('pg_class'::regclass, relation, 0)).schema
+    IS DISTINCT FROM pg_my_temp_schema()::regnamespace::text
+  THEN
+    RAISE insufficient_privilege USING MESSAGE = format('%s is not a temporary table of this session', relation);
+  END IF;
+  PERFORM multimaster.execute_keeping_plans(format(
+    'CREATE STATISTICS %1$s.multimaster_private_%4$s ON (multimaster.keep_private(%3$L, %4$L)) FROM %2$s; '
+    'ALTER STATISTICS %1$s.multimaster_private_%4$s SET STATISTICS 0; '
+    'CREATE TRIGGER multimaster_private BEFORE INSERT OR TRUNCATE ON %2$s '
+    'WHEN (pg_my_temp_schema() <> %3$L) EXECUTE FUNCTION multimaster.on_private_write(); '
+    'ALTER TABLE %2$s SET (autovacuum_enabled = off)',
+    pg_my_temp_schema()::regnamespace, relation, pg_my_temp_schema(), relation::oid));
+  PERFORM multimaster.set_sealed('private_tables', transaction_timestamp(), (multimaster.private_tables() + 1)::text);
+END
+$function$;
+
+-- Drops the copy of that statistics object which the current CREATE TABLE has made by LIKE ... INCLUDING STATISTICS.
+CREATE OR REPLACE FUNCTION multimaster.drop_copied_privacy() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+DECLARE
+  made record;
+BEGIN
+  FOR made IN SELECT * FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_statistic_ext'::regclass LOOP
+    CONTINUE WHEN NOT EXISTS (
+      SELECT FROM (SELECT x.* FROM pg_depend x WHERE x.classid = made.classid AND x.objid = made.objid OFFSET 0) d
+      WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.keep_private'::regproc);
+    -- No event trigger may fire, because on_ddl_caller() would record this function's role as that of CREATE TABLE.
+    PERFORM multimaster.execute_quietly('DROP STATISTICS ' || made.object_identity);
+  END LOOP;
+END
+$function$;
+
+-- Fails if a schema's name or a search path names the temporary schema of another session. The check is of the text,
+-- because a table could appear there between the check and the client's statement.
+CREATE OR REPLACE FUNCTION multimaster.refuse_other_temporary(schemas text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF EXISTS (
+    SELECT FROM regexp_matches(lower(schemas COLLATE "C"), '\mpg_temp_\d+\M', 'g') m
+    WHERE m[1] <> pg_my_temp_schema()::regnamespace::text
+  ) THEN
+    {{refuse_other_session}}
+  END IF;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.keep_private(oid, oid) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.make_private(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_other_temporary(text) TO PUBLIC;
+
+-- @define refuse_other_session
+RAISE feature_not_supported USING MESSAGE = 'cannot access temporary tables of other sessions';
