@@ -24,10 +24,14 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
         CREATE TYPE mood AS ENUM ('ok'); CREATE EXTENSION citext; CREATE TABLE t AS SELECT '{ok}'::mood[] AS m`);
       await client.end();
     }
-    all[0].configure(all, { data_dir: dataDir, session: { max_connections: 20 } });
-    all[1].configure(all, { reclone: { ...all[1].control, method: 'physical' } });
-    all[2].configure(all, { reclone: { method: 'logical' } });
-    await startAll(all);
+    // A cluster does not begin with such types unless its nodes choose their own OIDs.
+    for (const types of [{ type_oids: 'local' }, {}]) {
+      await Promise.all(all.map((machine) => machine.stopProxy()));
+      all[0].configure(all, { ...types, data_dir: dataDir, session: { max_connections: 20 } });
+      all[1].configure(all, { ...types, reclone: { ...all[1].control, method: 'physical' } });
+      all[2].configure(all, { ...types, reclone: { method: 'logical' } });
+      await startAll(all);
+    }
   });
   afterAll(async () => {
     await Promise.all(all.map((machine) => machine.remove()));
