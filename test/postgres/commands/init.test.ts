@@ -72,7 +72,11 @@ describe('pgmm init', () => {
     const { cluster, dataDir, databases, nodes, postgres, session } = written;
     expect(written).toEqual({
       ...minimal,
-      ...{ cluster, dataDir, databases, nodes, postgres },
+      cluster,
+      dataDir,
+      databases,
+      nodes,
+      postgres,
       session: { ...minimal.session, maxConnections: session.maxConnections },
       // Either way, other machines read nothing without the token.
       admin: { ...minimal.admin, host: '0.0.0.0', access: 'token' },
