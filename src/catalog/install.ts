@@ -257,7 +257,14 @@ const PROTECT_TYPE_TRIGGER = `
 INSERT INTO pg_depend SELECT t.tableoid, t.oid, 0, k.tableoid, k.oid, 0, 'n' FROM pg_event_trigger t, pg_event_trigger k
 WHERE t.evtname = '${TYPE_TRIGGER}' AND k.evtname = '${EVENT_TRIGGERS[0].name}'`;
 
-async function ensureTriggers(client: ClientBase, { typeOids }: CatalogOptions): Promise<void> {
+/** Applies a new value of `type_oids` to a database that has the catalog. Close the connection if this fails. */
+export async function switchTypeOids(client: ClientBase, typeOids: CatalogOptions['typeOids']): Promise<void> {
+  await client.query(BEGIN_INSTALLING);
+  await ensureTriggers(client, { typeOids });
+  await client.query(`${fragment('attach_own_objects')} COMMIT`);
+}
+
+async function ensureTriggers(client: ClientBase, { typeOids }: Pick<CatalogOptions, 'typeOids'>): Promise<void> {
   for (const trigger of EVENT_TRIGGERS) {
     if (trigger.name !== TYPE_TRIGGER || typeOids !== 'local') await ensureTrigger(client, trigger);
     else if ((await client.query('SELECT FROM pg_event_trigger WHERE evtname = $1', [TYPE_TRIGGER])).rowCount === 1)

@@ -18,8 +18,8 @@ const IDLE_AFTER_TICKS = 20;
  * main cost of an idle node.
  */
 export class HeartbeatPace {
-  readonly #maxInterval: number;
-  readonly #interval: number;
+  #maxInterval = 0;
+  #interval = 0;
   #lastSent: HeartbeatState | undefined;
   #lastSentAt = -Infinity;
   /** The number of ticks since the last activity. */
@@ -27,8 +27,16 @@ export class HeartbeatPace {
 
   /** `heartbeat.interval` and `heartbeat.timeout`, in milliseconds. */
   constructor(interval: number, timeout: number) {
+    this.retime(interval, timeout);
+  }
+
+  retime(interval: number, timeout: number): void {
     this.#interval = interval;
     this.#maxInterval = Math.max(interval, timeout / BEATS_PER_TIMEOUT);
+  }
+
+  get interval(): number {
+    return this.#interval;
   }
 
   /** Counts a tick, and returns the milliseconds until the next tick. */

@@ -1,7 +1,7 @@
 import type { RelationLock, SchemaStatement, TableUser } from '../ports/migrations.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
-import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
+import type { ErrorReport, LogCommand, Rejection, SettingValues } from '../commit/core/types.ts';
 import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
 import type { LineageReport } from './core/lineage.ts';
 import type { HealthReport } from './core/health/report.ts';
@@ -70,6 +70,8 @@ export type PeerMessage =
       readonly slow: boolean;
     }
   | { readonly t: 'committed'; readonly index: LogIndex }
+  /** Reports the values that the sender's file has for the cluster's settings. */
+  | { readonly t: 'settings'; readonly values: SettingValues }
   | ProofMessage
   | LeaseMessage
   | TableUsersMessage

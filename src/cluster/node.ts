@@ -16,6 +16,7 @@ import { HeartbeatTimes } from './heartbeat-times.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import type { CheckedEvent, CheckedResource } from './core/health/checks.ts';
+import type { Need, TestedEvent } from './core/health/shortages.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeList } from './core/node-list.ts';
 import type { ConfirmLeadership } from './core/proof/messages.ts';
@@ -70,6 +71,9 @@ export interface ClusterNodeOptions {
   readonly data?: LocalData;
   readonly commits?: ClientCommits;
   readonly check?: ((resource: CheckedResource) => Promise<CheckedEvent>) | undefined;
+  readonly test?: ((need: Need) => Promise<TestedEvent>) | undefined;
+  /** Called after NodeCore has handled events, and before anything acts on its new state. */
+  readonly onStepped?: (() => void) | undefined;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
   readonly onComparison?: ((from: NodeId, message: ComparisonMessage) => void) | undefined;
   readonly onCancel?: ((from: NodeId, message: CancelMessage) => void) | undefined;
@@ -139,7 +143,7 @@ export class ClusterNode implements LocalNode {
     this.#heartbeatPace.wake();
     if (!wasIdle || this.#ticker === undefined) return;
     clearTimeout(this.#ticker);
-    this.#ticker = setTimeout(() => this.start(), this.#options.heartbeatInterval);
+    this.#ticker = setTimeout(() => this.start(), this.#heartbeatPace.interval);
   }
 
   /**
@@ -154,6 +158,10 @@ export class ClusterNode implements LocalNode {
 
   #tick(): void {
     const now = performance.now();
+    // The timeout can be the cluster's, for which this node's own interval is too long.
+    const timeout = this.#options.settings.file?.shorterTimeout;
+    if (timeout !== undefined)
+      this.#heartbeatPace.retime(Math.min(this.#options.heartbeatInterval, timeout / 3), timeout);
     this.#sendHeartbeatIfDue(now);
     this.step({ type: 'tick', now, wall: Date.now() });
     if (this.core.health.isChecking) {
@@ -225,6 +233,7 @@ export class ClusterNode implements LocalNode {
     } finally {
       this.#stepping = false;
     }
+    this.#options.onStepped?.();
     this.#options.commits?.progressed();
     this.conditions.check();
   }
@@ -272,7 +281,9 @@ export class ClusterNode implements LocalNode {
         if (effect.after !== undefined) this.#wakeTimer = setTimeout(() => this.step({ type: 'wake' }), effect.after);
         return;
       case 'check':
-        return void this.#check(effect.resource);
+        return void this.#stepWith(this.#options.check?.(effect.resource));
+      case 'test':
+        return void this.#stepWith(this.#options.test?.(effect.need));
       case 'confirm-leadership':
         return this.#confirmLeadership(effect);
       case 'hand-over':
@@ -294,8 +305,8 @@ export class ClusterNode implements LocalNode {
     }
   }
 
-  async #check(resource: CheckedResource): Promise<void> {
-    const result = await this.#options.check?.(resource);
+  async #stepWith(event: Promise<NodeEvent> | undefined): Promise<void> {
+    const result = await event;
     if (result !== undefined && this.#ticker !== undefined) this.step(result);
   }
 

@@ -1,7 +1,7 @@
 import { Packr } from 'msgpackr';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { LogSnapshot } from './core/log-state.ts';
-import type { LogCommand } from './core/types.ts';
+import type { LogCommand, SettingValues } from './core/types.ts';
 
 /**
  * Commands and snapshots are stored in the decision log as msgpack. A command is an array whose first element is a kind
@@ -24,6 +24,7 @@ const PARK = 11;
 const COMMIT_CLIENT_PREPARED = 12;
 const ROLLBACK = 13;
 const VOTERS = 14;
+const SETTINGS = 15;
 /** The COMMIT of a group has its own kind, so that a version without groups fails instead of misreading it. */
 const COMMIT_GROUP = 20;
 
@@ -74,6 +75,8 @@ function toArray(command: LogCommand): unknown[] {
       return [LOCK_WAITS, command.node, command.epoch, command.session, command.request, command.blocks];
     case 'free-locks':
       return [FREE_LOCKS, command.node, command.epoch];
+    case 'settings':
+      return [SETTINGS, command.values];
     case 'upgrade':
       return [UPGRADE, command.version];
     case 'serializable-home':
@@ -147,11 +150,11 @@ export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
       return { type: 'serializable-home', node, epoch };
     }
     default:
-      return decodeTwoPhase(fields);
+      return decodeRare(fields);
   }
 }
 
-function decodeTwoPhase(fields: unknown[]): LogCommand {
+function decodeRare(fields: unknown[]): LogCommand {
   switch (fields[0]) {
     case PARK: {
       const [, gid, database, time, name, owner, isSerializable] = fields as [
@@ -167,6 +170,8 @@ function decodeTwoPhase(fields: unknown[]): LogCommand {
       ];
       return { type: 'commit', gid, database, time, dependsOn, notify, finishedBy };
     }
+    case SETTINGS:
+      return { type: 'settings', values: fields[1] as SettingValues };
     case ROLLBACK: {
       const [, gid, finishedBy] = fields as [number, Gid, NodeId];
       return { type: 'rollback', gid, finishedBy };

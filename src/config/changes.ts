@@ -1,144 +1,14 @@
 import type { NodeId } from '../runtime/ids.ts';
+import { ClusterSettings } from './cluster-settings.ts';
 import { PASSWORDS } from './own-passwords.ts';
 import type { Config } from './schema.ts';
+import { SETTING_KINDS, type TakesEffect } from './setting-kinds.ts';
+import { settingValue } from './setting-values.ts';
 
-/** When a changed setting takes effect: as soon as the file is reloaded, or at the proxy's next start. */
-type TakesEffect = 'reload' | 'restart';
-
-/**
- * When a change of each setting takes effect. Every new setting needs an entry, and a test compares this list with the
- * schema. Choose `reload` only if no part of the proxy keeps using a copy of the old value after a reload.
- */
-export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
-  node: 'restart',
-  'cluster.name': 'restart',
-  'cluster.supersedes': 'restart',
-  'cluster.secret': 'reload',
-  'cluster.secret_file': 'reload',
-  data_dir: 'restart',
-  'listen.host': 'restart',
-  'listen.port': 'restart',
-  'listen.socket_directory': 'restart',
-  'listen.proxy_protocol_from': 'reload',
-  'listen.tls.cert_file': 'reload',
-  'listen.tls.key_file': 'reload',
-  'listen.tls.ca_file': 'reload',
-  'peer_listen.host': 'restart',
-  'peer_listen.port': 'restart',
-  'peer_tls.mode': 'restart',
-  'peer_tls.ca_file': 'restart',
-  'peer_tls.cert_file': 'restart',
-  'peer_tls.key_file': 'restart',
-  'admin.host': 'restart',
-  'admin.port': 'restart',
-  'admin.access': 'reload',
-  'admin.join': 'reload',
-  'admin.tls.cert_file': 'restart',
-  'admin.tls.key_file': 'restart',
-  'postgres.host': 'restart',
-  'postgres.port': 'restart',
-  'postgres.user': 'restart',
-  'postgres.password': 'reload',
-  'postgres.password_file': 'reload',
-  'postgres.database': 'restart',
-  'postgres.ssl': 'restart',
-  'postgres.session_host': 'restart',
-  'postgres.session_ssl': 'restart',
-  'postgres.ssl_ca_file': 'restart',
-  'postgres.allow_untested_version': 'restart',
-  databases: 'restart',
-  'nodes[].id': 'restart',
-  'nodes[].peer.host': 'reload',
-  'nodes[].peer.port': 'reload',
-  'nodes[].witness': 'restart',
-  'nodes[].certificate_name': 'reload',
-  'nodes[].postgres.host': 'reload',
-  'nodes[].postgres.port': 'reload',
-  'nodes[].client.host': 'restart',
-  'nodes[].client.port': 'restart',
-  'referee.url': 'restart',
-  'referee.password_file': 'reload',
-  'referee.ca_file': 'restart',
-  'referee.timeout': 'restart',
-  'referee.trust_settings': 'restart',
-  'heartbeat.interval': 'restart',
-  'heartbeat.timeout': 'restart',
-  'election.timeout': 'restart',
-  'election.follow_writer': 'reload',
-  'member.vote_timeout': 'restart',
-  'member.exclude_impaired': 'reload',
-  'member.exclude_early': 'restart',
-  'member.slow_threshold': 'reload',
-  'commit.decision_timeout': 'restart',
-  'commit.visible': 'reload',
-  'commit.order': 'restart',
-  'commit.committers': 'restart',
-  'reads.level': 'reload',
-  'reads.wait_timeout': 'reload',
-  'reads.outside_cluster': 'reload',
-  advisory_locks: 'restart',
-  guard: 'restart',
-  type_oids: 'restart',
-  'comparison.share': 'reload',
-  'comparison.interval': 'reload',
-  'apply.sessions': 'restart',
-  'apply.statement_cache': 'restart',
-  'apply.conflict_check_after': 'restart',
-  'lease.enabled': 'reload',
-  'lease.slice': 'reload',
-  'lease.patience': 'reload',
-  'conflicts.retry_patience': 'reload',
-  'spool.memory': 'restart',
-  'spool.inline': 'restart',
-  'sequences.ordered': 'reload',
-  'sequences.strict': 'restart',
-  'sequences.stride': 'restart',
-  'session.workers': 'restart',
-  'session.max_connections': 'reload',
-  'session.max_connections_per_user': 'reload',
-  'session.max_input': 'reload',
-  'session.retry_buffer': 'reload',
-  'session.statement_retries': 'reload',
-  'session.statement_cache': 'restart',
-  'session.startup_timeout': 'reload',
-  'session.drain_delay': 'reload',
-  'session.drain_timeout': 'reload',
-  'session.readmission_timeout': 'reload',
-  'session.wal_audit': 'reload',
-  'session.stored_transaction_ids': 'reload',
-  'session.unlisted_clients': 'restart',
-  'access[].addresses': 'reload',
-  'access[].users': 'reload',
-  'access[].databases': 'reload',
-  'access[].action': 'reload',
-  'access[].max_connections_per_user': 'reload',
-  'raft.segment_size': 'restart',
-  'raft.retain_entries': 'restart',
-  'retention.wal': 'reload',
-  'retention.time': 'reload',
-  'reclone.mode': 'reload',
-  'reclone.method': 'restart',
-  'reclone.data_directory': 'restart',
-  'reclone.stop': 'restart',
-  'reclone.start': 'restart',
-  'reclone.tools_directory': 'reload',
-  'reclone.wait': 'reload',
-  'reclone.max_rate': 'reload',
-  'reclone.keep_old': 'reload',
-  'reclone.trust_roles': 'restart',
-  'reclone.tablespaces[].name': 'reload',
-  'reclone.tablespaces[].location': 'reload',
-  'keepalive.idle': 'reload',
-  'keepalive.interval': 'reload',
-  'keepalive.count': 'reload',
-  'keepalive.user_timeout': 'reload',
-  'log.level': 'reload',
-  'log.format': 'restart',
-  'log.slow_commit': 'reload',
-  'telemetry.endpoint': 'restart',
-  'telemetry.authorization_file': 'restart',
-  'telemetry.sample_every': 'reload',
-};
+/** When a change of each setting takes effect. */
+export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = Object.fromEntries(
+  Object.entries(SETTING_KINDS).map(([name, [, due]]) => [name, due]),
+);
 
 /** One difference between the running configuration and the configuration file. */
 export interface Change {
@@ -160,9 +30,21 @@ export interface Change {
 
 /** Returns the settings in which `next` differs from `running`, sorted by name. */
 export function changesBetween(running: Config, next: Config): Change[] {
-  return [...differences(running, next, ''), ...passwordFileDifference(running, next)].sort((a, b) =>
-    a.setting < b.setting ? -1 : 1,
-  );
+  const cluster = ClusterSettings.of(running);
+  return [
+    ...[...differences(running, next, '')].filter(({ setting }) => !cluster.managed.includes(setting)),
+    ...clusterDifferences(cluster, next),
+    ...passwordFileDifference(running, next),
+  ].sort((a, b) => (a.setting < b.setting ? -1 : 1));
+}
+
+/** Compares `next` with the former file, because the running values of these settings can come from the log. */
+function* clusterDifferences(cluster: ClusterSettings, next: Config): Generator<Change> {
+  for (const setting of cluster.managed) {
+    const value = settingValue(next, setting);
+    if (JSON.stringify(value) !== JSON.stringify(cluster.fileValue(setting)))
+      yield { setting, due: takesEffectOf(setting), value, apply: () => cluster.setFileValue(setting, value) };
+  }
 }
 
 type Group = Record<string, unknown>;

@@ -1,7 +1,7 @@
 import type { z } from 'zod';
 import type { AccessRule, Config } from './schema.ts';
+import { settingValue } from './setting-values.ts';
 import { settingSchemas } from './shape.ts';
-import { settingValue } from './shown-settings.ts';
 
 /** Settings by their full names, such as `reads.level`, with values as they are written in the file. */
 export type CopiedSettings = Readonly<Record<string, unknown>>;

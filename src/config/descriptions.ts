@@ -64,7 +64,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   databases:
     'The existing databases to replicate. Databases created through a proxy are always replicated, and all others ' +
-    'refuse connections through it. Must be the same on all nodes. See docs/reference/databases.md.',
+    'refuse connections through it. See docs/reference/databases.md.',
 
   nodes: 'All nodes, including this one. Must be the same on all nodes. See docs/how-to/nodes.md.',
   'nodes[].id': 'At most `sequences.stride`. Do not reuse the id of a removed node.',
@@ -87,7 +87,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'heartbeat.interval': 'How soon a node reports a change. An idle node sends eight heartbeats per `timeout`.',
   'heartbeat.timeout':
     'The longest stall after which a node is still a member. A lower value shortens the pause after a machine fails, ' +
-    'but also excludes nodes that only stalled. At least three times `interval`, and the same on all nodes.',
+    'but also excludes nodes that only stalled. At least three times `interval`.',
 
   'election.timeout':
     'How long a node waits for a leader before it starts an election, randomized up to twice this value. At least ' +
@@ -95,20 +95,20 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'election.follow_writer':
     'How long one node must have 90% of the commits before it becomes the leader and the lease holder, which saves ' +
-    'it round trips. 0s disables this, and so does `reads.outside_cluster: refuse`. Set both alike on all nodes.',
+    'it round trips. 0s disables this, and so does `reads.outside_cluster: refuse`.',
   'member.vote_timeout':
     'How long a member can take to vote before it is excluded. The time starts when the whole transaction has been ' +
     'decoded, and a replay that makes progress is waited for.',
   'member.exclude_impaired':
-    'Whether a node that is slow, or lacks a link to a member, is excluded. Otherwise it is only reported. The ' +
-    "leader's value applies, so set it on all nodes. See docs/reference/failures.md.",
+    'Whether a node that is slow, or lacks a link to a member, is excluded. Otherwise it is only reported. See ' +
+    'docs/reference/failures.md.',
   'member.exclude_early':
     'Whether a silent node is excluded after three eighths of `heartbeat.timeout` if commits wait for it. Writes ' +
     'then resume sooner after a machine fails, but a short stall ends the transactions and advisory locks of that ' +
-    'node. Needs `exclude_impaired`. Set the same value on all nodes.',
+    'node. Needs `exclude_impaired`.',
   'member.slow_threshold':
     'How long a flush, an empty query or a network round trip can take before a node can count as slow. It must ' +
-    'also take five times as long as on the other nodes. Set the same value on all nodes.',
+    'also take five times as long as on the other nodes.',
 
   'commit.decision_timeout':
     'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +
@@ -128,8 +128,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'outdated data, and warns each session. `refuse` fails them with 57P03 and keeps the connection.',
 
   advisory_locks:
-    'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. Must be ' +
-    'the same on all nodes. See docs/reference/advisory-locks.md.',
+    'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. See ' +
+    'docs/reference/advisory-locks.md.',
 
   guard:
     "With `on`, this node's server refuses writes that bypass the proxy, also those of superusers. With `off`, they " +
@@ -137,7 +137,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   type_oids:
     'With `cluster`, a new type gets the same OID on all nodes. With `local`, it keeps the OID that PostgreSQL ' +
-    'assigns. Use the same value on all nodes. See docs/reference/type-oids.md.',
+    'assigns. See docs/reference/type-oids.md.',
 
   'comparison.share':
     'Percentage of the time in which this node compares its data with that of the other members, which read as much ' +
@@ -171,9 +171,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'Keep the values of sequences in time order across nodes. If this is off, each node stays in its own block. See ' +
     'docs/reference/sequences.md.',
   'sequences.strict':
-    'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate. Must be ' +
-    'the same on all nodes. See docs/reference/sequences.md.',
-  'sequences.stride': 'The highest node id allowed. Must be the same on all nodes, and cannot be changed later.',
+    'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate. See ' +
+    'docs/reference/sequences.md.',
+  'sequences.stride': 'The highest node id allowed. It cannot be changed later.',
 
   'session.workers': 'Processes that run client sessions. See docs/how-to/tuning.md.',
   'session.max_connections':

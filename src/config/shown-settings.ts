@@ -1,5 +1,6 @@
 import { TAKES_EFFECT } from './changes.ts';
 import type { Config } from './schema.ts';
+import { settingValue } from './setting-values.ts';
 
 export interface ShownSetting {
   readonly name: string;
@@ -30,14 +31,4 @@ export function shownSettings(config: Config): readonly ShownSetting[] {
         ? []
         : [{ name, value: typeof value === 'string' ? value : JSON.stringify(value), change }];
     });
-}
-
-/** Returns the running value of the setting that has the full name `name` in the file. */
-export function settingValue(config: Config, name: string): unknown {
-  let value: unknown = config;
-  for (const part of name.split('.')) {
-    const key = part.replaceAll(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());
-    value = (value as Readonly<Record<string, unknown>> | undefined)?.[key];
-  }
-  return value;
 }

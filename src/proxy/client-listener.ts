@@ -72,7 +72,7 @@ export function createClientListener(
     server: sessionServer(config, log),
     ddl: { ...ports.ddl, ...signedMessages(signingSecret) },
     safety: (database) => ports.knownSafety(database) ?? NOTHING_KNOWN,
-    limits: sessionLimits(config.session),
+    limits: sessionLimits(config),
     keepalive: config.keepalive,
     metrics: counted,
   });

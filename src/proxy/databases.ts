@@ -1,5 +1,5 @@
 import { fragment } from '../catalog/sql/library.ts';
-import { firstDatabase, isPattern } from '../config/databases.ts';
+import { firstDatabase, isListedDatabase, isPattern } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../features/jobs/server-objects.ts';
 import { connect } from '../postgres/connect.ts';
@@ -26,6 +26,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../features/subscriptions/subscriptions.ts';
 import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
 import { readUsage, type ServerUsage } from '../postgres/server-usage.ts';
+import { TypeOidSwitch } from './type-oid-switch.ts';
 
 /**
  * A part of the proxy that keeps connections to databases. `leave` disconnects it from the database with the given key.
@@ -39,6 +40,8 @@ export interface DatabasesOptions {
   readonly replica: () => LocalReplica;
   /** The transactions that clients have prepared, with the keys of their databases. */
   readonly clientPrepared: () => readonly { readonly database: string }[];
+  /** Whether the commit protocol has a transaction of this database in progress. */
+  readonly hasTransactions: (key: string) => boolean;
   /** Returns the parts of the proxy, other than `replica`, that keep connections to databases. */
   readonly connectedParts: () => readonly ConnectedPart[];
   /** Called after a database has been dropped, so that the rest of the proxy can free its state for that database. */
@@ -53,6 +56,9 @@ export interface DatabasesOptions {
 /** Milliseconds for which a client waits for a database that is being created, dropped or copied. */
 const WAIT_TIMEOUT = 60_000;
 const NO_SUCH_DATABASE = '3D000';
+const USERS_OF_DATABASE = `SELECT FROM pg_catalog.pg_stat_activity
+  WHERE datname = $1 AND backend_type = 'client backend' AND application_name !~ '^pgmm'
+  UNION ALL SELECT FROM pg_catalog.pg_prepared_xacts WHERE database = $1`;
 const SUBSCRIPTIONS = {
   name: 'pgmm_subscriptions',
   text: `SELECT s.oid, s.subname AS name, s.xmin, d.datname AS database
@@ -68,6 +74,8 @@ export class Databases implements ServerObjects {
   readonly #options: DatabasesOptions;
   /** The replicated databases; undefined until the list has first been read from the server. */
   #known: readonly KnownDatabase[] | undefined;
+  /** The open databases that have left the cluster's `databases`. Each stays in `#known` until it is unused. */
+  #unlisted: readonly KnownDatabase[] = [];
   /** The names of databases that no longer belong to the cluster, although the configuration may still list them. */
   #former: ReadonlySet<string> = new Set();
   /**
@@ -82,12 +90,14 @@ export class Databases implements ServerObjects {
   #waiting: (() => void)[] = [];
   /** For each of the proxy's own transactions in progress, the key of its database. A key can appear several times. */
   readonly #ownWrites: string[] = [];
+  readonly #typeOids: TypeOidSwitch;
   #isPolling = false;
   #client: Promise<ControlClient> | undefined;
 
   constructor(options: DatabasesOptions) {
     this.#options = options;
     this.node = options.config.node;
+    this.#typeOids = new TypeOidSwitch(options.config, options.log);
   }
 
   /**
@@ -116,7 +126,15 @@ export class Databases implements ServerObjects {
   #choose(found: FoundDatabases): readonly KnownDatabase[] {
     this.#former = found.former;
     this.#incomplete = new Set(found.pendingDrop);
-    this.#known = chooseDatabases(found, this.#options.config.databases);
+    const { config, replica } = this.#options;
+    const listed = chooseDatabases(found, config.databases);
+    this.#unlisted = (this.#known ?? []).filter(
+      ({ key, name }) =>
+        !isListedDatabase(name, config.databases) &&
+        found.present.some((one) => one.name === name && one.key === undefined) &&
+        replica().database(key) !== undefined,
+    );
+    this.#known = [...listed, ...this.#unlisted];
     return this.#known;
   }
 
@@ -142,7 +160,7 @@ export class Databases implements ServerObjects {
     if (!(await this.#waitWhile(() => this.#blocked.has(name))))
       throw new PgError('55006', `database "${name}" is being created, copied or dropped`, { severity: 'FATAL' });
     if (this.#known === undefined) await this.read();
-    return this.keyOf(name);
+    return this.#unlisted.some((one) => one.name === name) ? undefined : this.keyOf(name);
   }
 
   /** Waits until the condition is false. Returns false if that takes longer than WAIT_TIMEOUT. */
@@ -360,11 +378,30 @@ export class Databases implements ServerObjects {
         for (const database of chosen)
           if (replica.database(database.key) === undefined && !this.#detached.has(database.key))
             await this.#open(database);
+        for (const database of this.#unlisted) await this.#leaveIfUnused(client, database);
+        await this.#typeOids.poll((this.#known ?? []).map(({ name }) => name));
       });
     } catch (error) {
       this.#options.log.warn(`could not list the databases of PostgreSQL: ${(error as Error).message}`);
     } finally {
       this.#isPolling = false;
+    }
+  }
+
+  async #leaveIfUnused(client: ControlClient, { key, name }: KnownDatabase): Promise<void> {
+    const { connectedParts, hasTransactions, replica, dropped, log } = this.#options;
+    if ((await client.ask(USERS_OF_DATABASE, [name])).rowCount !== 0) return;
+    this.#detached.add(key);
+    try {
+      for (const part of connectedParts()) await part.leave(key);
+      // A session of another node may still be writing.
+      if (hasTransactions(key)) return;
+      await replica().leave(key);
+      this.#known = this.#known?.filter((one) => one.key !== key);
+      dropped(key);
+      log.info({ database: name }, 'no longer replicating a database that is not listed under "databases"');
+    } finally {
+      this.#detached.delete(key);
     }
   }
 

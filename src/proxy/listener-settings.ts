@@ -28,9 +28,13 @@ export function sessionServer({ postgres }: Pick<Config, 'postgres'>, log: Logge
 }
 
 /** Returns the session limits. Reloadable limits are getters, so that they always reflect the current configuration. */
-export function sessionLimits(session: Config['session']): NonNullable<ListenerOptions['limits']> {
+export function sessionLimits(config: Config): NonNullable<ListenerOptions['limits']> {
+  const { session } = config;
   const walAudit = defaultWalAudit();
   return {
+    get advisoryLocks() {
+      return config.advisoryLocks;
+    },
     get maxConnections() {
       return session.maxConnections;
     },

@@ -23,11 +23,20 @@ import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Databases } from './databases.ts';
+import { testNeed } from './need-tests.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts extends Pick<
   ClusterNodeOptions,
-  'persistVotingRight' | 'nodeList' | 'onHandover' | 'onComparison' | 'onCancel' | 'onActivity' | 'onReport' | 'check'
+  | 'persistVotingRight'
+  | 'nodeList'
+  | 'onHandover'
+  | 'onComparison'
+  | 'onCancel'
+  | 'onActivity'
+  | 'onReport'
+  | 'check'
+  | 'onStepped'
 > {
   /** The index of the last log entry on this node's disk at startup. */
   readonly lastIndex: LogIndex;
@@ -68,6 +77,8 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     onActivity: parts.onActivity,
     onReport: parts.onReport,
     check: parts.check,
+    test: (need) => testNeed(config, log, need),
+    onStepped: parts.onStepped,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,
     persistVotingRight: parts.persistVotingRight,

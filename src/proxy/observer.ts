@@ -95,6 +95,8 @@ export class Observer {
       postgresDisk: dated(this.#postgresDisk.last),
       postgresConnections: dated(this.#usage.last),
       login: dated(this.#login.last),
+      shortages: node.core.health.shortages,
+      settingDifferences: node.core.settingDifferences,
     };
   }
 

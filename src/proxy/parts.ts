@@ -10,6 +10,7 @@ import { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { initialVoters, VOTER_CODEC } from '../cluster/stored-voters.ts';
 import type { LogState } from '../commit/core/log-state.ts';
 import { encodeCommand } from '../commit/log-codec.ts';
+import { ClusterSettings } from '../config/cluster-settings.ts';
 import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
@@ -68,7 +69,10 @@ export function nodeSettings(config: Config, logState: () => LogState): NodeSett
     get minimumMembers() {
       return minimumMembers(this.nodes, logState());
     },
-    heartbeatTimeout: heartbeat.timeout,
+    get heartbeatTimeout() {
+      return heartbeat.timeout;
+    },
+    file: ClusterSettings.of(config),
     voteTimeout: member.voteTimeout,
     decisionTimeout: commit.decisionTimeout,
     resendAfter: 500,
@@ -157,7 +161,9 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     peers: new Map(nodes.map(({ id, peer }) => [id, peer])),
     keepalive,
     tls: linkTls(config, (problem) => log.error(problem)),
-    silence: heartbeat.timeout * 2,
+    get silence() {
+      return heartbeat.timeout * 2;
+    },
     log,
     peerLogs,
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),

@@ -44,6 +44,7 @@ import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
 import { absentNodes, createNode, createObserver, createReporter, type NodeParts } from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner, serveStandbys } from './reclone-parts.ts';
+import { RecordedSettings } from './recorded-settings.ts';
 import { serveRepairs } from './repair-parts.ts';
 import { ResourceChecks } from './resource-checks.ts';
 import { adminSettings } from './admin-settings.ts';
@@ -78,6 +79,7 @@ interface Disk extends Awaited<ReturnType<typeof LogStore.open>> {
 export class Proxy {
   readonly secrets: SecretChange;
   readonly #config: Config;
+  readonly #settings: RecordedSettings;
   readonly #node: ClusterNode;
   readonly #commits: ClientCommits;
   readonly #admission: ServerAdmission;
@@ -136,6 +138,7 @@ export class Proxy {
     this.#config = config;
     this.#log = log;
     this.#disk = disk;
+    this.#settings = new RecordedSettings(config, log, disk.restored, supervisor.restart);
     armFaultPoints(config.node);
     this.#events = new EventLog(config.node);
     this.#bypasses = new BypassRecord(config.dataDir, log);
@@ -281,6 +284,7 @@ export class Proxy {
       config: this.#config,
       log: this.#log,
       isDroppedElsewhere: (database) => this.#history.isDropped(database, this.#node.core.committed),
+      hasTransactions: (key) => this.#node.core.participant.list().some(({ database }) => database === key),
       absentNodes: () => absentNodes(this.#config, this.#node),
       replica: () => this.#replica,
       clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
@@ -340,6 +344,9 @@ export class Proxy {
     this.#services.add(checks);
     return createNode(this.#config, {
       check: (resource) => checks.run(resource),
+      onStepped: () => {
+        if (this.#settings.follow(this.#node.core.logState)) this.#workers?.renewSettings();
+      },
       lastIndex: lastIndexOf(this.#disk.restored),
       raft,
       compaction,

@@ -61,7 +61,9 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
       committers: commit.committers,
       retention: config.retention,
       guard: config.guard === 'on' ? ownClientAddress(config) : undefined,
-      typeOids: config.typeOids,
+      get typeOids() {
+        return config.typeOids;
+      },
     },
     order: commit.order,
     neededHistory: () => neededHistory(config, parts),

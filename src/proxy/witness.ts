@@ -22,6 +22,7 @@ import { adminSettings } from './admin-settings.ts';
 import { dataNodes, decisionLog, lastIndexOf, nodeSettings, witnessesOf } from './parts.ts';
 import { MEASURE_EVERY, Observer } from './observer.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
+import { RecordedSettings } from './recorded-settings.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { BUILD } from '../cluster/build.ts';
@@ -42,6 +43,7 @@ const HOUSEKEEPING_INTERVAL = 1000;
 export class Witness {
   readonly secrets: SecretChange;
   readonly #config: Config;
+  readonly #settings: RecordedSettings;
   readonly #log: Logger;
   readonly #node: ClusterNode;
   readonly #voter: Voter;
@@ -87,6 +89,7 @@ export class Witness {
     const { restored, store, identity, memory } = disk;
     this.#config = config;
     this.#log = log;
+    this.#settings = new RecordedSettings(config, log, restored, restart);
     this.#identity = identity;
     this.#own = identity.current!;
     this.#events = new EventLog(config.node);
@@ -132,6 +135,7 @@ export class Witness {
       settings: nodeSettings(config, () => this.#node.core.logState),
       nodeList: () => this.#voter.nodes,
       lastIndex,
+      onStepped: () => this.#settings.follow(this.#node.core.logState),
       heartbeatInterval: config.heartbeat.interval,
       persistVotingRight: (founders) => this.#persistIdentity({ voice: { counts: true, founders } }),
       log: this.#log,

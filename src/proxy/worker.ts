@@ -104,7 +104,7 @@ class Worker {
       },
       safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,
       get limits() {
-        return sessionLimits(mirror.settings.config.session);
+        return sessionLimits(mirror.settings.config);
       },
       get keepalive() {
         return mirror.settings.config.keepalive;

@@ -180,7 +180,8 @@ export class Context implements ContextParts {
   }
 
   get advisory(): SessionLocks {
-    return (this.#advisory ??= new SessionLocks(this.commits.advisoryLocks, this.database, this.onLost));
+    const cluster = this.classifier.followsLocks ? this.commits.advisoryLocks : undefined;
+    return (this.#advisory ??= new SessionLocks(cluster, this.database, this.onLost));
   }
 
   /** True if the session's transactions wait for the write lease, instead of failing in conflicts. */

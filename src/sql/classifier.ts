@@ -73,6 +73,11 @@ export class Classifier {
     this.#followLocks = followLocks;
   }
 
+  /** Whether the advisory locks of this classifier's sessions apply across the cluster. */
+  get followsLocks(): boolean {
+    return this.#followLocks;
+  }
+
   /** Whether a transaction may have taken advisory locks that the text of its statements does not show. */
   get hidesAdvisoryLocks(): boolean {
     if (!this.#followLocks) return false;

@@ -9,7 +9,7 @@ import type { World } from './world.ts';
 const WAL_FLUSH = 0.7;
 const SLOW = 110;
 
-type Scenario = Generator<[what: string, isSo: () => boolean]>;
+export type Scenario = Generator<[what: string, isSo: () => boolean]>;
 
 /** Models a latency check. A suspended server answers when it is resumed. */
 export function runCheck(node: SimNode, resource: CheckedResource): void {
@@ -31,7 +31,7 @@ const SLOWDOWNS: Readonly<Record<string, (node: SimNode, isSlow: boolean) => unk
 };
 
 /** Commits on `writer` for `timeouts` times `heartbeat.timeout`. Returns the median duration of a commit. */
-function* write(world: World, writer: SimNode, timeouts: number): Generator<[string, () => boolean], number> {
+export function* write(world: World, writer: SimNode, timeouts: number): Generator<[string, () => boolean], number> {
   const { loop, counts, settings } = world;
   const durations: number[] = [];
   for (const end = loop.now + timeouts * settings.heartbeatTimeout; loop.now < end;) {
@@ -55,7 +55,7 @@ function* expectSteady(world: World, writer: () => SimNode, isSettled: () => boo
   throw new Violation('health', 'commits are still slow, or the membership keeps changing');
 }
 
-function* allReturn({ nodes }: World): Scenario {
+export function* allReturn({ nodes }: World): Scenario {
   yield [
     'all nodes are healthy members',
     () => nodes.every(({ core }) => core.refusal === undefined && core.health.impairments.length === 0),

@@ -1,4 +1,5 @@
 import { HEALTH_MUTATIONS } from './health-mutations.ts';
+import { SETTINGS_MUTATIONS } from './settings-mutations.ts';
 import { OVERLAP_MUTATIONS } from './overlap-mutations.ts';
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { CLIENT_PREPARED_MUTATIONS } from './client-prepared-mutations.ts';
@@ -49,6 +50,7 @@ export const MUTATIONS: readonly Mutation[] = [
   ...CLIENT_PREPARED_MUTATIONS,
   ...LEASE_MUTATIONS,
   ...HEALTH_MUTATIONS,
+  ...SETTINGS_MUTATIONS,
   ...PROOF_MUTATIONS,
   ...VOTER_MUTATIONS,
   ...OVERLAP_MUTATIONS,

@@ -14,6 +14,7 @@ import { DEFAULT_LIMITS, type Effects, type RaftEvent } from '../../src/consensu
 import { HybridClock } from '../../src/runtime/hybrid-clock.ts';
 import { nodeId, type Gid, type LogIndex, type NodeId } from '../../src/runtime/ids.ts';
 import { Clients } from './clients.ts';
+import { SimFile } from './cluster-settings.ts';
 import { runCheck } from './health.ts';
 import { LeaseClients } from './lease-clients.ts';
 import { LockClients } from './lock-clients.ts';
@@ -22,6 +23,7 @@ import { Process } from './loop.ts';
 import type { Endpoint } from './network.ts';
 import { DATABASE, PostgresModel } from './postgres.ts';
 import { Replica } from './replica.ts';
+import { runTest } from './shortages.ts';
 import { RaftStorage } from './storage.ts';
 import { Violation } from './trace.ts';
 import { knowEachOther, nodeListOf, refusesToStart, SIM_VOTER_CODEC } from './voters.ts';
@@ -49,6 +51,7 @@ export class SimNode implements Endpoint {
   readonly clients: Clients;
   readonly locks: LockClients;
   readonly leases: LeaseClients;
+  readonly file = new SimFile(this);
   core!: NodeCore;
   raft!: RaftCore;
   nodeList!: NodeList;
@@ -189,6 +192,7 @@ export class SimNode implements Endpoint {
     const { heartbeatTimeout, resendAfter, voteTimeout, decisionTimeout, minimumMembers, recentCommits, groups } =
       settings;
     const configured = () => this.configured;
+    const file = settings.hasClusterSettings ? this.file.load() : undefined;
     const own = {
       self: this.id,
       get nodes() {
@@ -197,7 +201,10 @@ export class SimNode implements Endpoint {
       get voters() {
         return configured();
       },
-      heartbeatTimeout,
+      get heartbeatTimeout() {
+        return file?.longerTimeout ?? heartbeatTimeout;
+      },
+      file: this.version === FIRST_VERSION ? undefined : file,
       resendAfter,
       voteTimeout,
       decisionTimeout,
@@ -440,6 +447,8 @@ export class SimNode implements Endpoint {
         return this.#wakeAfter(effect.after);
       case 'check':
         return runCheck(this, effect.resource);
+      case 'test':
+        return runTest(this, effect.need);
       case 'confirm-leadership':
         return this.readIndex(() => this.feed({ ...effect, type: 'leadership-confirmed' }));
       case 'hand-over':

@@ -100,6 +100,10 @@ export class PostgresModel {
   readonly #calls = new Set<() => void>();
   #pid = 100;
   slowness = 1;
+  /** Whether the disk is full, so that every PREPARE fails. */
+  isFull = false;
+  /** Whether every PREPARE fails as on a full disk, because its transaction is too large. */
+  refusesAll = false;
   /**
    * Incremented whenever the proxy acquires the committer's replication origin to read its position. A session that was
    * to commit under an earlier generation can no longer do so.
@@ -344,6 +348,10 @@ export class PostgresModel {
   prepare(backend: Backend, gid: Gid, reply: Reply<Tx>): void {
     const { tx } = backend;
     if (tx?.state !== 'open') return reply({ ok: false, sqlstate: '25P02' });
+    if (this.isFull || this.refusesAll) {
+      this.abort(backend);
+      return reply({ ok: false, sqlstate: '53100' });
+    }
     if (this.prepared.has(gid))
       throw new Violation('duplicate PREPARE', `${gid} is prepared already on ${this.process.name}`);
     tx.gid = gid;

@@ -52,6 +52,8 @@ export interface SimSettings {
   /** Undefined if no node measures its health, so that only the timeouts exclude a node. */
   readonly health: HealthSettings | undefined;
   readonly followWriter: number;
+  /** Whether the nodes' files have a setting of the cluster, and change it. */
+  readonly hasClusterSettings: boolean;
   /** Whether some transactions hold an advisory lock until they end. */
   readonly hasTransactionLocks: boolean;
 }
@@ -65,6 +67,7 @@ export function drawSettings(rng: Rng, seed: number): SimSettings {
     hasIdenticalRows: seed % 8 === 4,
     health: seed % 3 === 2 ? { excludeImpaired: true, excludeEarly: seed % 6 === 5, slowThreshold: 80 } : undefined,
     followWriter: seed % 12 === 11 ? 50 : 0,
+    hasClusterSettings: seed % 8 === 0,
     hasTransactionLocks: seed % 10 === 9,
     begins: rng.chance(0.3),
     clientsPerNode: rng.pick([1, 2, 3, 6]),

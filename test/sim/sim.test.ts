@@ -10,7 +10,7 @@ const LAST = Math.floor(SEEDS / 2);
 test(`the first ${LAST} of ${SEEDS} runs violate no invariant`, { timeout: 3_600_000 }, () => runShare(1, LAST));
 
 /** A seed that has found a fault is added here with the fix. */
-const FINDERS = [271, 4_242_465, 8_001_047, 8_001_835, 8_002_045, 15_767_248];
+const FINDERS = [104, 128, 271, 4_242_465, 8_001_047, 8_001_835, 8_002_045, 15_767_248];
 
 test.each(FINDERS)('seed %i, which has found a fault, violates no invariant', (seed) => {
   expect(runOrThrow(seed).counts.get('committed')).toBeGreaterThan(0);

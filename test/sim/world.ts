@@ -6,6 +6,7 @@ import { isAtWork, takeCopy } from './copies.ts';
 import { describeEffect, describeEvent } from './describe.ts';
 import { stopOnPurpose } from './departure.ts';
 import { Faults } from './faults.ts';
+import { checkRecorded, settingsScenario } from './cluster-settings.ts';
 import { healthScenario } from './health.ts';
 import { checkLocks } from './lock-clients.ts';
 import type { LockEnds } from './lock-clients.ts';
@@ -16,6 +17,7 @@ import { Oracle } from './oracle.ts';
 import { Rng } from './rng.ts';
 import { drawSettings, type SimSettings } from './settings.ts';
 import { scopeScenario } from './scope-scenarios.ts';
+import { shortageScenario } from './shortages.ts';
 import { Trace, Violation } from './trace.ts';
 import { TransactionManager } from './two-phase.ts';
 import { votersScenario } from './voters.ts';
@@ -132,12 +134,18 @@ export class World {
     if (this.nodes.length > 2) this.#loseOne();
     if (this.nodes.length > 1) this.#stopOne();
     if (this.settings.health !== undefined) for (const [what, isSo] of healthScenario(this)) this.#until(what, isSo);
+    if (this.settings.hasClusterSettings) this.#changeSettingsAndServers();
     for (const node of this.nodes) this.#probe(node);
     if (this.settings.followWriter > 0 && this.nodes.length > 1)
       for (const [what, isSo] of mainWriterScenario(this)) this.#until(what, isSo);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();
     if (this.seed % 4 === 0) this.#changeVoters();
+  }
+
+  #changeSettingsAndServers(): void {
+    for (const [what, isSo] of settingsScenario(this)) this.#until(what, isSo);
+    if (this.settings.health !== undefined) for (const [what, isSo] of shortageScenario(this)) this.#until(what, isSo);
   }
 
   /**
@@ -427,6 +435,7 @@ export class World {
 
   logged(index: number, command: LogCommand | undefined): void {
     this.count(`log: ${command?.type ?? 'no-op'}`);
+    if (command?.type === 'settings') checkRecorded(this, command.values);
     if (command?.type === 'park') this.manager.onPrepared(command);
     if (command?.type === 'admit' && command.lost !== undefined) this.count('parked, and lost with a copy');
     if (command?.type === 'commit' && command.members !== undefined) {

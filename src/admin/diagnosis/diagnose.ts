@@ -35,6 +35,8 @@ import {
   diagnoseSlots,
   diagnoseStale,
 } from './server.ts';
+import { diagnoseSettings } from './settings.ts';
+import { diagnoseShortages } from './shortages.ts';
 import {
   diagnoseDataDir,
   diagnoseLog,
@@ -64,6 +66,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...own,
     ...(facts.leader === null ? withoutLeader(facts, peers, own) : withLeader(facts, peers, own)),
     ...diagnoseNodeLists(facts, peers),
+    ...diagnoseSettings(facts),
     ...diagnoseLowDisks(facts),
     ...diagnoseClocks(facts, peers),
     ...diagnoseDrift(facts),
@@ -83,8 +86,9 @@ export const findingsOf = (status: ClusterStatus & Partial<StatusAnswer>): reado
 function diagnoseOwnServer(status: ClusterStatus): Finding[] {
   if (isWitness(status)) return diagnoseStale(status);
   const disk = diagnosePostgresDisk(status);
+  const causes = disk.length > 0 ? disk : diagnoseShortages(status);
   return [
-    ...(disk.length > 0 ? disk : diagnoseServer(status)),
+    ...(causes.length > 0 ? causes : diagnoseServer(status)),
     ...diagnoseStale(status),
     ...(status.postgres.state === 'up' ? [] : diagnoseConnections(status)),
   ];

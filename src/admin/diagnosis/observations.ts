@@ -1,4 +1,6 @@
 import type { Stall } from '../../cluster/catch-up/catch-up-stall.ts';
+import type { Shortage } from '../../cluster/core/health/shortages.ts';
+import type { SettingDifference } from '../../cluster/core/settings-agreement.ts';
 import type { HandshakeFailure } from '../../cluster/links/handshake.ts';
 import type { ReportedProblem } from '../../cluster/messages.ts';
 
@@ -65,6 +67,9 @@ export interface Observations {
   readonly proxyConnections?: Usage | undefined;
   /** Why the proxy does not use its decision log or its PostgreSQL server. */
   readonly failure?: Failure | undefined;
+  /** What the running server lacks in order to commit. */
+  readonly shortages?: readonly Shortage[] | undefined;
+  readonly settingDifferences?: readonly SettingDifference[] | undefined;
   /** The objects that store snapshots, or compare stored transaction IDs with one. */
   readonly storedXids?: readonly string[] | undefined;
   /** The databases that refuse writes because their replication slots are not ready. */

@@ -21,6 +21,7 @@ import { Proofs } from './proof/proofs.ts';
 import { Proposals } from './proposals.ts';
 import { Recovery } from './recovery.ts';
 import type { NodeEffect } from './types.ts';
+import { SettingsAgreement } from './settings-agreement.ts';
 import { Visibility } from './visibility.ts';
 import { VotingAgent } from './voting-agent.ts';
 
@@ -33,6 +34,8 @@ export interface CoreParts {
   readonly exclusions: Exclusions;
   /** Finds the nodes that are slow or lack a link, and excludes them as the leader. */
   readonly health: Health;
+  /** Reports the file's settings, and records the cluster's as the leader. */
+  readonly agreement: SettingsAgreement;
   /** Compares PostgreSQL with the log after a start, a lost connection or an exclusion. */
   readonly recovery: Recovery;
   /** Applies log entries and snapshots. */
@@ -69,7 +72,7 @@ export interface CoreParts {
  */
 export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => boolean): CoreParts {
   const { settings, log } = node;
-  const { self, heartbeatTimeout, resendAfter, decisionTimeout } = settings;
+  const { self, resendAfter, decisionTimeout } = settings;
   const view = {
     logState: (): LogState => log.state,
     readUpTo: (): LogIndex => log.readUpTo,
@@ -89,13 +92,21 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const proofs = new Proofs(node, proposals, view.epoch);
   const exclusions = new Exclusions(node, { proposals, proofs });
   const locks = new LockAgent(
-    { self, resendAfter, validity: ADVISORY_LOCK_VALIDITY * heartbeatTimeout, requestTimeout: decisionTimeout },
+    {
+      self,
+      resendAfter,
+      get validity() {
+        return ADVISORY_LOCK_VALIDITY * node.shorterTimeout;
+      },
+      requestTimeout: decisionTimeout,
+    },
     {
       ...view,
       hasWaits: (waits) => log.state.locks.hasWaits(waits),
       waitsForOthers: (waiting) => log.state.locks.waitsForOthers(waiting),
     },
   );
+  const agreement = new SettingsAgreement(node, proposals);
   const lostClientPrepared = (): Gid[] => peers.lostClientPrepared;
   const membership: Membership = new Membership(node, {
     proposals,
@@ -106,6 +117,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     lostClientPrepared,
     hasCurrentLog: () => health.hasCurrentLog,
     impairments: () => health.impairments,
+    obstacle: () => agreement.obstacle ?? health.shortageReason,
   });
   const health: Health = new Health(node, {
     proposals,
@@ -161,5 +173,5 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting, mainWriter };
   const logReader = new LogReader(node, readers);
   const visibility = new Visibility(node);
-  return { ...readers, visibility, proofs, exclusions, health, inquiries, leases, schemaOrder, logReader };
+  return { ...readers, visibility, proofs, exclusions, health, agreement, inquiries, leases, schemaOrder, logReader };
 }

@@ -4,6 +4,9 @@ export const PROXY_STOPPING = 'its proxy is being stopped';
 export const POSTGRES_DOWN = 'its PostgreSQL is not available';
 export const KEPT_OUT = 'an operator has excluded it for maintenance';
 
+const ITS_SERVER = 'its PostgreSQL';
+export const itsServer = (problem: string): string => `${ITS_SERVER} ${problem}`;
+
 const SILENT = 'no heartbeat as a member';
 export const silentFor = (milliseconds: number): string => `${SILENT} for ${Math.round(milliseconds)} ms`;
 
@@ -12,7 +15,7 @@ const CAUSES = {
   planned: [PROXY_STOPPING, KEPT_OUT],
   stopped: [PROXY_STOPPED],
   silent: [SILENT],
-  postgres: [POSTGRES_DOWN],
+  postgres: [ITS_SERVER],
   slow: ['it is slow'],
   link: ['its link to node'],
   vote: ['no vote for'],

@@ -1,7 +1,7 @@
 import type { LogState, Votes } from '../../commit/core/log-state.ts';
 import { hasHolderAmong, holdersAway } from '../../commit/core/client-prepared.ts';
 import { FIRST_VERSION, PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
-import type { LogCommand, Rejection } from '../../commit/core/types.ts';
+import type { LogCommand, Rejection, SettingValues } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Heartbeat } from '../messages.ts';
@@ -204,6 +204,10 @@ export class LeaderDuties {
       if (since === undefined) this.#orphanedAt.set(key, now);
       return since !== undefined && now - since >= FREE_LOCKS_AFTER * this.#settings.heartbeatTimeout;
     });
+  }
+
+  get settings(): SettingValues {
+    return this.#overlay.settings;
   }
 
   get lastCommit(): LogIndex {

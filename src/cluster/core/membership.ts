@@ -25,6 +25,8 @@ interface Parts {
   readonly lostClientPrepared: () => Gid[];
   readonly hasCurrentLog: () => boolean;
   readonly impairments: () => readonly Impairment[];
+  /** The reason why this node must stay out although its server answers. */
+  readonly obstacle?: () => string | undefined;
 }
 
 /**
@@ -47,6 +49,8 @@ export class Membership {
   #isHistoryLost = false;
   #isLeaving = false;
   #isKeptOut = false;
+  /** The obstacle at the last tick. Every write asks for it. */
+  #obstacle: string | undefined;
   #leaderLostAt = -Infinity;
   /** Whether this member was without a leader for so long that the log may have its exclusion. */
   #mayBeExcluded = false;
@@ -96,7 +100,7 @@ export class Membership {
     if (this.#isLeaving) return PROXY_STOPPING;
     if (this.#state === 'recovering') return POSTGRES_DOWN;
     if (this.#isHistoryLost) return 'the other nodes no longer have the history that it lacks';
-    return this.#isKeptOut ? KEPT_OUT : undefined;
+    return this.#isKeptOut ? KEPT_OUT : this.#obstacle;
   }
 
   /** The impairment for which the leader would ignore this node's request for admission. */
@@ -142,6 +146,7 @@ export class Membership {
     if (!this.hasLeader && !this.awaitsLeader) return NO_LEADER;
     if (this.#mayBeExcluded && !this.#isConfirmed) return CATCHING_UP;
     if (this.#parts.proof.isOverdue) return UNPROVEN;
+    if (this.#obstacle !== undefined) return this.#obstacle;
     // A new member accepts writes only once it has committed all log entries that precede its ADMIT, whose index is
     // `#epoch`. The transactions of those entries hold no locks on the local server yet, so a new transaction could
     // overwrite their changes.
@@ -261,6 +266,7 @@ export class Membership {
   // ---- requests to the leader
 
   tick(): void {
+    this.#obstacle = this.#parts.obstacle?.();
     if (!this.hasLeader && !this.awaitsLeader) this.#mayBeExcluded = this.#state === 'member';
     else if (this.#isConfirmed) this.#mayBeExcluded = false;
     this.#askForExclusion();
@@ -282,6 +288,7 @@ export class Membership {
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryLost || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
     if (this.#isKeptOut || this.#impairment !== undefined) return;
+    if (this.#obstacle !== undefined) return;
     // A node that has lost its log receives its old ADMIT entries again, and could mistake one for the answer to a new
     // request. So it asks for admission only after regaining its voting right. The VOTER entry that restores the right
     // comes after all of the old ADMIT entries.

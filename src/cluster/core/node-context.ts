@@ -18,6 +18,11 @@ export class NodeContext {
     this.log = log;
   }
 
+  /** The `heartbeat.timeout` by which this node relies on its proofs and locks. No leader waits for less. */
+  get shorterTimeout(): number {
+    return this.settings.file?.shorterTimeout ?? this.settings.heartbeatTimeout;
+  }
+
   /** The monotonic clock at the last tick. */
   get now(): number {
     return this.#now;

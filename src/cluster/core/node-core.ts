@@ -10,6 +10,7 @@ import type { LeaseAgent } from './lease/lease-agent.ts';
 import { LocalLog } from './local-log.ts';
 import { NodeContext } from './node-context.ts';
 import type { OwnProof } from './proof/own-proof.ts';
+import type { SettingDifference } from './settings-agreement.ts';
 import type { NodeEffect, NodeEvent, NodeSettings, NodeState } from './types.ts';
 
 /**
@@ -105,8 +106,12 @@ export class NodeCore {
     return this.#parts.peers.participant;
   }
 
-  get health(): Pick<Health, 'report' | 'isChecking' | 'impairments' | 'latenciesOf' | 'isResponsive'> {
+  get health(): Pick<Health, 'report' | 'isChecking' | 'impairments' | 'latenciesOf' | 'isResponsive' | 'shortages'> {
     return this.#parts.health;
+  }
+
+  get settingDifferences(): readonly SettingDifference[] {
+    return this.#parts.agreement.differences;
   }
 
   get leases(): Pick<LeaseAgent, 'has' | 'needsWaits' | 'tenure' | 'claims' | 'long' | 'migrations' | 'verify'> {
@@ -211,6 +216,8 @@ export class NodeCore {
         return membership.setKeptOut(event.isKeptOut);
       case 'checked':
         return this.#parts.health.onChecked(event);
+      case 'tested':
+        return this.#parts.health.onTested(event);
       case 'committed':
         return decisions.onCommitted(event.index);
       case 'notifies':
@@ -227,6 +234,7 @@ export class NodeCore {
         membership.onFetched();
         return peers.step(event);
       case 'applied':
+        this.#parts.health.onError(event.error);
         return peers.step(event);
       case 'rolled-back':
         origin.step(event);
@@ -247,6 +255,8 @@ export class NodeCore {
       case 'prepared':
         return origin.step({ type: 'prepared', gid: event.gid, now: this.#node.now });
       case 'prepare-failed':
+        this.#parts.health.onError(event.error);
+        return origin.step(event);
       case 'prepare-unknown':
       case 'still-held':
       case 'abort':
@@ -327,6 +337,8 @@ export class NodeCore {
       case 'memories':
       case 'memory':
         return voting.onMessage(from, message);
+      case 'settings':
+        return this.#parts.agreement.onReport(from, message.values);
       case 'let-in':
         return proposals.grantVotingRight(from, message.memory);
       case 'raft':
@@ -365,6 +377,7 @@ export class NodeCore {
   #onLinkUp(peer: NodeId): void {
     const { origin, inquiries, voting } = this.#parts;
     voting.askOne(peer);
+    this.#parts.agreement.onLinkUp(peer);
     origin.onLinkUp(peer);
     inquiries.askOne(peer);
   }
@@ -386,6 +399,7 @@ export class NodeCore {
     origin.step({ type: 'tick', now });
     membership.confirmToOwnLeader();
     proposals.tick(now);
+    this.#parts.agreement.tick();
     this.#parts.proofs.tick();
     this.#parts.exclusions.tick();
     this.#parts.health.tick();

@@ -12,11 +12,13 @@ import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
 import type { CheckedEvent, CheckEffect } from './health/checks.ts';
 import type { HealthSettings } from './health/report.ts';
+import type { TestedEvent, TestEffect } from './health/shortages.ts';
 import type { LeaderSettings } from './leader-duties.ts';
 import type { LeaseAgentEffect, LeaseAgentEvent } from './lease/lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
 import type { LeaseNodeSettings } from './lease/settings.ts';
 import type { ConfirmLeadership, LeadershipConfirmed } from './proof/messages.ts';
+import type { FileSettings } from './settings-agreement.ts';
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
   /** All data nodes, including this node. */
@@ -29,6 +31,8 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
   readonly groups?: GroupLimits;
   /** Without these settings, the node behaves like an older proxy, which neither measures nor reports its health. */
   readonly health?: HealthSettings | undefined;
+  /** Without this, the node takes no part in the agreement on the cluster's settings. */
+  readonly file?: FileSettings | undefined;
 }
 
 /**
@@ -103,6 +107,7 @@ export type NodeEvent =
   /** Reports whether an operator wants this node to stay out of the membership. It continues to catch up. */
   | { readonly type: 'keep-out'; readonly isKeptOut: boolean }
   | CheckedEvent
+  | TestedEvent
   | LeadershipConfirmed
   | { readonly type: 'committed'; readonly index: LogIndex }
   /** A locally committed entry has notifications, which every node delivers when all members have committed it. */
@@ -184,6 +189,7 @@ export type NodeEffect =
   | LeaseAgentEffect
   | Finished
   | CheckEffect
+  | TestEffect
   | ConfirmLeadership
   /** Transfers the Raft leadership. The transfer may fail. */
   | { readonly type: 'hand-over'; readonly to: NodeId; readonly isMainWriter?: true }

@@ -11,6 +11,7 @@ import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
 import { RESOURCES } from '../core/health/report.ts';
 import type { DataDigest } from '../core/lineage.ts';
 import type { HealthReport, Impairment, LinkReport, Slowness } from '../core/health/report.ts';
+import type { NeedsReport } from '../core/health/shortages.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';
 import type { ProofRequest } from '../core/proof/messages.ts';
@@ -140,6 +141,7 @@ const COMMANDS: Variants<LogCommand, 'type'> = {
   },
   'lock-waits': { ...lockRequest, blocks: z.array(count) },
   upgrade: { version: count },
+  settings: { values: z.record(text, text) },
   'free-locks': { node: count, epoch: count },
   'serializable-home': { node: count, epoch: count },
 };
@@ -193,6 +195,7 @@ const health = object<HealthReport>({
   wantsChecks: flag,
   isAvailable: flag,
   canLead: flag,
+  needs: object<NeedsReport>({ lacks: z.array(text), has: z.array(text) }).optional(),
   impairments: z.array(
     object<Impairment>({
       node: count,
@@ -235,6 +238,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     proof: object<ProofRequest>({ duration: number, askedAt: number.optional(), isUrgent: flag }).optional(),
   },
   proof: { epoch: count, askedAt: number },
+  settings: { values: z.record(text, text) },
   'revoke-proof': { term: count, id: count },
   'proof-revoked': { term: count, id: count },
   announce: {

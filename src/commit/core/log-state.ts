@@ -10,7 +10,7 @@ import {
   type ClientPreparedSnapshot,
 } from './client-prepared.ts';
 import { FIRST_VERSION, neededVersion } from './protocol-version.ts';
-import type { LogCommand, Members, Rejection } from './types.ts';
+import type { LogCommand, Members, Rejection, SettingValues } from './types.ts';
 
 type Commit = Extract<LogCommand, { type: 'commit' }>;
 type Park = Extract<LogCommand, { type: 'park' }>;
@@ -40,6 +40,8 @@ export interface LogSnapshot {
   readonly version?: number;
   /** The lease holder, its epoch and the lease term. Absent if they can be derived from `members`. */
   readonly home?: readonly [NodeId, Epoch, LogIndex];
+  /** The cluster's settings. Absent before the first SETTINGS entry. */
+  readonly settings?: SettingValues;
   /** The client-prepared transactions. */
   readonly parked?: ClientPreparedSnapshot;
   /**
@@ -51,6 +53,8 @@ export interface LogSnapshot {
 }
 
 const NO_OUTCOMES: readonly LockOutcome[] = [];
+
+const NO_SETTINGS: SettingValues = {};
 
 const CHANGES_LOCKS: ReadonlySet<LogCommand['type']> = new Set(['lock', 'unlock', 'free-locks', 'admit', 'exclude']);
 
@@ -77,6 +81,7 @@ export class LogState {
   /** The newest entry that concerns advisory locks. */
   #locksChanged = 0 as LogIndex;
   #version = FIRST_VERSION;
+  #settings = NO_SETTINGS;
   #leaseHolder: LeaseHolder | undefined;
   #clientPrepared = new ClientPreparedTransactions();
   /** COMMIT and ROLLBACK entries after `#recentFrom`, oldest first. */
@@ -108,6 +113,11 @@ export class LogState {
   /** The list of the last VOTERS entry. Undefined before the first. */
   get voters(): readonly NodeId[] | undefined {
     return this.#voters;
+  }
+
+  /** The same object until the next SETTINGS entry. */
+  get settings(): SettingValues {
+    return this.#settings;
   }
 
   get members(): Members {
@@ -197,6 +207,8 @@ export class LogState {
         return this.#logNames.get(command.node) === command.memory ? { type: 'no-change' } : undefined;
       case 'voters':
         return this.#voters?.join() === command.voters.join() ? { type: 'no-change' } : undefined;
+      case 'settings':
+        return undefined;
       case 'upgrade':
         return command.version > this.#version ? undefined : { type: 'no-change' };
       case 'serializable-home':
@@ -297,6 +309,9 @@ export class LogState {
       case 'voters':
         this.#voters = command.voters;
         return NO_OUTCOMES;
+      case 'settings':
+        this.#settings = command.values;
+        return NO_OUTCOMES;
       case 'upgrade':
         this.#version = command.version;
         return NO_OUTCOMES;
@@ -388,6 +403,7 @@ export class LogState {
       voters: [...this.#logNames],
       ...(this.#voters !== undefined && { voterList: this.#voters }),
       ...(clientPrepared !== undefined && { parked: clientPrepared }),
+      ...(this.#settings !== NO_SETTINGS && { settings: this.#settings }),
       ...(this.#locks.hasSessions && { locks: this.#locks.snapshot() }),
       ...(this.#version !== FIRST_VERSION && { version: this.#version }),
       ...(leaseHolder !== undefined &&
@@ -403,6 +419,7 @@ export class LogState {
     logState.#lastCommit = snapshot.lastCommit;
     logState.#voters = snapshot.voterList;
     logState.#version = snapshot.version ?? FIRST_VERSION;
+    logState.#settings = snapshot.settings ?? NO_SETTINGS;
     logState.#clientPrepared = new ClientPreparedTransactions(snapshot.parked);
     if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);
     for (const [node, epoch] of snapshot.members) logState.#members.set(node, epoch);

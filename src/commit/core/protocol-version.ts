@@ -118,6 +118,7 @@ export const GROUPS_SINCE = 2;
  */
 const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = {
   'serializable-home': LEASE_MOVES_SINCE,
+  settings: SINCE_0_11,
   park: CLIENT_PREPARED_SINCE,
   rollback: CLIENT_PREPARED_SINCE,
   voters: SINCE_0_11,

@@ -24,6 +24,9 @@ export interface ClientName {
   readonly owner: string;
 }
 
+/** The cluster's settings by their names in the configuration file, with their values as JSON. */
+export type SettingValues = Readonly<Record<string, string>>;
+
 /** The fields of a proposal that only the leader needs for validation. They are not written to the log. */
 interface Proposed {
   /** The lease term in which the transaction ran, if it is SERIALIZABLE or is a group with such a transaction. */
@@ -143,6 +146,8 @@ export type LogCommand =
     }
   /** Sets the voters of Raft, in ascending order. It takes effect on a node when it is appended there. */
   | { readonly type: 'voters'; readonly voters: readonly NodeId[] }
+  /** Replaces the cluster's settings (cluster/core/settings-agreement.ts). */
+  | { readonly type: 'settings'; readonly values: SettingValues }
   /** Makes `node` the lease holder, which also runs all SERIALIZABLE transactions that write. */
   | { readonly type: 'serializable-home'; readonly node: NodeId; readonly epoch: Epoch }
   /**

@@ -103,12 +103,12 @@ function needsFullProbe(context: Context): boolean {
 }
 
 /** True if a trigger or function may have taken advisory locks. */
-const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, commits, queriesMayLock, gate }: Context): boolean =>
+const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, queriesMayLock, gate }: Context): boolean =>
   advisoryIfUsed?.isTracking === true ||
   classifier.hidesAdvisoryLocks ||
   queriesMayLock ||
   // At a COMMIT inside a stored procedure, deferred triggers fire before the probe and may have taken locks.
-  (gate !== undefined && classifier.defersTriggers !== false && commits.advisoryLocks !== undefined);
+  (gate !== undefined && classifier.defersTriggers !== false && classifier.followsLocks);
 
 /** Whether the commit may take the fast path. Temporary tables rule it out, because side-effect analysis omits them. */
 const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>

@@ -44,6 +44,8 @@ import { ROUTED_SESSION, ROUTER_PARAMETER, STATUS_STREAM, type RoutingStatus } f
 import { StatusStreams } from './status-streams.ts';
 
 interface ListenerLimits {
+  /** A session keeps the kind of advisory locks with which it began. */
+  readonly advisoryLocks?: 'cluster' | 'local';
   readonly maxConnections: number;
   readonly maxConnectionsPerUser?: number | undefined;
   /** The most bytes of input that the proxy buffers for one client. */
@@ -414,13 +416,10 @@ export class Reception {
 
   #classifier(database: string): Classifier {
     const known = this.#classifiers.get(database);
-    if (known !== undefined) return known;
+    const followsLocks = this.#options.commits.advisoryLocks !== undefined && this.#limits.advisoryLocks !== 'local';
+    if (known?.followsLocks === followsLocks) return known;
     this.#releaseClassifiers();
-    const classifier = new Classifier(
-      () => this.#options.safety(database),
-      this.#options.commits.advisoryLocks !== undefined,
-      this.#limits.statementCache,
-    );
+    const classifier = new Classifier(() => this.#options.safety(database), followsLocks, this.#limits.statementCache);
     this.#classifiers.set(database, classifier);
     return classifier;
   }

@@ -15,7 +15,8 @@ export interface RouteState {
   readonly classifier: Pick<
     Context['classifier'],
     'firesAdvisoryLocks' | 'hidesAdvisoryLocks' | 'dependsOnSession' | 'changingSince' | 'unsafeSince'
-  >;
+  > &
+    Partial<Pick<Context['classifier'], 'followsLocks'>>;
   readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks'>;
   readonly database: string;
   readonly transaction: { readonly hasRun: boolean };
@@ -239,10 +240,10 @@ export type CallRoute =
 /** The OID of pg_notify(), from pg_proc.dat. The OIDs of built-in functions never change. */
 const PG_NOTIFY = 3036;
 
-export function routeFunctionCall({ link, commits }: RouteState, oid: number): CallRoute {
+export function routeFunctionCall({ link, commits, classifier }: RouteState, oid: number): CallRoute {
   if (oid === PG_NOTIFY)
     return { type: 'refuse', error: refused('pg_notify() is not supported in a FunctionCall', 'Call it in a SELECT.') };
-  const takesLocks = commits.advisoryLocks !== undefined && LOCK_OIDS.has(oid);
+  const takesLocks = commits.advisoryLocks !== undefined && classifier.followsLocks !== false && LOCK_OIDS.has(oid);
   if (link.status === 'I' && (takesLocks || !link.clientReadOnly || LARGE_OBJECT_OIDS.has(oid)))
     return { type: 'wrap', takesLocks };
   return takesLocks && link.status === 'T' ? { type: 'locking' } : PASS;

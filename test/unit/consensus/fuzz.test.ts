@@ -43,6 +43,7 @@ const commands: fc.Arbitrary<LogCommand> = fc.oneof(
   fc.record({ ...is('free-locks'), node, epoch: session.epoch }),
   fc.record({ ...is('voters'), voters: fc.array(node) }),
   fc.record({ ...is('upgrade'), version: fc.nat() }),
+  fc.record({ ...is('settings'), values: fc.record({ advisory_locks: fc.string() }, { noNullPrototype: true }) }),
   fc.record({ ...is('serializable-home'), node, epoch: session.epoch }),
 );
 

@@ -2,6 +2,7 @@ import type { z } from 'zod';
 import { TAKES_EFFECT } from '../../../src/config/changes.ts';
 import { DEFAULTS } from '../../../src/config/defaults.ts';
 import { DESCRIPTIONS } from '../../../src/config/descriptions.ts';
+import { SETTING_KINDS } from '../../../src/config/setting-kinds.ts';
 import { settingSchemas } from '../../../src/config/shape.ts';
 
 const HEAD = `# Configuration
@@ -12,6 +13,9 @@ Each node has one YAML file, such as [config.example.yaml](../../config.example.
 validates it without a server.
 \`pgmm reload\` or SIGHUP applies changes to the settings marked _reload_; all others require a restart of the proxy.
 Changes that concern sessions apply to new ones. A file with an error, such as an unknown setting, changes nothing.
+
+The settings marked _cluster_ must be equal on all nodes, and [change when all files agree](../how-to/settings.md). All
+others belong to the node.
 
 Durations take ms, s, min or h. Sizes take B, kB, MB or GB, where 1 kB is 1024 bytes. Both may have decimals. Relative
 paths start at the file's directory. In an optional group, "required" applies only if the group is present. The file and
@@ -53,6 +57,7 @@ function item([name, schema]: [string, z.ZodType]): string {
     values,
     ...(preset === undefined ? [] : [`default \`${JSON.stringify(preset).replaceAll('"', '')}\``]),
     ...(schema.safeParse(undefined).success ? [] : ['required']),
+    ...(SETTING_KINDS[name][0] === 'cluster' ? ['_cluster_'] : []),
     ...(TAKES_EFFECT[name] === 'reload' ? ['_reload_'] : []),
   ];
   const purpose = describe(name.replace(/(?<=\..*)\.host$/, ''));

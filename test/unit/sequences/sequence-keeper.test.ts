@@ -41,6 +41,7 @@ describe('new values of a sequence', () => {
       log,
       replica: unused,
       clientPrepared: () => [],
+      hasTransactions: () => false,
       connectedParts: () => [],
       dropped: unused,
       isDroppedElsewhere: unused,

@@ -25,7 +25,7 @@ const RARE = 2;
 
 /** Schedules the checks of this node's resources, and keeps their results. */
 export class Checks {
-  readonly #timeout: number;
+  #timeout: number;
   readonly #emit: (effect: CheckEffect) => void;
   readonly #samples = new Map<CheckedResource, Samples>();
   /** The start times of the checks in progress. */
@@ -37,6 +37,10 @@ export class Checks {
   constructor(heartbeatTimeout: number, emit: (effect: CheckEffect) => void) {
     this.#timeout = heartbeatTimeout;
     this.#emit = emit;
+  }
+
+  retime(heartbeatTimeout: number): void {
+    this.#timeout = heartbeatTimeout;
   }
 
   get allowance(): number {

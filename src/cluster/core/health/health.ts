@@ -1,6 +1,8 @@
+import type { ErrorReport } from '../../../commit/core/types.ts';
 import { assert } from '../../../runtime/assert.ts';
 import type { Epoch, NodeId } from '../../../runtime/ids.ts';
 import type { Heartbeat } from '../../messages.ts';
+import { itsServer } from '../exclusion-causes.ts';
 import type { Exclusions } from '../exclusions.ts';
 import type { NodeContext } from '../node-context.ts';
 import type { Proposals } from '../proposals.ts';
@@ -9,6 +11,7 @@ import { Checks, type CheckedEvent } from './checks.ts';
 import { LinkStates } from './link-states.ts';
 import type { HealthReport, HealthSettings, Impairment, Latencies } from './report.ts';
 import { lowerMedian } from './samples.ts';
+import { describeLack, Shortages, type Need, type NeedsReport, type Shortage, type TestedEvent } from './shortages.ts';
 import { SLOW_RATIO, SpeedRecord } from './speed-record.ts';
 
 interface Parts {
@@ -38,9 +41,11 @@ type Measurements = Pick<HealthReport, 'latencies' | 'allowance'>;
 export class Health {
   readonly #node: NodeContext;
   readonly #parts: Parts;
-  readonly #timeout: number;
+  #timeout: number;
+  #isEarly: boolean | undefined;
   readonly #checks: Checks;
   readonly #links: LinkStates;
+  readonly #shortages: Shortages;
   readonly #speeds = new Map<NodeId, SpeedRecord>();
   /** A clock that leaves out the stalls of this process, in which it could receive neither heartbeats nor results. */
   #now = 0;
@@ -59,6 +64,23 @@ export class Health {
     this.#timeout = node.settings.heartbeatTimeout;
     this.#checks = new Checks(this.#timeout, (effect) => node.emit(effect));
     this.#links = new LinkStates(node.settings.self, this.#timeout, () => this.#now);
+    this.#shortages = new Shortages(
+      () => this.#timeout,
+      (effect) => node.emit(effect),
+    );
+  }
+
+  get shortages(): readonly Shortage[] {
+    return this.#shortages.list(this.#now);
+  }
+
+  /**
+   * The reason for this node to stay out, if its server lacks a need that enough other members have. A shortage that
+   * they share, or without which too few members would remain, is only reported.
+   */
+  get shortageReason(): string | undefined {
+    const lacked = this.#shortages.decisive;
+    return lacked && itsServer(describeLack(lacked));
   }
 
   /** Whether some node wants checks. Every tick must then send a heartbeat. */
@@ -104,6 +126,7 @@ export class Health {
       wantsChecks: this.#now < this.#wantsChecksUntil,
       isAvailable: this.#parts.membership.isAvailable,
       canLead: this.#couldLeadAt === this.#tickedAt,
+      needs: this.#shortages.report(this.#now),
       impairments: this.#impairments,
     };
   }
@@ -129,17 +152,40 @@ export class Health {
     this.#checks.onChecked(event, this.#now);
   }
 
+  /** Called with the error of each replay or PREPARE that fails on this node. */
+  onError(error: ErrorReport | undefined): void {
+    if (error !== undefined) this.#shortages.onError(error);
+  }
+
+  onTested(event: TestedEvent): void {
+    this.#advance(this.#node.instant);
+    this.#shortages.onTested(event, this.#now);
+  }
+
   tick(): void {
     const { self, health } = this.#node.settings;
     if (health === undefined) return;
+    this.#retime(health);
     this.#advance(this.#node.instant);
     this.#compareSpeeds(health, this.#now - this.#tickedAt);
     this.#tickedAt = this.#now;
     this.#scheduleChecks(health);
+    this.#scheduleTests();
     const assessment = this.#assess();
     if (assessment.canLead) this.#couldLeadAt = this.#now;
     this.#impairments = [];
     if (this.#parts.proposals.leader?.node === self) this.#lead(assessment, health);
+  }
+
+  /** Follows a change of the cluster's settings. */
+  #retime({ excludeEarly }: HealthSettings): void {
+    const { heartbeatTimeout } = this.#node.settings;
+    if (heartbeatTimeout === this.#timeout && excludeEarly === this.#isEarly) return;
+    this.#timeout = heartbeatTimeout;
+    this.#isEarly = excludeEarly;
+    this.#checks.retime(heartbeatTimeout);
+    this.#links.retime(heartbeatTimeout);
+    this.#speeds.clear();
   }
 
   #advance(instant: number): void {
@@ -188,6 +234,20 @@ export class Health {
       this.#now < this.#wantsChecksUntil ||
       nodes.some((node) => this.#links.beatOf(node)?.health?.wantsChecks === true);
     if (nodes.length > 1 && nodes.includes(self)) this.#checks.tick(this.#now, this.#isChecking);
+  }
+
+  #scheduleTests(): void {
+    const { self, nodes, minimumMembers } = this.#node.settings;
+    if (!nodes.includes(self)) return;
+    const reporting = (list: keyof NeedsReport, need: Need): NodeId[] =>
+      nodes.filter((node) => this.#links.beatOf(node)?.health?.needs?.[list].includes(need) === true);
+    this.#shortages.tick(this.#now, {
+      lack: (need) => reporting('lacks', need).length > 0,
+      suffice: (need) => {
+        const able = reporting('has', need).filter((node) => this.#factsOf(node).isActive);
+        return able.length >= minimumMembers;
+      },
+    });
   }
 
   // ---- decisions

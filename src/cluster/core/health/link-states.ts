@@ -25,7 +25,7 @@ interface Contact {
  */
 export class LinkStates {
   readonly #self: NodeId;
-  readonly #timeout: number;
+  #timeout: number;
   readonly #now: () => number;
   readonly #contacts = new Map<NodeId, Contact>();
   /** The recent pauses between the heartbeats of any peer. Each is shorter than those before it. */
@@ -36,6 +36,10 @@ export class LinkStates {
     this.#self = self;
     this.#timeout = heartbeatTimeout;
     this.#now = now;
+  }
+
+  retime(heartbeatTimeout: number): void {
+    this.#timeout = heartbeatTimeout;
   }
 
   onBeat(from: NodeId, beat: Heartbeat): void {

@@ -1,5 +1,6 @@
 /** The data that nodes exchange about their health; see docs/internals/health.md. All times are in milliseconds. */
 import type { NodeId } from '../../../runtime/ids.ts';
+import type { NeedsReport } from './shortages.ts';
 
 /** The resources that are timed. A slow resource can delay those after it, so the first slow one is the cause. */
 export const RESOURCES = ['processor', 'postgres', 'wal', 'data_dir', 'network'] as const;
@@ -59,6 +60,8 @@ export interface HealthReport {
   readonly isAvailable: boolean;
   /** Whether the sender reaches enough nodes that also reach each other. */
   readonly canLead: boolean;
+  /** What the sender's server was found to lack or to have. Older versions omit and ignore this field. */
+  readonly needs?: NeedsReport | undefined;
   /** The sender's conclusions if it is the leader, and otherwise empty. */
   readonly impairments: readonly Impairment[];
 }

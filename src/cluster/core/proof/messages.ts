@@ -1,5 +1,6 @@
 /** The messages and times of membership proofs; see docs/internals/membership-proofs.md. Times are in milliseconds. */
 import type { Epoch, NodeId } from '../../../runtime/ids.ts';
+import type { HealthSettings } from '../health/report.ts';
 
 /** A part of each heartbeat. */
 export interface ProofRequest {
@@ -43,4 +44,7 @@ export interface LeadershipConfirmed extends Omit<ConfirmLeadership, 'type'> {
  * The durations of a proof, as multiples of `heartbeat.timeout`. The default adds the interval between the heartbeats
  * of an idle node, so that a stall below the timeout excludes no node. The other is for `member.exclude_early`.
  */
-export const [DEFAULT_DURATION, SHORT_DURATION] = [1.125, 0.375];
+const [DEFAULT_DURATION, SHORT_DURATION] = [1.125, 0.375];
+
+export const proofDuration = (heartbeatTimeout: number, health: HealthSettings | undefined): number =>
+  heartbeatTimeout * (health?.excludeEarly === true ? SHORT_DURATION : DEFAULT_DURATION);

@@ -1,6 +1,6 @@
 import type { Epoch } from '../../../runtime/ids.ts';
 import type { NodeContext } from '../node-context.ts';
-import { DEFAULT_DURATION, SHORT_DURATION, type ProofRequest } from './messages.ts';
+import { proofDuration, type ProofRequest } from './messages.ts';
 
 /** The part of its duration for which a node relies on a proof. The rest allows for a clock that is 30% slower. */
 const USABLE = 0.7;
@@ -16,10 +16,12 @@ interface View {
 export class OwnProof {
   readonly #node: NodeContext;
   readonly #view: View;
-  readonly #duration: number;
   #epoch = 0 as Epoch;
   #until = -Infinity;
   #revokedAt = -Infinity;
+  #requested = Infinity;
+  /** The first request for a longer duration. The grants of earlier requests do not last that long. */
+  #lengthenedAt = -Infinity;
   /** For how long this member has been waiting for a proof, without the stalls of its process. */
   #waited = 0;
   #tickedAt = 0;
@@ -27,8 +29,10 @@ export class OwnProof {
   constructor(node: NodeContext, view: View) {
     this.#node = node;
     this.#view = view;
-    const { health, heartbeatTimeout } = node.settings;
-    this.#duration = heartbeatTimeout * (health?.excludeEarly === true ? SHORT_DURATION : DEFAULT_DURATION);
+  }
+
+  get #duration(): number {
+    return proofDuration(this.#node.shorterTimeout, this.#node.settings.health);
   }
 
   get validUntil(): number {
@@ -42,6 +46,8 @@ export class OwnProof {
   }
 
   request(now: number): ProofRequest {
+    if (this.#duration > this.#requested) this.#lengthenedAt = now;
+    this.#requested = this.#duration;
     const isWanted = this.#view.activeEpoch() !== 0 && this.#view.hasLeader();
     const isUrgent = isWanted && this.validUntil - now < this.#node.settings.heartbeatTimeout / 3;
     return { duration: this.#duration, askedAt: isWanted ? now : undefined, isUrgent };
@@ -49,6 +55,7 @@ export class OwnProof {
 
   onGranted(epoch: Epoch, askedAt: number): void {
     if (epoch !== this.#view.activeEpoch() || askedAt <= this.#revokedAt) return;
+    if (askedAt < this.#lengthenedAt || this.#duration > this.#requested) return;
     this.#epoch = epoch;
     this.#until = Math.max(this.#until, askedAt + USABLE * this.#duration);
     this.#waited = 0;

@@ -3,7 +3,7 @@ import type { Heartbeat } from '../../messages.ts';
 import type { NodeContext } from '../node-context.ts';
 import type { Proposals } from '../proposals.ts';
 import { GrantedProofs } from './granted-proofs.ts';
-import { DEFAULT_DURATION, type LeadershipConfirmed, type ProofMessage } from './messages.ts';
+import { proofDuration, type LeadershipConfirmed, type ProofMessage } from './messages.ts';
 import { OwnProof } from './own-proof.ts';
 
 /** Connects this node's membership proof to the leader, and grants the proofs of all nodes while it is the leader. */
@@ -76,8 +76,11 @@ export class Proofs {
   #durationOf(node: NodeId): number {
     const beat = this.#beats.get(node);
     const reported = beat?.proof?.duration ?? 0;
-    if (beat !== undefined && beat.epoch === this.#proposals.duties?.epochOf(node)) return reported;
-    return Math.max(reported, DEFAULT_DURATION * this.#node.settings.heartbeatTimeout);
+    const { heartbeatTimeout, health } = this.#node.settings;
+    const isCurrent = beat !== undefined && beat.epoch === this.#proposals.duties?.epochOf(node);
+    // An older proxy has no proofs. Any other may have lengthened them since, up to the cluster's timeout.
+    if (isCurrent && reported === 0) return 0;
+    return Math.max(reported, proofDuration(heartbeatTimeout, isCurrent ? health : undefined));
   }
 
   /** An older proxy cannot read these messages. */

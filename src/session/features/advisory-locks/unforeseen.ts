@@ -38,8 +38,8 @@ const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
  * because it sees neither uncommitted nor temporary objects.
  */
 export function* recordDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Coroutine {
-  const { advisoryIfUsed, classifier, commits, transaction } = context;
-  if (commits.advisoryLocks === undefined) return;
+  const { advisoryIfUsed, classifier, transaction } = context;
+  if (!classifier.followsLocks) return;
   const source = context.decode(sql, 0, sql.length);
   const name = releasingRoutine(
     source,

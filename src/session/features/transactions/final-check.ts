@@ -21,13 +21,13 @@ const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) 
  * Returns an SQL expression to include in the probe. It evaluates to NULL, and as a side effect queues the final check,
  * which repeats the probe after the deferred triggers (catalog/sql/commit/final-check.sql).
  */
-export function finalCheckExpression({ classifier, commits, gate }: Context): string {
+export function finalCheckExpression({ classifier, gate }: Context): string {
   // At a procedure's gate, the deferred triggers have already run.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
   const isQueued = `multimaster.look_last(${defers !== false && defers !== 'unknown'}) IS NOT NULL`;
   // Both calls read pg_locks, and matter only if a deferred trigger may run.
-  const record = commits.advisoryLocks === undefined ? 'NULL' : 'multimaster.record_advisory_locks()';
+  const record = classifier.followsLocks ? 'multimaster.record_advisory_locks()' : 'NULL';
   const withTemporary = `CASE WHEN ${isQueued} THEN coalesce(${EXPECT_OWN_KIND}, ${record}) END`;
   if (typeof defers !== 'boolean') return withTemporary;
   const otherwise = defers ? `WHEN ${isQueued} THEN ${record} ` : '';
