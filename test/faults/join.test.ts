@@ -113,7 +113,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     await waitFor('its proxy answers', async () => (await fetch(`http://127.0.0.1:${port + 2}/healthz`)).ok, PATIENCE);
     expect(await joins()).toContain('node 4 is a member, and accepts writes');
     for (const node of [1, 2, 3])
-      await waitFor(`node ${node} counts its vote`, () => cluster.log(node, 'proxy').includes('node 4 is now a voter'));
+      await waitFor(`node ${node} counts its vote`, () => cluster.log(node, 'proxy').includes('"voters":[1,2,3,4]'));
 
     const before = [...writers.counts];
     await waitFor('all go on', () => writers.counts.every((count, at) => count > before[at] + 3), PATIENCE);
