@@ -24,7 +24,7 @@ const TESTS: Readonly<Record<Need, (client: ControlClient) => Promise<string | u
     const limit = (await client.ask<{ most: string }>(PREPARED_LIMIT)).rows.at(0);
     return limit && `pg_prepared_xacts lists ${limit.most} transactions`;
   },
-  locks: async (client) => void (await client.ask(TAKE_LOCKS)),
+  locks: (client) => client.ask(TAKE_LOCKS).then(() => undefined),
   disk: async (client) => {
     for (const { name } of (await client.ask<{ name: string }>(TABLESPACES)).rows) {
       await client.ask("SELECT set_config('temp_tablespaces', $1, false)", [name]);
@@ -32,7 +32,7 @@ const TESTS: Readonly<Record<Need, (client: ControlClient) => Promise<string | u
     }
     return undefined;
   },
-  writes: async (client) => void (await client.ask('SELECT pg_current_xact_id()')),
+  writes: (client) => client.ask('SELECT pg_current_xact_id()').then(() => undefined),
 };
 
 /**
