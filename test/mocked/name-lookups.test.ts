@@ -4,6 +4,7 @@ import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { lookUpNamesWith } from '../../src/runtime/name-lookups.ts';
 import { Resolver } from '../../src/runtime/resolver.ts';
+import { hostNameOf } from '../../src/session/access/host-names.ts';
 import { has } from '../support/programs.ts';
 import { slowNames } from '../support/slow-names.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -53,6 +54,18 @@ describe.runIf(has('gcc'))('name lookups', () => {
     expect(names.lookups('slow.test')).toHaveLength(1);
     await once(dial('slow.test'), 'connect');
     expect(names.lookups('slow.test')).toHaveLength(2);
+  });
+
+  it("for some clients' addresses delay no other client", async () => {
+    const names = await slowNames();
+    const slow = ['127.0.0.2', '127.0.0.3', '127.0.0.4'];
+    names.stall(...slow.map((address) => `${address}.test`));
+    const waiting = Promise.all(slow.map((address) => hostNameOf(address)));
+    await waitFor('all have begun', () => slow.every((address) => names.lookups(`${address}.test`).length === 1));
+    expect(await hostNameOf('127.0.0.1')).toBe('127.0.0.1.test');
+    for (const address of slow) names.release(`${address}.test`);
+    // Those names lead to another address.
+    expect(await waiting).toEqual([undefined, undefined, undefined]);
   });
 
   it('fail with the error of the resolver', async () => {

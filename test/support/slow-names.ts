@@ -25,6 +25,15 @@ int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints
   fclose(log);
   while (access(stall, F_OK) == 0) usleep(10000);
   return next("127.0.0.1", port, hints, result);
+}
+
+int getnameinfo(const struct sockaddr *address, socklen_t size, char *host, socklen_t length, char *port,
+                socklen_t port_length, int flags) {
+  __typeof__(getnameinfo) *next = dlsym(RTLD_NEXT, "getnameinfo");
+  char number[64];
+  int failure = next(address, size, number, sizeof number, port, port_length, NI_NUMERICHOST | NI_NUMERICSERV);
+  if (failure == 0) snprintf(host, length, flags & NI_NUMERICHOST ? "%s" : "%s.test", number);
+  return failure;
 }`;
 
 export interface SlowNames {
@@ -37,7 +46,8 @@ export interface SlowNames {
 
 /**
  * Replaces the resolver of the processes that the test starts from now on. Every name in the domain "test" means the
- * loopback address, except unknown.test. No name server is asked. Needs gcc.
+ * loopback address, except unknown.test, and the name of an address is ADDRESS.test. No name server is asked. Needs
+ * gcc.
  */
 export async function slowNames(): Promise<SlowNames> {
   const folder = makeTempDir('names');

@@ -1,9 +1,9 @@
-import { lookup, lookupService } from 'node:dns/promises';
 import type { AccessRule } from '../../config/schema.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { plainAddress } from './addresses.ts';
 import type { Caller } from './caller.ts';
+import { hostNameOf } from './host-names.ts';
 import { networksOf } from './networks.ts';
 import { checkAccessRules } from './own-rules.ts';
 import { readReadOnlyDefault } from './read-only-default.ts';
@@ -172,20 +172,5 @@ export class HbaAccessCheck implements AccessCheck {
     );
     this.#connection = connecting;
     return connecting;
-  }
-}
-
-/**
- * Returns the host name of an address, if a forward lookup of that name confirms it. The reverse lookup alone proves
- * nothing, because the owner of an address can give it any name.
- */
-async function hostNameOf(address: string): Promise<string | undefined> {
-  try {
-    const { hostname } = await lookupService(address, 0);
-    const found = await lookup(hostname, { all: true });
-    return found.some((one) => one.address === address) ? hostname : undefined;
-  } catch {
-    // A failed lookup only means that rules with host names do not match this address.
-    return undefined;
   }
 }
