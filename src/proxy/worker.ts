@@ -2,11 +2,13 @@
  * The entry point of a worker process; see docs/internals/workers.md. A worker runs client sessions, which reach the
  * cluster through the core, the proxy's main process.
  */
+import { lookup } from 'node:dns/promises';
 import type { Socket } from 'node:net';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { tuneV8 } from '../runtime/v8-flags.ts';
 import { createLogger } from '../runtime/log.ts';
 import type { Logger } from '../runtime/log.ts';
+import { lookUpNamesWith } from '../runtime/name-lookups.ts';
 import type { SessionEvent } from '../session/context.ts';
 import { Reception } from '../session/frontend/reception.ts';
 import { NOTHING_KNOWN } from '../sql/names.ts';
@@ -162,6 +164,8 @@ class Worker {
 // process decides when sessions end.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);
 tuneV8();
+// A worker looks up only the name of its PostgreSQL, so it needs no process for lookups.
+lookUpNamesWith(lookup);
 await loadParser();
 showSourcesInStackTraces();
 new Worker().start();

@@ -14,7 +14,7 @@ const NODE = process.platform === 'linux' ? '/proc/self/exe' : process.execPath;
  */
 const PROGRAM = `
   const dns = require('node:dns/promises');
-  process.title = 'pgmm name lookups';
+  process.title = 'pgmm-lookups';
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
   process.on('message', async ({ id, method, input }) => {
