@@ -5,6 +5,7 @@ import type { NodeList } from '../cluster/core/node-list.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { SecretChange } from '../cluster/secrets/secret-change.ts';
+import { namesToPresent } from '../cluster/identity/met-logs.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { refuseOtherNodes } from '../cluster/stored-voters.ts';
 import type { Config } from '../config/schema.ts';
@@ -62,6 +63,7 @@ export class Voter {
     this.peerLogs = options.peerLogs;
     this.secrets = createSecretChange(config, log, { ...options, links: () => this.links });
     this.links = createLinks(config, log, { ...options, secrets: this.secrets, raft, ownLog: state.name });
+    this.links.metLogs = () => namesToPresent({ ...state, counts: this.#hasVotingRight }, this.peerLogs.records);
     this.referee = createReferee(config, log, metrics, this.secrets.keyring, raft);
     this.raft = createRaft(config, {
       ...options,
@@ -81,6 +83,11 @@ export class Voter {
     const parts = { node, raft: this.raft, links: this.links };
     this.#nodes = createNodeList(this.#config, parts);
     this.#departure = createDeparture(this.#config, this.#log, parts);
+  }
+
+  get #hasVotingRight(): boolean {
+    const { state, node } = this.#options;
+    return state.counts || (this.#isStarted && node().core.votingRightProblem === undefined);
   }
 
   get nodes(): NodeList {

@@ -84,6 +84,7 @@ describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_0
     await expectMembers();
     await dev('kill', [3], 'both');
     await copyDirectory(dataOf(cluster, 3), saved('former'));
+    await copyDirectory(dataDir(3), saved('former-log'));
     await dev('start', [3], 'both');
     await expectMembers();
   }, 240_000);
@@ -161,6 +162,29 @@ describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_0
     await dev('start', [3], 'proxy');
     await expectOut(3, 'another cluster of the same name');
     await expect(pgmm(3, 'backup', '--to', join(cluster.dir, 'backup'))).rejects.toThrow('has not confirmed');
+    await dev('kill', [3], 'proxy');
+    rmSync(dataDir(3), { recursive: true });
+    await pgmm(3, 'adopt', '--lost-log');
+    await dev('start', [3], 'proxy');
+    await expectOut(3, 'another cluster of the same name');
+    await pgmm(3, 'reclone', '--wait');
+    await expectMembers();
+  });
+
+  it('refuses a whole node of another cluster of the same name, until it has a copy', async () => {
+    await dev('kill', [3], 'both');
+    await putServer(3, 'former');
+    await copyDirectory(saved('former-log'), dataDir(3));
+    await dev('start', [3], 'both');
+    for (const [node, peer] of [
+      [1, 3],
+      [3, 1],
+    ])
+      await expect
+        .poll(() => cluster.log(node, 'proxy'), { timeout: 60_000 })
+        .toContain(`node ${peer} belongs to another cluster of the same name`);
+    await waitFor('the others go on', () => queryOnce(cluster.node(1).uri, 'UPDATE old SET id = id WHERE id = 1'));
+    expect(await isReady(cluster, 3)).toBe(false);
     await dev('kill', [3], 'proxy');
     rmSync(dataDir(3), { recursive: true });
     await pgmm(3, 'adopt', '--lost-log');

@@ -45,6 +45,8 @@ const CHECK_INTERVAL = 1000;
 export class PeerLinks {
   readonly traffic = new PeerTraffic();
   readonly commands: CommandLinks;
+  /** Returns the names by which peers recognize this node's cluster; see cluster/identity/met-logs.ts. */
+  metLogs: () => readonly string[] | undefined = () => undefined;
   readonly #options: PeerLinksOptions;
   readonly #outgoingOptions: OutgoingLinkOptions;
   readonly #outgoing = new Map<NodeId, Readonly<Record<LinkKind, OutgoingLink>>>();
@@ -59,9 +61,18 @@ export class PeerLinks {
     this.#incoming = new IncomingLinks(options, this.traffic);
     const version = (): number => options.version?.() ?? 0;
     const mustEncrypt = (): boolean => version() >= SINCE_0_11;
-    this.#outgoingOptions = { ...options, run: randomUUID(), tls: this.#tls, mustEncrypt, traffic: this.traffic };
+    const metLogs = () => this.metLogs();
+    const ownLog = () => ({ ...options.ownLog(), met: metLogs() });
+    this.#outgoingOptions = {
+      ...options,
+      ownLog,
+      run: randomUUID(),
+      tls: this.#tls,
+      mustEncrypt,
+      traffic: this.traffic,
+    };
     this.commands = new CommandLinks(this.#outgoingOptions, version);
-    this.#listener = new PeerListener({ ...options, mustEncrypt }, this.#tls, this.#incoming, this.commands);
+    this.#listener = new PeerListener({ ...options, mustEncrypt, metLogs }, this.#tls, this.#incoming, this.commands);
     for (const peer of options.peers.keys()) if (peer !== options.self) this.#createLinks(peer);
   }
 

@@ -4,6 +4,7 @@ import { TLSSocket } from 'node:tls';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
+import { refuseStranger } from '../identity/met-logs.ts';
 import { SUPERSEDED, type PeerLogs, type PresentedLog, type LogRegression } from '../identity/peer-logs.ts';
 import type { CommandLinks } from './command-links.ts';
 import { cannotEncrypt, encrypts, HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
@@ -23,7 +24,10 @@ export interface PeerListenerOptions {
   readonly peerLogs: PeerLogs;
 }
 
-type Options = PeerListenerOptions & { readonly mustEncrypt: () => boolean };
+type Options = PeerListenerOptions & {
+  readonly mustEncrypt: () => boolean;
+  readonly metLogs: () => readonly string[] | undefined;
+};
 
 /**
  * The maximum number of refusal reasons remembered per address. A reason can quote the peer's input, so the set could
@@ -70,7 +74,7 @@ export class PeerListener {
 
   /** Authenticates a new connection. If it switches to certificates, this runs again with the TLS socket. */
   #onConnection(socket: net.Socket): void {
-    const { log, secrets, peerLogs } = this.#options;
+    const { log, secrets } = this.#options;
     this.#sockets.add(socket);
     const timer = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT);
     socket.once('close', () => {
@@ -78,8 +82,7 @@ export class PeerListener {
       this.#sockets.delete(socket);
     });
     socket.on('error', (error) => log.debug({ error: error.message }, 'peer connection failed'));
-    const logCheckFor = (hello: Hello) =>
-      this.#isFenced(hello) ? () => this.#fence(hello) : peerLogs.checkerFor(hello.node as NodeId);
+    const logCheckFor = (hello: Hello) => this.#logCheckFor(hello);
     const tls = socket instanceof TLSSocket ? undefined : this.#tls;
     // A fenced node may have a former secret. Its handshake always ends with a refusal, so it gains no link.
     const secretsFor = (hello: Hello) => secrets.keyring[this.#isFenced(hello) ? 'known' : 'accepted'];
@@ -95,6 +98,18 @@ export class PeerListener {
         socket.destroySoon();
       },
     );
+  }
+
+  #logCheckFor(hello: Hello): (presented: PresentedLog | undefined) => LogRegression | undefined {
+    if (this.#isFenced(hello)) return () => this.#fence(hello);
+    const { peerLogs, metLogs } = this.#options;
+    const check = peerLogs.checkerFor(hello.node as NodeId);
+    return (presented) => {
+      // A regression comes first, because its report lets a node that was rolled back recover.
+      const regression = check(presented);
+      if (regression === undefined) refuseStranger(hello.node, metLogs(), presented);
+      return regression;
+    };
   }
 
   #onAuthenticated(socket: net.Socket, hello: Hello, peerLog: PresentedLog | undefined): void {
