@@ -185,7 +185,7 @@ export class LineageCheck {
   }
 }
 
-/** Servers that were restored from one backup to one target are equal, so a recovery need not wait until all is read. */
+/** Servers restored from one backup to one target are equal, so a recovery need not wait until all is read. */
 function restoredData({ dataDir, cluster }: Config, systemIdentifier: string): DataDigest | undefined {
   const restore = readStateFile(join(dataDir, RESTORE_FILE), RESTORE_SCHEMA);
   if (restore?.cluster !== cluster.name || restore.systemIdentifier !== systemIdentifier) return undefined;

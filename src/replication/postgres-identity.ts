@@ -24,7 +24,7 @@ interface Mark {
   readonly node: number;
   readonly log: string;
   /**
-   * The log to which the data belonged before `pgmm adopt`, until the cluster has recognized that log as one of its own.
+   * The log to which the data belonged before `pgmm adopt`, until the cluster has recognized that log as its own.
    * It is stored in the server, so that neither a new `data_dir` nor another adoption can erase it.
    */
   readonly ancestor?: string | undefined;

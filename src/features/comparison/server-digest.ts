@@ -96,7 +96,7 @@ export async function digestData(
 
 const NEWLINE = 10;
 
-/** Adds up the hashes of a table's rows, so that their order does not matter. COPY runs no code of the table's owner. */
+/** Adds up the hashes of a table's rows, so that their order does not matter. COPY runs no code of its owner. */
 async function sumRows(connection: ServerConnection, table: string, signal: AbortSignal): Promise<string> {
   let sum = 0n;
   signal.throwIfAborted();
