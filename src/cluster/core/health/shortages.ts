@@ -1,7 +1,7 @@
 import type { ErrorReport } from '../../../commit/core/types.ts';
 
 /** What a server needs in order to replay and prepare any transaction. */
-export const NEEDS = ['prepared', 'locks', 'disk', 'writes'] as const;
+const NEEDS = ['prepared', 'locks', 'disk', 'writes'] as const;
 export type Need = (typeof NEEDS)[number];
 
 const LACKS: Readonly<Record<Need, string>> = {
