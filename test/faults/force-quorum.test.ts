@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { loadConfig } from '../../src/config/load.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
+import { waitFor } from '../support/wait-for.ts';
 
 describe.runIf(has('postgresql-15'))('the survivor of a lost majority', { timeout: 120_000 }, () => {
   let one: Machine;
@@ -95,6 +96,7 @@ describe.runIf(has('postgresql-15'))('a lost node that joins again', { timeout: 
     for (const machine of machines) machine.configure(machines, { admin: { port: machine.port + 2 } });
     await startAll(machines);
     await survivor.values('CREATE DATABASE gone');
+    await waitFor('both nodes use it', () => lost.values('CREATE TABLE t ()', { database: 'gone' }));
     await Promise.all(machines.map((machine) => machine.stopProxy('SIGKILL')));
     const output = await survivor.pgmm('force-quorum', '--confirm', 'test');
     await startAll([survivor]);

@@ -61,6 +61,17 @@ describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_0
     await expect(queryOnce(cluster.node(node).uri, 'CREATE TABLE refused ()')).rejects.toMatchObject({ code: '57P03' });
   }
 
+  /** Node 3 has another cluster's server. A new decision log must not admit it, but a copy must. */
+  async function expectCopyAfterNewLog(): Promise<void> {
+    await dev('kill', [3], 'proxy');
+    rmSync(dataDir(3), { recursive: true });
+    await pgmm(3, 'adopt', '--lost-log');
+    await dev('start', [3], 'proxy');
+    await expectOut(3, 'another cluster of the same name');
+    await pgmm(3, 'reclone', '--wait');
+    await expectMembers();
+  }
+
   async function dumpOf(node: number): Promise<string> {
     const file = join(cluster.dir, 'dump.sql');
     await run(join(DEBIAN_BIN, 'pg_dump'), ['--file', file, cluster.node(node).postgresUri]);
@@ -162,13 +173,7 @@ describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_0
     await dev('start', [3], 'proxy');
     await expectOut(3, 'another cluster of the same name');
     await expect(pgmm(3, 'backup', '--to', join(cluster.dir, 'backup'))).rejects.toThrow('has not confirmed');
-    await dev('kill', [3], 'proxy');
-    rmSync(dataDir(3), { recursive: true });
-    await pgmm(3, 'adopt', '--lost-log');
-    await dev('start', [3], 'proxy');
-    await expectOut(3, 'another cluster of the same name');
-    await pgmm(3, 'reclone', '--wait');
-    await expectMembers();
+    await expectCopyAfterNewLog();
   });
 
   it('refuses a whole node of another cluster of the same name, until it has a copy', async () => {
@@ -185,13 +190,7 @@ describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_0
         .toContain(`node ${peer} belongs to another cluster of the same name`);
     await waitFor('the others go on', () => queryOnce(cluster.node(1).uri, 'UPDATE old SET id = id WHERE id = 1'));
     expect(await isReady(cluster, 3)).toBe(false);
-    await dev('kill', [3], 'proxy');
-    rmSync(dataDir(3), { recursive: true });
-    await pgmm(3, 'adopt', '--lost-log');
-    await dev('start', [3], 'proxy');
-    await expectOut(3, 'another cluster of the same name');
-    await pgmm(3, 'reclone', '--wait');
-    await expectMembers();
+    await expectCopyAfterNewLog();
   });
 
   it("admits a node's own server after two losses of data_dir, without a copy", async () => {
