@@ -4,6 +4,7 @@ import type { NodeSettings } from '../cluster/core/types.ts';
 import { LINK_TLS, type LinkTlsOptions } from '../cluster/links/link-tls.ts';
 import { NodeList } from '../cluster/core/node-list.ts';
 import { PeerLinks } from '../cluster/links/peer-links.ts';
+import { recordStart } from '../cluster/identity/log-starts.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { Keyring } from '../cluster/secrets/keyring.ts';
 import { SecretChange } from '../cluster/secrets/secret-change.ts';
@@ -128,6 +129,7 @@ export interface LinkParts {
   readonly raft: () => RaftNode;
   /** The name of this node's decision log. */
   readonly ownLog: string;
+  readonly restored: Restored;
   /**
    * Called when a peer reports that this node's log once reached index `had`, although it now ends earlier. This means
    * that the log was restored from an older copy.
@@ -151,6 +153,7 @@ export function linkTls(config: Config, report: (problem: string) => void): Link
 
 export function createLinks(config: Config, log: Logger, parts: LinkParts): PeerLinks {
   const { secrets, peerLogs, node, raft, ownLog, onLogRegressed } = parts;
+  const starts = recordStart(config.dataDir, lastIndexOf(parts.restored), log);
   const { nodes, cluster, peerListen, keepalive, heartbeat } = config;
   const links = new PeerLinks({
     self: config.node,
@@ -166,7 +169,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     },
     log,
     peerLogs,
-    ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),
+    ownLog: () => ({ name: ownLog, last: raft().status.durableIndex, starts }),
     version: () => node().core.logState.version,
     onWentBack: onLogRegressed,
     onMessage: (from, message) => {

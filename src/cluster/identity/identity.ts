@@ -245,7 +245,15 @@ const FILE_SCHEMA = z.looseObject({
     .optional(),
   judgesClients: z.literal(true).optional(),
   peers: z
-    .record(z.string(), z.looseObject({ log: z.string(), decided: count, former: z.array(z.string()) }))
+    .record(
+      z.string(),
+      z.looseObject({
+        log: z.string(),
+        decided: count,
+        former: z.array(z.string()),
+        starts: z.array(z.string()).optional(),
+      }),
+    )
     .optional(),
 });
 

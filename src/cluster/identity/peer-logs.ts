@@ -1,4 +1,5 @@
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { LOG_STARTS, lowestSince, type LogStarts } from './log-starts.ts';
 
 /** A node's description of its own decision log, sent when it connects to a peer. */
 export interface PresentedLog {
@@ -6,6 +7,8 @@ export interface PresentedLog {
   readonly name: string;
   /** The index of the last entry on the node's disk. */
   readonly last: LogIndex;
+  /** A proxy before SINCE_0_11 omits and ignores this. */
+  readonly starts?: LogStarts;
 }
 
 /** The last known state of a peer's decision log, as stored in identity.json. */
@@ -15,6 +18,8 @@ export interface PeerLog {
   readonly decided: LogIndex;
   /** The names of the peer's earlier logs, which have been replaced. */
   readonly former: readonly string[];
+  /** The names of the peer's starts, up to the one in which it reported `decided`. */
+  readonly starts?: readonly string[] | undefined;
 }
 
 export type PeerLogRecords = Readonly<Record<number, PeerLog>>;
@@ -39,8 +44,8 @@ export interface LogRegression {
  */
 export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();
-  /** The name of the log that each peer has presented since this process started. */
-  readonly #presented = new Map<NodeId, string>();
+  /** The log that each peer has last presented since this process started. */
+  readonly #presented = new Map<NodeId, Pick<PeerLog, 'log' | 'starts'>>();
   readonly #regressions = new Map<NodeId, { readonly value: string; readonly at: number }>();
   #records: PeerLogRecords;
 
@@ -75,8 +80,8 @@ export class PeerLogs {
   }
 
   /** Called when a peer has authenticated and its log has passed the check. */
-  onHandshake(node: NodeId, { name }: PresentedLog): void {
-    this.#presented.set(node, name);
+  onHandshake(node: NodeId, presented: PresentedLog): void {
+    this.#presented.set(node, { log: presented.name, starts: startsOf(presented)?.map(([name]) => name) });
   }
 
   /**
@@ -86,13 +91,13 @@ export class PeerLogs {
    * condition, a second process that was given the same node ID by mistake would lock out the real node.
    */
   onHeartbeat(node: NodeId, decided: LogIndex, votes: boolean): void {
-    const log = this.#presented.get(node);
-    if (log === undefined) return;
+    const presented = this.#presented.get(node);
+    if (presented === undefined) return;
     const known = this.#known.get(node);
-    if (known === undefined) return this.#set(node, { log, decided, former: [] });
-    if (known.log !== log) {
-      if (votes) this.#set(node, { log, decided, former: [...known.former, known.log] });
-    } else if (decided > known.decided) this.#set(node, { ...known, decided });
+    if (known === undefined) return this.#set(node, { ...presented, decided, former: [] });
+    if (known.log !== presented.log) {
+      if (votes) this.#set(node, { ...presented, decided, former: [...known.former, known.log] });
+    } else if (decided > known.decided) this.#set(node, { ...known, ...presented, decided });
   }
 
   #set(node: NodeId, log: PeerLog): void {
@@ -101,16 +106,24 @@ export class PeerLogs {
   }
 }
 
-function findRegression(
-  node: NodeId,
-  { log, decided, former }: PeerLog,
-  { name, last }: PresentedLog,
-): LogRegression | undefined {
+const startsOf = ({ starts }: PresentedLog): LogStarts | undefined => LOG_STARTS.safeParse(starts).data;
+
+function findRegression(node: NodeId, known: PeerLog, presented: PresentedLog): LogRegression | undefined {
+  const { log, decided, former, starts = [] } = known;
+  const { name, last } = presented;
   if (former.includes(name)) {
     const reason = `node ${node} presents a decision log that has since been replaced: an old copy was restored`;
     return { reason, had: Math.max(decided, last + 1) as LogIndex };
   }
-  if (name !== log || last >= decided) return undefined;
+  if (name !== log) return undefined;
+  if (last >= decided) {
+    const lowest = lowestSince(startsOf(presented) ?? [], starts);
+    if (lowest >= decided) return undefined;
+    const reason =
+      `the decision log of node ${node} has continued from entry ${lowest}, but had entry ${decided}: an old copy ` +
+      'was restored';
+    return { reason, had: (last + 1) as LogIndex };
+  }
   const reason =
     `the decision log of node ${node} ends at entry ${last}, but had entry ${decided}: it was lost, or an old ` +
     'copy was restored';

@@ -17,6 +17,21 @@ describe("what a node remembers of its peers' decision logs", () => {
     expect(new PeerLogs().checkerFor(three)(shown('a', 0))).toBeUndefined();
   });
 
+  it('refuses a log that was rolled back and has grown again', () => {
+    const started = (...starts: [string, number][]) => ({ ...shown('a', 500), starts });
+    const logs = new PeerLogs();
+    logs.onHandshake(three, started(['p', 0], ['q', 100]));
+    logs.onHeartbeat(three, logIndex(120), true);
+    const check = new PeerLogs(logs.records).checkerFor(three);
+    expect(check(started(['p', 0], ['q', 100]))).toBeUndefined();
+    expect(check(started(['q', 100], ['r', 120], ['s', 300]))).toBeUndefined();
+    expect(check(started(['x', 0]))).toBeUndefined();
+    expect(check(shown('a', 500))).toBeUndefined();
+    // The copy is from before start q, or from during it.
+    expect(check(started(['p', 0], ['r', 100], ['s', 300]))).toMatchObject({ had: 501 });
+    expect(check(started(['p', 0], ['q', 100], ['r', 119]))).toMatchObject({ had: 501 });
+  });
+
   it('refuses a log that ends before what its node knew to be decided', () => {
     const logs = remembering();
     expect(logs.checkerFor(three)(shown('a', 120))).toBeUndefined();
