@@ -15,6 +15,7 @@ import {
   markFormer,
   markPendingDrop,
   recordKey,
+  recordListed,
   markLeftOut,
   type FoundDatabases,
   type KnownDatabase,
@@ -367,6 +368,7 @@ export class Databases implements ServerObjects {
         // A job has changed the databases during the queries above, or is about to, so `found` may be stale.
         if (known !== this.#known || this.#blocked.size > 0) return;
         const chosen = this.#choose(found);
+        await recordListed(client, chosen, this.#options.config.databases);
         const droppedKeys = found.pendingDrop.filter((key) => !chosen.some((one) => one.key === key));
         if (droppedKeys.length > 0) await clearPendingDrop(client, droppedKeys);
         const others = found.present.filter(({ key, name }) => key === undefined && this.keyOf(name) === undefined);

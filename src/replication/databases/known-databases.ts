@@ -49,12 +49,23 @@ const LEFT_OUT = 'pgmm_left-out_';
  * nodes have already dropped it. Catch-up has therefore skipped its last transactions, and its data is incomplete.
  */
 const PENDING_DROP = 'pgmm_hollow_';
+/**
+ * A replication origin `<this prefix><database OID>_<name in hex>` records which database had a name that the
+ * configuration lists. Another OID shows that the database was dropped or renamed directly, and created again.
+ */
+const LISTED = 'pgmm_listed_';
 
 const toHex = (text: string): string => Buffer.from(text).toString('hex');
 const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
 
+const HEX_NAME = `pg_catalog.encode(pg_catalog.convert_to(d.datname, 'SQL_ASCII'), 'hex')`;
+const LISTED_NAME = `'${LISTED}' || d.oid || '_' || ${HEX_NAME}`;
+
 const FOUND = `
-SELECT d.datname AS name, d.datallowconn AS allowed, d.datistemplate AS template, l.label FROM pg_catalog.pg_database d
+SELECT d.datname AS name, d.datallowconn AS allowed, d.datistemplate AS template, l.label,
+  EXISTS (SELECT FROM pg_catalog.pg_replication_origin o
+    WHERE o.roname ~ ('^${LISTED}[0-9]+_' || ${HEX_NAME} || '$') AND o.roname <> ${LISTED_NAME}) AS "isReplaced"
+FROM pg_catalog.pg_database d
 LEFT JOIN LATERAL (
   SELECT pg_catalog.substr(o.roname, pg_catalog.length(p.prefix) + 1) AS label
   FROM (SELECT '${LABEL}' || d.oid || '_' AS prefix) p
@@ -75,6 +86,8 @@ export interface FoundDatabase {
   readonly allowed: boolean;
   readonly template: boolean;
   readonly key: string | undefined;
+  /** Whether another database had this name while the configuration listed it. */
+  readonly isReplaced?: boolean;
 }
 
 export interface FoundDatabases {
@@ -159,6 +172,15 @@ export function chooseDatabases(found: FoundDatabases, databases: readonly strin
         `data again with "${commandText('reclone')}"`,
     );
   if (lost !== undefined) throw new MissingDatabase(lost);
+  const replaced = found.present.find(
+    ({ name, isReplaced }) =>
+      isReplaced && databases.includes(name) && known.some((one) => one.key === name && one.name === name),
+  );
+  if (replaced !== undefined)
+    throw new Error(
+      `database "${replaced.name}" was replaced directly on this server, and may lack the cluster's commits: put the ` +
+        `former one back, or copy the data again with "${commandText('reclone')}"`,
+    );
   return known;
 }
 
@@ -170,6 +192,28 @@ SELECT pg_catalog.pg_replication_origin_create(n.name) FROM (
 /** Records a database's key in the server, which makes the database part of the cluster. */
 export async function recordKey(client: ControlClient, { key, name }: KnownDatabase): Promise<void> {
   await client.ask(RECORD_KEY, [name, toHex(key)]);
+}
+
+const RECORD_LISTED = `
+WITH listed AS (SELECT ${LISTED_NAME} AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1))
+SELECT CASE WHEN o.roname IS NULL THEN pg_catalog.pg_replication_origin_create(l.name)::pg_catalog.text
+  ELSE pg_catalog.pg_replication_origin_drop(o.roname)::pg_catalog.text END
+FROM listed l
+FULL JOIN (SELECT roname FROM pg_catalog.pg_replication_origin WHERE pg_catalog.starts_with(roname, '${LISTED}')) o
+  ON o.roname = l.name COLLATE "C"
+WHERE o.roname IS NULL OR l.name IS NULL`;
+
+/**
+ * Records which databases have the names in the setting `databases`, and forgets all other names. `accepted` must come
+ * from `chooseDatabases`. The first database is omitted, because it has the server's identity.
+ */
+export async function recordListed(
+  client: ControlClient,
+  accepted: readonly KnownDatabase[],
+  databases: readonly string[],
+): Promise<void> {
+  const listed = accepted.filter(({ key, name }) => key === name && databases.includes(name, 1));
+  await client.ask(RECORD_LISTED, [listed.map(({ name }) => name)]);
 }
 
 async function createMarker(client: ControlClient, origin: string): Promise<void> {

@@ -253,7 +253,7 @@ async function dropObsoleteOrigins(client: ControlClient): Promise<void> {
     `SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM pg_catalog.pg_replication_origin o
      LEFT JOIN pg_catalog.pg_database d
        ON d.oid::pg_catalog.text = pg_catalog.substring(o.roname, '^pgmm_[a-z]+_([0-9]+)')
-     WHERE o.roname ~ '^pgmm_(left-out|former)_'
+     WHERE o.roname ~ '^pgmm_(left-out|former|listed)_'
        OR (o.roname ~ '^pgmm_(commit|apply|lanes)_[0-9]+' AND (d.oid IS NULL OR NOT d.datallowconn))`,
   );
 }

@@ -53,6 +53,14 @@ describe('the databases of the cluster', () => {
     expect(choose([one('postgres'), one('a_pgmm_old_2026'), one('a_pgmm_copy')], ['postgres', '*'])).toHaveLength(1);
   });
 
+  it('must not have been replaced directly on the server', () => {
+    const replaced = [one('postgres'), one('app', { isReplaced: true })];
+    expect(() => choose(replaced, ['postgres', 'app'])).toThrow('database "app" was replaced');
+    expect(choose(replaced, ['postgres'])).toEqual(['postgres']);
+    const created = [one('postgres'), one('app', { isReplaced: true, key: CREATED })];
+    expect(choose(created, ['postgres', 'app'], { former: new Set(['app']) })).toEqual(['postgres', `${CREATED} app`]);
+  });
+
   it('must exist on the server, and must not have missed commits', () => {
     expect(() => choose([one('postgres')], ['postgres', 'app'])).toThrow(
       'database "app" exists in the cluster, but not on this server',
