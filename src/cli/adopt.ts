@@ -9,6 +9,7 @@ import { commandSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { adopt, adoptLocked } from '../proxy/operations/adopt.ts';
+import { refuseServerInUse } from '../proxy/other-proxy.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { whyUnreachable } from './check/machine.ts';
 import { configOption } from './config-option.ts';
@@ -60,6 +61,7 @@ async function run(config: Config, options: Options, print: Print): Promise<void
     throw new Error(
       `the proxy is running, as port ${config.peerListen.port} is in use: stop it first, or use sudo and --start`,
     );
+  if (!isWitness(config)) await refuseServerInUse(config);
   for (const line of await adopt(config, lostLog)) print(line);
   if (lostLog && (await hasLostOnlyLog(config))) {
     print(`no other node has the decision log: begin a new one with "${commandText('force-quorum')}"`);

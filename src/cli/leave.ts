@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { Command } from 'commander';
 import { loadConfig } from '../config/load.ts';
 import { leave, type LeaveOptions } from '../proxy/operations/leave.ts';
+import { refuseServerInUse } from '../proxy/other-proxy.ts';
 import { configOption } from './config-option.ts';
 import { refuseMissingCommits } from './leave/missing-commits.ts';
 import { refuseToAbandonQuorum, type ForceOptions } from './quorum.ts';
@@ -33,7 +34,10 @@ export function leaveCommand(print: (line: string) => void = console.log): Comma
     const config = loadConfig(file);
     // Skip the check for a node that was removed from a two-node cluster: the remaining node is a quorum by itself.
     if (options.removed !== true || config.nodes.length > 2) await refuseToAbandonQuorum(config, options);
-    const check = (): Promise<void> => refuseMissingCommits(config, options, print);
+    const check = async (): Promise<void> => {
+      await refuseServerInUse(config);
+      await refuseMissingCommits(config, options, print);
+    };
     for (const line of await leave(config, options, check)) print(line);
   });
 }

@@ -5,6 +5,7 @@ import { readBypasses } from '../cluster/bypass-record.ts';
 import { REQUEST_FILE } from '../features/reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
+import { refuseServerInUse } from '../proxy/other-proxy.ts';
 import { otherNodes } from '../proxy/parts.ts';
 import { confirmDroppedSlots, dropSlotsOption, type SlotOptions } from './drop-slots.ts';
 import { watchCopy } from './join/watch.ts';
@@ -56,7 +57,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       if (others.length === 0) throw new Error('no other node has data to copy: see docs/how-to/backup.md');
       if (from !== undefined && !others.includes(from))
         throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
-      await refuseLostLog(config);
+      await refuseUnfitNode(config);
       await refuseToBreakQuorum(config, options);
       for (const line of lostWrites(config)) print(line);
       await confirmDroppedSlots(config, options, print);
@@ -78,10 +79,15 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
     });
 }
 
-/** Throws if the proxy refuses its decision log. It then knows no members, and could never choose a donor. */
-async function refuseLostLog(config: Config): Promise<void> {
-  const status = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
-  if (['log-lost', 'other-log'].includes(status?.observed?.failure?.code ?? ''))
+/**
+ * Throws if the copy would replace the data under another proxy, or if this node's proxy refuses its decision log. It
+ * then knows no members, and could never choose a donor.
+ */
+async function refuseUnfitNode(config: Config): Promise<void> {
+  const isRunning = lockHolder(config.dataDir) !== undefined;
+  const code = (isRunning ? await tryAskOwnStatus(config) : undefined)?.observed?.failure?.code ?? '';
+  if (!isRunning || ['other-node', 'other-cluster'].includes(code)) await refuseServerInUse(config);
+  if (['log-lost', 'other-log'].includes(code))
     throw new Error(
       `node ${config.node} has lost its decision log, which a copy does not replace: first run ` +
         `"sudo ${commandText('adopt --lost-log --start')}"`,

@@ -11,6 +11,7 @@ import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
 import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
+import { refuseServerInUse } from '../proxy/other-proxy.ts';
 import type { Print } from './progress.ts';
 import { listEvents } from './restore/list.ts';
 import { prepareNewCluster } from './restore/new-cluster.ts';
@@ -121,6 +122,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
   }
   const release = lockDirectory(dataDir);
   try {
+    await refuseServerInUse(config);
     await stageBackup(config, restoration, () => state.begin(), print);
     await underUnit(server.dataDirectory, print, async () => {
       await recover(config, restoration, print);

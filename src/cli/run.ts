@@ -13,6 +13,7 @@ import { tuneV8 } from '../runtime/v8-flags.ts';
 import { createLogger, type Logger } from '../runtime/log.ts';
 import { validateHbaRules } from '../proxy/access-check.ts';
 import { installCopy } from '../proxy/operations/install-copy.ts';
+import { refusePortInUse } from '../proxy/other-proxy.ts';
 import { Proxy } from '../proxy/proxy.ts';
 import { Reloader } from '../proxy/operations/reload.ts';
 import { Witness } from '../proxy/witness.ts';
@@ -111,6 +112,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
     process.on('SIGTERM', drainAndStop).on('SIGINT', stop);
+    await refusePortInUse(config);
     refuseUnfinishedRestore(config.dataDir);
     refuseUnfinishedDecision(config.dataDir);
     refuseUnfinishedPromotion(config.dataDir);

@@ -11,6 +11,7 @@ import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import { AwaitsCopy } from '../replication/databases/connector.ts';
 import type { LineageCheck } from './lineage-check.ts';
+import { refuseOtherProxy } from './other-proxy.ts';
 
 const NO_SUCH_DATABASE = '3D000';
 
@@ -78,6 +79,7 @@ export class ServerAdmission implements ServerCheck {
       // committed entries that this node's log lacks. Raft fixes that by fetching those entries from the other nodes.
       onChecked();
     }
+    if (!this.#isAdopted) await refuseOtherProxy(client, this.#config);
   }
 
   async adopt(client: ControlClient): Promise<void> {

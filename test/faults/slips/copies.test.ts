@@ -1,0 +1,221 @@
+import { execFileSync } from 'node:child_process';
+import { rmSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'vitest';
+import { askStatus } from '../../../src/cli/status/ask.ts';
+import { IdentityFile } from '../../../src/cluster/identity/identity.ts';
+import { copyDirectory } from '../../support/data-copy.ts';
+import type { Machine } from '../../support/machine.ts';
+import { DIRECT, SHOP, swap, testSlips, type Scene } from './scene.ts';
+import { waitFor } from '../../support/wait-for.ts';
+
+const serverOf = ({ port }: Machine): object => ({ postgres: { host: '127.0.0.1', port: port + 3 } });
+
+const server = ({ postgresData }: Machine): string[] => [postgresData];
+
+/** Copies a directory of PostgreSQL. The machine keeps its own port. */
+async function copyServer(from: string, to: Machine): Promise<void> {
+  const file = join(to.postgresData, 'postgresql.conf');
+  await copyDirectory(file, join(to.dir, 'own.conf'));
+  await copyDirectory(from, to.postgresData);
+  await copyDirectory(join(to.dir, 'own.conf'), file);
+}
+
+const hasRow = (machine: Machine, what: string, sql: string): Promise<unknown> =>
+  waitFor(what, async () => (await machine.values(sql, DIRECT)).length > 0);
+
+const isChecked = (machine: Machine): Promise<unknown> =>
+  hasRow(machine, 'the proxy checks its server', `SELECT FROM pg_stat_activity WHERE application_name = 'pgmm health'`);
+
+/** Puts old copies of some directories in place on nodes 2 and 3 at once. The newer ones are kept as `new`. */
+async function rollBackTwo(s: Scene, paths?: (machine: Machine) => string[], meanwhile?: () => unknown): Promise<void> {
+  const both = [s.two, s.three];
+  await s.whileOff(both, () => s.snapshot(both, 'old'));
+  await s.advance();
+  await s.whileOff(both, async () => {
+    await meanwhile?.();
+    await s.snapshot(both, 'new');
+    await s.restore(both, 'old', paths);
+  });
+}
+
+const putNewBack = (s: Scene): Promise<void> => s.whileOff([s.two, s.three], () => s.restore([s.two, s.three], 'new'));
+
+testSlips({
+  'the servers of two nodes are swapped': async (s) => {
+    const change = (): void => {
+      swap(s.two.postgresData, s.three.postgresData);
+      swap(join(s.two.postgresData, 'postgresql.conf'), join(s.three.postgresData, 'postgresql.conf'));
+    };
+    await s.whileOff([s.two, s.three], change);
+    await s.expectRefused(s.two, 'PostgreSQL belongs to node 3');
+    await s.expectRefused(s.three, 'PostgreSQL belongs to node 2');
+    await s.whileOff([s.two, s.three], change);
+  },
+
+  'PostgreSQL is rolled back on two nodes': async (s) => {
+    await rollBackTwo(s, server);
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, 'went-back');
+    await s.whileOff([s.two, s.three], () => s.restore([s.two, s.three], 'new', server));
+  },
+
+  'data_dir is rolled back on two nodes': async (s) => {
+    await rollBackTwo(s, ({ dataDir }) => [dataDir]);
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, 'an old copy was restored');
+    await putNewBack(s);
+  },
+
+  'two whole machines are rolled back': async (s) => {
+    await rollBackTwo(s);
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, 'an old copy was restored');
+    await putNewBack(s);
+  },
+
+  'data_dir is rolled back on two nodes while the third is off': async (s) => {
+    await rollBackTwo(
+      s,
+      ({ dataDir }) => [dataDir],
+      () => s.powerOff([s.one]),
+    );
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, 'log-behind');
+    await putNewBack(s);
+    await s.boot([s.one]);
+  },
+
+  'two whole machines are rolled back while the third is off': async (s) => {
+    await rollBackTwo(s, undefined, () => s.powerOff([s.one]));
+    // Nothing can tell the two of the rollback yet. Their log grows beyond its former end.
+    await s.one.startPostgres();
+    const { decided } = new IdentityFile(s.one.dataDir).current!;
+    let id = 0;
+    await waitFor('the log has grown', async () => {
+      await s.two.values(`INSERT INTO t VALUES (${--id})`);
+      return (await askStatus(s.two.admin)).log.committed > decided + 10;
+    });
+    s.one.spawnProxy();
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, 'this node does not vote');
+    expect(s.two.log).toContain('has continued from entry');
+    expect(await s.one.values('SELECT id FROM t WHERE id < 0', DIRECT)).toEqual([]);
+    expect(await s.two.values('SELECT id FROM t WHERE id < 0', DIRECT)).toContain(id);
+    await s.expectRows(s.one);
+    await s.reset();
+  },
+
+  'the record of commits is deleted from a server': async (s) => {
+    await s.advance();
+    await s.three.stopProxy();
+    await s.three.values('CHECKPOINT', DIRECT);
+    await s.whileOff([s.three], async () => {
+      await s.snapshot([s.three], 'new');
+      rmSync(join(s.three.postgresData, 'pg_logical/replorigin_checkpoint'));
+    });
+    await s.expectRefused(s.three, 'went-back');
+    await s.whileOff([s.three], () => s.restore([s.three], 'new', server));
+  },
+
+  'a cloned machine runs beside its original': async (s) => {
+    await s.whileOff([s.three], async () => {
+      await copyDirectory(s.three.dataDir, s.spare.dataDir);
+      await copyServer(s.three.postgresData, s.spare);
+    });
+    await s.write(s.three);
+    s.configureSpare(3);
+    await s.boot([s.spare]);
+    await s.expectRefused(s.spare, 'refused by node');
+    await s.expectEqualMembers();
+  },
+
+  'a second proxy with a new data_dir uses a server': async (s) => {
+    s.configureSpare(3, serverOf(s.three));
+    await s.boot([s.spare]);
+    await s.expectRefused(s.spare, 'log-lost');
+    await s.spare.stopProxy();
+    await isChecked(s.three);
+    await expect(s.spare.pgmm('adopt', '--lost-log', '--force')).rejects.toThrow('another proxy');
+  },
+
+  'a second proxy with a copy of data_dir uses a server': async (s) => {
+    await s.whileOff([s.three], () => copyDirectory(s.three.dataDir, s.spare.dataDir));
+    await isChecked(s.three);
+    rmSync(join(s.spare.dataDir, 'pgmm.lock'));
+    s.configureSpare(3, serverOf(s.three));
+    s.three.log = '';
+    await s.boot([s.spare]);
+    await s.expectRefused(s.spare, 'another proxy');
+    await s.write(s.three);
+    expect(s.three.log).not.toContain('lost a connection');
+  },
+
+  "a proxy is pointed at another node's server": async (s) => {
+    await s.whileOff([s.three], () => s.configure(s.three, serverOf(s.two)));
+    await s.expectRefused(s.three, 'PostgreSQL belongs to node 2');
+    await isChecked(s.two);
+    await expect(s.three.pgmm('reclone', '--force')).rejects.toThrow('another proxy');
+    await s.three.stopProxy();
+    for (const words of [['adopt'], ['adopt', '--lost-log'], ['leave', '--removed']])
+      await expect(s.three.pgmm(...words, '--force')).rejects.toThrow('another proxy');
+    await s.write(s.two);
+    await s.whileOff([s.three], () => s.configure(s.three));
+  },
+
+  'one database is replaced with an old copy of it': async (s) => {
+    const direct = (sql: string): Promise<unknown> => waitFor(sql, () => s.three.values(sql, DIRECT));
+    await hasRow(s.three, 'the database is recorded', `SELECT FROM pg_replication_origin WHERE roname ~ 'listed'`);
+    await s.three.stopProxy();
+    await direct(`CREATE DATABASE old TEMPLATE ${SHOP}`);
+    await s.three.startProxy();
+    await s.advance();
+    await s.three.stopProxy();
+    await direct(`ALTER DATABASE ${SHOP} RENAME TO new`);
+    await direct(`ALTER DATABASE old RENAME TO ${SHOP}`);
+    await s.whileOff([s.three], () => undefined);
+    await s.expectRefused(s.three, 'was replaced');
+    await s.write(s.one);
+    await s.three.stopProxy();
+    await direct(`DROP DATABASE ${SHOP}`);
+    await direct(`ALTER DATABASE new RENAME TO ${SHOP}`);
+    await s.three.startProxy();
+  },
+
+  'a backup is restored on only one node': async (s) => {
+    const backup = join(s.one.dir, 'backup');
+    await s.one.pgmm('backup', '--to', backup);
+    await s.advance();
+    await s.three.stopProxy();
+    await expect(s.three.pgmm('restore', '--from', backup)).rejects.toThrow('--force');
+    await s.three.pgmm('restore', '--from', backup, '--force');
+    await s.whileOff([s.three], () => undefined);
+    await s.expectRefused(s.three, 'this is cluster');
+    await s.write(s.one);
+    await s.whileOff([s.three], () => s.configure(s.three));
+    await s.expectRefused(s.three, 'other-cluster');
+    for (const machine of [s.one, s.two]) await s.expectRows(machine);
+    await s.reset();
+  },
+
+  'a backup is restored beside the living cluster': async (s) => {
+    const backup = join(s.two.dir, 'backup');
+    await s.two.pgmm('backup', '--to', backup);
+    await s.advance();
+    await s.spare.install();
+    s.configureSpare(3);
+    await s.spare.pgmm('restore', '--from', backup, '--force');
+    await s.whileOff([s.spare], () => undefined);
+    await s.expectRefused(s.spare, 'this is cluster');
+    await s.expectEqualMembers();
+  },
+
+  "a node's own backup is put in place by hand": async (s) => {
+    const backup = join(s.three.dir, 'backup');
+    await s.three.pgmm('backup', '--to', backup);
+    await s.advance();
+    await s.whileOff([s.three], async () => {
+      await s.snapshot([s.three], 'new');
+      await copyServer(join(backup, 'data'), s.three);
+      const { uid, gid } = statSync(s.three.dir);
+      execFileSync('chown', ['-R', `${uid}:${gid}`, s.three.postgresData]);
+    });
+    await s.expectRefused(s.three, 'went-back');
+    await s.whileOff([s.three], () => s.restore([s.three], 'new', server));
+  },
+});
