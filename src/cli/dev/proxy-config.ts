@@ -1,4 +1,5 @@
 import { stringify } from 'yaml';
+import { DEFAULTS } from '../../config/defaults.ts';
 import { HOST } from './ports.ts';
 import type { PortPlan, Service } from './ports.ts';
 
@@ -51,7 +52,7 @@ export function proxyConfig(input: ProxyConfigInput): string {
         allow_untested_version: input.allowUntestedVersion,
       },
       databases: input.localTemplate === true ? ['postgres'] : ['postgres', 'template1'],
-      session: { max_connections: MAX_CLIENTS },
+      session: { max_connections: MAX_CLIENTS, drain_timeout: DEFAULTS.session.drain_timeout },
       reclone: {
         mode: 'automatic',
         data_directory: reclone.dataDirectory,
