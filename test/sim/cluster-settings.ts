@@ -1,4 +1,4 @@
-import type { FileSettings } from '../../src/cluster/core/settings-agreement.ts';
+import type { FileSettings } from '../../src/cluster/core/types.ts';
 import type { SettingValues } from '../../src/commit/core/types.ts';
 import { allReturn, write, type Scenario } from './health.ts';
 import type { SimNode } from './node.ts';

@@ -1,5 +1,5 @@
 /** Findings about a server that runs, but cannot replay or prepare transactions. */
-import { describeLack, type Need, type Shortage } from '../../cluster/core/health/shortages.ts';
+import type { Need, Shortage } from '../../cluster/core/health/shortages.ts';
 import type { ClusterStatus } from '../status.ts';
 import { finding, type Finding } from './finding.ts';
 
@@ -16,16 +16,17 @@ const FIXES: Readonly<Record<Need, string>> = {
 function shortagesOf({ observed, postgres }: ClusterStatus): readonly Shortage[] {
   if (postgres.state === 'up') return observed?.shortages ?? [];
   const evidence = observed?.failure?.message;
-  return evidence === 'out of shared memory' ? [{ need: 'locks', evidence, probation: undefined }] : [];
+  if (evidence !== 'out of shared memory') return [];
+  return [{ need: 'locks', description: 'has a full lock table', evidence, probation: undefined }];
 }
 
 export function diagnoseShortages(status: ClusterStatus): Finding[] {
   const { node } = status;
-  return shortagesOf(status).map(({ need, evidence, probation }) =>
+  return shortagesOf(status).map(({ need, description, evidence, probation }) =>
     finding(
       'postgres-cannot-commit',
       [node],
-      `PostgreSQL on node ${node} ${describeLack(need)}`,
+      `PostgreSQL on node ${node} ${description}`,
       probation === undefined
         ? `Found: ${evidence}. ${FIXES[need]} The node leaves if enough others can commit, and returns by itself.`
         : `The cause has gone. The node counts as healthy if that lasts for another ${Math.ceil(probation / 1000)} s.`,

@@ -4,17 +4,6 @@ import type { NodeId } from '../../runtime/ids.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Proposals } from './proposals.ts';
 
-/** What this node's configuration file says about the cluster's settings. */
-export interface FileSettings {
-  /** The same object until the file's values change. */
-  readonly values: SettingValues;
-  readonly defaults: SettingValues;
-  /** The settings whose recorded value a node cannot apply unless its own file has it. */
-  readonly fixed: readonly string[];
-  /** The shorter of the file's and the recorded `heartbeat.timeout`. `NodeSettings` has the longer one. */
-  readonly shorterTimeout: number;
-}
-
 /** A setting for which some node's file does not have the recorded value. */
 export interface SettingDifference {
   readonly name: string;

@@ -3,7 +3,7 @@ import type { DecidedCommit, DueCommit } from '../../commit/core/commit-queue.ts
 import type { CoordinatorEffect, CoordinatorEvent, CoordinatorSettings } from '../../commit/core/coordinator.ts';
 import type { LogSnapshot } from '../../commit/core/log-state.ts';
 import type { ParticipantEffect, ParticipantEvent } from '../../commit/core/participant.ts';
-import type { LogCommand, LogEntry } from '../../commit/core/types.ts';
+import type { LogCommand, LogEntry, SettingValues } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
 import type { SchemaUseEvent } from '../../commit/core/schema-order.ts';
@@ -18,7 +18,17 @@ import type { LeaseAgentEffect, LeaseAgentEvent } from './lease/lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
 import type { LeaseNodeSettings } from './lease/settings.ts';
 import type { ConfirmLeadership, LeadershipConfirmed } from './proof/messages.ts';
-import type { FileSettings } from './settings-agreement.ts';
+
+/** What this node's configuration file says about the cluster's settings. */
+export interface FileSettings {
+  /** The same object until the file's values change. */
+  readonly values: SettingValues;
+  readonly defaults: SettingValues;
+  /** The settings whose recorded value a node cannot apply unless its own file has it. */
+  readonly fixed: readonly string[];
+  /** The shorter of the file's and the recorded `heartbeat.timeout`. `NodeSettings` has the longer one. */
+  readonly shorterTimeout: number;
+}
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
   /** All data nodes, including this node. */

@@ -49,6 +49,8 @@ export interface NeedsReport {
 
 export interface Shortage {
   readonly need: Need;
+  /** The result of `describeLack`. */
+  readonly description: string;
   readonly evidence: string;
   /** Set if the tests succeed again: the milliseconds for which they still have to. */
   readonly probation: number | undefined;
@@ -141,7 +143,7 @@ export class Shortages {
       const state = this.#states[need];
       const { evidence, isFailing } = state;
       const probation = isFailing ? undefined : Math.max(0, this.#probationEnd(state) - now);
-      return evidence === undefined ? [] : [{ need, evidence, probation }];
+      return evidence === undefined ? [] : [{ need, description: describeLack(need), evidence, probation }];
     });
   }
 
