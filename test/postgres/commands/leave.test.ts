@@ -80,6 +80,8 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
       (await client.query<[string]>({ text: `SELECT ${sql}`, rowMode: 'array' })).rows[0][0];
     const origin = `pgmm_commit_${await value(first, `oid FROM pg_database WHERE datname = 'other'`)}_0`;
     await value(committer, `pg_replication_origin_create('${origin}')`);
+    // On a node, the first database has such an origin too. Otherwise it would count as a copy.
+    await value(first, `pg_replication_origin_create('pgmm_commit_5_0')`);
 
     for (const [place, end] of Object.entries({ '0/4': 'COMMIT', '0/5': 'ROLLBACK' })) {
       await committer.query('DELETE FROM multimaster.lent_origin');
