@@ -11,6 +11,8 @@ export interface CommitReporterOptions {
   /** The live configuration. It is read again for each commit, because a reload can change it. */
   readonly config: Pick<Config, 'node' | 'cluster' | 'log' | 'telemetry'>;
   readonly log: Logger;
+  /** Returns the value that `telemetry.authorization_file` contains. */
+  readonly readAuthorization: (file: string) => string;
   readonly leader: () => NodeId | null;
   readonly nameOf: (database: string) => string;
   readonly winnerOf: (error: ErrorReport) => NodeId | undefined;
@@ -43,13 +45,13 @@ export class CommitReporter {
   }
 
   async start(): Promise<void> {
-    const { config, log } = this.#options;
+    const { config, log, readAuthorization } = this.#options;
     const { endpoint, authorizationFile } = config.telemetry;
     if (endpoint === undefined) return;
     const { CommitTraces } = await import('./commit-traces.ts');
     this.#traces = new CommitTraces({
       endpoint,
-      authorizationFile,
+      authorization: authorizationFile === undefined ? undefined : readAuthorization(authorizationFile),
       cluster: config.cluster.name,
       node: config.node,
       log,

@@ -4,13 +4,12 @@ import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
 import { resourceFromAttributes } from '@opentelemetry/resources';
 import { BatchSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
-import { passwordIn, readValue } from '../config/file-text.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { CommitReport } from './commit-steps.ts';
 
 export interface CommitTracesOptions {
   readonly endpoint: string;
-  readonly authorizationFile: string | undefined;
+  readonly authorization: string | undefined;
   readonly cluster: string;
   readonly node: number;
   readonly log: Logger;
@@ -33,11 +32,8 @@ export class CommitTraces {
   readonly #tracer: Tracer;
   readonly #log: Logger;
 
-  constructor({ endpoint, authorizationFile, cluster, node, log }: CommitTracesOptions) {
-    const headers: Record<string, string> =
-      authorizationFile === undefined
-        ? {}
-        : { authorization: readValue('telemetry.authorization_file', authorizationFile, passwordIn) };
+  constructor({ endpoint, authorization, cluster, node, log }: CommitTracesOptions) {
+    const headers: Record<string, string> = authorization === undefined ? {} : { authorization };
     const exporter = logFailures(new OTLPTraceExporter({ url: endpoint, headers, timeoutMillis: EXPORT_TIMEOUT }), log);
     this.#provider = new TracerProvider({
       resource: resourceFromAttributes({

@@ -20,8 +20,8 @@ export interface Change {
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
   /**
-   * The node that this change adds to `nodes`. Although `due` is `restart`, cluster/core/node-list.ts may be able to add the
-   * node to the running proxy.
+   * The node that this change adds to `nodes`. Although `due` is `restart`, cluster/core/node-list.ts may be able to
+   * add the node to the running proxy.
    */
   readonly adds?: NodeId;
   /** The node that this change removes from `nodes`, possibly without a restart. */

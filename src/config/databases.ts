@@ -1,4 +1,7 @@
-import type { Config } from './schema.ts';
+/** The part of the configuration that these functions read. */
+interface WithDatabases {
+  readonly databases: readonly string[];
+}
 
 /** Whether an entry of the `databases` setting is a pattern, in which `*` matches any characters. */
 export const isPattern = (name: string): boolean => name.includes('*');
@@ -28,8 +31,8 @@ export function orderDatabases(databases: readonly string[], preferred: string):
  * Returns the database that stores the server-wide state: the identity of the server's data, and the jobs that create
  * and drop databases.
  */
-export const firstDatabase = ({ databases }: Pick<Config, 'databases'>): string => databases[0];
+export const firstDatabase = ({ databases }: WithDatabases): string => databases[0];
 
 /** Returns the databases that the configuration lists by name and not by pattern. They must exist on the server. */
-export const namedDatabases = ({ databases }: Pick<Config, 'databases'>): readonly string[] =>
+export const namedDatabases = ({ databases }: WithDatabases): readonly string[] =>
   databases.filter((name) => !isPattern(name));

@@ -16,6 +16,7 @@ import type { CloneSender, Replica } from '../cluster/ports.ts';
 import { connect } from '../postgres/connect.ts';
 import { FORMER_OUTCOMES_SINCE } from '../commit/core/protocol-version.ts';
 import { winnerOf } from '../commit/core/reports.ts';
+import { passwordIn, readValue } from '../config/file-text.ts';
 import type { Config } from '../config/schema.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
@@ -197,6 +198,7 @@ export function createReporter(config: Config, log: Logger, raft: RaftNode, data
     config,
     log,
     winnerOf,
+    readAuthorization: (file) => readValue('telemetry.authorization_file', file, passwordIn),
     leader: () => raft.status.leader,
     nameOf: (database) => databases.nameOf(database),
   });

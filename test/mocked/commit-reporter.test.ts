@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { describe, expect, it, vi } from 'vitest';
 import { CommitReporter } from '../../src/admin/commit-reporter.ts';
 import type { CommitTimeline } from '../../src/cluster/clients/commit-timeline.ts';
@@ -50,6 +51,7 @@ function create(telemetry: Config['telemetry'] = { sampleEvery: 1 }): { reporter
       telemetry,
     },
     log: createLogger('info', one, 'json', { write: (line) => lines.push(JSON.parse(line)) }),
+    readAuthorization: (file) => readFileSync(file, 'utf8'),
     leader: () => leader,
     nameOf: (name: string) => name,
     winnerOf: reports.winnerOf,
