@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import { Command } from 'commander';
 import { findingsOf } from '../admin/diagnosis/diagnose.ts';
 import type { FindingCode } from '../admin/diagnosis/finding.ts';
@@ -9,6 +10,7 @@ import { commandSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { adopt, adoptLocked } from '../proxy/operations/adopt.ts';
+import { findDamaged } from '../proxy/operations/damaged-files.ts';
 import { refuseServerInUse } from '../proxy/other-proxy.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { whyUnreachable } from './check/machine.ts';
@@ -21,6 +23,7 @@ import type { Print } from './progress.ts';
 import { forceOption, majorityOf, refuseToBreakQuorum, runningOthers, type ForceOptions } from './quorum.ts';
 import { refuseUnfinishedRestore } from './restore/state.ts';
 import { controlService, requireRoot } from './service.ts';
+import { readStoredLog } from './stored-log.ts';
 
 interface Options extends ForceOptions {
   readonly config: string;
@@ -51,6 +54,7 @@ async function run(config: Config, options: Options, print: Print): Promise<void
   commandSecrets(config.dataDir, config.cluster.secret);
   // Always begin with a dry run, so that a refusal leaves the service running.
   const plan = await adoptLocked(config, lostLog, true);
+  if (lostLog && options.force !== true) await refuseForgottenNodes(config);
   await refuseToBreakQuorum(config, options, await isProxyRunning(config));
   if (dryRun) {
     print(plan.join('\n'));
@@ -65,6 +69,9 @@ async function run(config: Config, options: Options, print: Print): Promise<void
   for (const line of await adopt(config, lostLog)) print(line);
   if (lostLog && (await hasLostOnlyLog(config))) {
     print(`no other node has the decision log: begin a new one with "${commandText('force-quorum')}"`);
+    print(
+      'if the cluster has nodes that the configuration does not list, restore "nodes" instead, and start the proxy',
+    );
     return;
   }
   const awaitsVoters = lostLog && !hasVotingRight(config) && (await lacksVoters(config));
@@ -87,6 +94,23 @@ async function run(config: Config, options: Options, print: Print): Promise<void
     const canBeAdmitted = status === undefined || hasVotingRight(config) || !hasTooFewVoters(config, status);
     return canBeAdmitted ? undefined : `too few other nodes can vote at present: see "${commandText('status')}"`;
   });
+}
+
+/**
+ * Throws if a node that lists only itself has an intact log, which is known to have been longer although PostgreSQL
+ * has nothing beyond it. That is the state of a machine restored to a time before the other nodes joined, once one of
+ * them has connected. With a new log, it would be a second cluster.
+ */
+async function refuseForgottenNodes(config: Config): Promise<void> {
+  const { dataDir, node, nodes } = config;
+  if (nodes.length > 1 || !existsSync(join(dataDir, 'raft')) || (await findDamaged(config)).length > 0) return;
+  const { lastIndex } = await readStoredLog(dataDir);
+  const decided = new IdentityFile(dataDir).current?.decided ?? 0;
+  if (lastIndex === 0 || decided <= lastIndex || (await hasLostOnlyLog(config))) return;
+  throw new Error(
+    `node ${node} was restored to an earlier time, and its configuration lists no other node: copy "nodes" from a ` +
+      'running node first, or use --force if the cluster has no other node',
+  );
 }
 
 const hasVotingRight = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.voice?.counts !== false;

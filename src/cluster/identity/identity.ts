@@ -10,7 +10,7 @@ import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
 import { count, readStateFile } from '../../runtime/state-file.ts';
 import type { DataDigest } from '../core/lineage.ts';
-import { SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
+import { PEER_LOG, SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
 
 /**
  * The contents of identity.json, which ties a node's decision log in `data_dir` to its PostgreSQL server. Neither may
@@ -244,17 +244,7 @@ const FILE_SCHEMA = z.looseObject({
     })
     .optional(),
   judgesClients: z.literal(true).optional(),
-  peers: z
-    .record(
-      z.string(),
-      z.looseObject({
-        log: z.string(),
-        decided: count,
-        former: z.array(z.string()),
-        starts: z.array(z.string()).optional(),
-      }),
-    )
-    .optional(),
+  peers: z.record(z.string(), PEER_LOG).optional(),
 });
 
 /** Returns undefined if the file does not exist, and throws if it is invalid. */

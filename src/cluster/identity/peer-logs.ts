@@ -1,4 +1,6 @@
+import * as z from 'zod';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { count } from '../../runtime/state-file.ts';
 import { LOG_STARTS, lowestSince, type LogStarts } from './log-starts.ts';
 
 /** A node's description of its own decision log, sent when it connects to a peer. */
@@ -21,6 +23,16 @@ export interface PeerLog {
   /** The names of the peer's starts, up to the one in which it reported `decided`. */
   readonly starts?: readonly string[] | undefined;
 }
+
+export const PEER_LOG = z.looseObject({
+  log: z.string(),
+  decided: count,
+  former: z.array(z.string()),
+  starts: z.array(z.string()).optional(),
+});
+
+/** The number of earlier logs that are named to a peer. They are sent in a line of the handshake, which has a limit. */
+const MOST_FORMER_SENT = 16;
 
 export type PeerLogRecords = Readonly<Record<number, PeerLog>>;
 
@@ -74,6 +86,12 @@ export class PeerLogs {
     };
   }
 
+  /** Returns what this node knows about a peer's log, in the form that is sent to that peer. */
+  recordFor(node: NodeId): PeerLog | undefined {
+    const known = this.#known.get(node);
+    return known && { ...known, former: known.former.slice(-MOST_FORMER_SENT) };
+  }
+
   /** Returns the reason and the monotonic time, if the last log that the peer presented was refused. */
   lastRegression(node: NodeId): { readonly value: string; readonly at: number } | undefined {
     return this.#regressions.get(node);
@@ -107,6 +125,12 @@ export class PeerLogs {
 }
 
 const startsOf = ({ starts }: PresentedLog): LogStarts | undefined => LOG_STARTS.safeParse(starts).data;
+
+/** Checks this node's own log against the result of a peer's `recordFor`. */
+export function findOwnRegression(self: NodeId, recorded: unknown, own: PresentedLog): LogRegression | undefined {
+  const known = PEER_LOG.safeParse(recorded).data as PeerLog | undefined;
+  return known === undefined || known.decided === SUPERSEDED ? undefined : findRegression(self, known, own);
+}
 
 function findRegression(node: NodeId, known: PeerLog, presented: PresentedLog): LogRegression | undefined {
   const { log, decided, former, starts = [] } = known;

@@ -35,6 +35,8 @@ export interface Hello {
   readonly run?: string;
   /** Whether the sender offers to switch to TLS with certificates. */
   readonly tls?: boolean;
+  /** What the sender has recorded about the acceptor's log. It counts only when step 4 repeats it. */
+  readonly recorded?: unknown;
 }
 
 /** The line with which the listening node accepts the connecting node's offer of TLS. */
@@ -228,12 +230,12 @@ export async function greet(
   const own = proof(secret, roles.dialler, hello, challenge);
   if (socket instanceof TLSSocket || !encrypts(challenge)) {
     if (!(socket instanceof TLSSocket) && mustEncrypt?.() === true) throw new Error(cannotEncrypt(identity.to));
-    socket.write(`${JSON.stringify({ proof: own, log: ownLog() })}\n`);
+    socket.write(`${JSON.stringify({ proof: own, log: ownLog(), recorded: hello.recorded })}\n`);
     return { socket, hello, challenge, secret };
   }
   socket.write(`${JSON.stringify({ proof: own })}\n`);
   const secured = await connectWithKey(socket, tlsKey(secret, hello, challenge));
-  secured.write(`${JSON.stringify({ log: ownLog() })}\n`);
+  secured.write(`${JSON.stringify({ log: ownLog(), recorded: hello.recorded })}\n`);
   return { socket: secured, hello, challenge, secret };
 }
 
@@ -296,7 +298,7 @@ export async function receive(
   }
   const startsTls = !(socket instanceof TLSSocket) && encrypts(hello.nonce);
   const link = startsTls ? await acceptWithKey(socket, tlsKey(secret, hello, challenge)) : socket;
-  const { log } = startsTls ? readRecord(await readLine(link)) : answer;
+  const { log, recorded } = startsTls ? readRecord(await readLine(link)) : answer;
   if (log !== undefined && !isShownLog(log)) throw new Error(`node ${hello.node} did not identify its decision log`);
   const wentBack = checkLog(log);
   if (wentBack !== undefined) {
@@ -307,7 +309,7 @@ export async function receive(
     await new Promise<void>((resolve) => link.end(`${JSON.stringify({ refused, had, proof: own })}\n`, resolve));
     throw new Error(refused);
   }
-  return { socket: link, hello, challenge, secret, log };
+  return { socket: link, hello: { ...hello, recorded }, challenge, secret, log };
 }
 
 const otherProtocol = (protocol: unknown): string =>

@@ -5,7 +5,7 @@ import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
-import type { PresentedLog } from '../identity/peer-logs.ts';
+import type { PeerLogs, PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import { FrameWriter } from './frames.ts';
 import {
@@ -51,6 +51,7 @@ export interface OutgoingLinkOptions {
   readonly traffic: PeerTraffic;
   readonly log: Logger;
   readonly ownLog: () => PresentedLog;
+  readonly peerLogs: PeerLogs;
   onWentBack(had: LogIndex, reason: string): void;
 }
 
@@ -184,8 +185,9 @@ export class OutgoingLink {
   }
 
   #handshake(socket: net.Socket): Promise<Greeting> {
-    const { self, cluster, run, secrets, ownLog } = this.#options;
-    const hello = { cluster, node: self, to: this.#peer, kind: this.#kind, run };
+    const { self, cluster, run, secrets, ownLog, peerLogs } = this.#options;
+    const recorded = peerLogs.recordFor(this.#peer);
+    const hello = { cluster, node: self, to: this.#peer, kind: this.#kind, run, recorded };
     return greet(socket, secrets.keyring.accepted, hello, ownLog, this.#options);
   }
 

@@ -1,8 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { SINCE_0_11 } from '../../commit/core/protocol-version.ts';
-import type { LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { PresentedLog } from '../identity/peer-logs.ts';
+import type { NodeId } from '../../runtime/ids.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import { CommandLinks } from './command-links.ts';
 import type { LinkKind } from './handshake.ts';
@@ -19,8 +18,6 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   /** The address of each node. `PeerLinks.add` and `PeerLinks.updatePeers` modify this map. */
   readonly peers: Map<NodeId, Address>;
   readonly tls?: LinkTlsOptions | undefined;
-  /** Returns the current state of this node's decision log. */
-  readonly ownLog: () => PresentedLog;
   /** Returns the protocol version that the cluster has reached. Without it, no command is relayed. */
   readonly version?: () => number;
   /** Called when this node has connected to the peer, and can send messages to it. */
@@ -31,8 +28,6 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
    * each refused connection attempt, unless this process has never reached the peer. A timeout does not count.
    */
   onStopped(peer: NodeId): void;
-  /** Called when a peer reports that this node's decision log has lost entries up to index `had`. */
-  readonly onWentBack: (had: LogIndex, reason: string) => void;
 }
 
 /** Milliseconds between two checks whether the certificate files or the cluster's version have changed. */

@@ -1,11 +1,17 @@
 import { once } from 'node:events';
 import net from 'node:net';
 import { TLSSocket } from 'node:tls';
-import type { NodeId } from '../../runtime/ids.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
 import { refuseStranger } from '../identity/met-logs.ts';
-import { SUPERSEDED, type PeerLogs, type PresentedLog, type LogRegression } from '../identity/peer-logs.ts';
+import {
+  findOwnRegression,
+  SUPERSEDED,
+  type PeerLogs,
+  type PresentedLog,
+  type LogRegression,
+} from '../identity/peer-logs.ts';
 import type { CommandLinks } from './command-links.ts';
 import { cannotEncrypt, encrypts, HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
 import type { IncomingLinks } from './incoming-links.ts';
@@ -22,6 +28,10 @@ export interface PeerListenerOptions {
   readonly keepalive: KeepaliveSettings;
   readonly log: Logger;
   readonly peerLogs: PeerLogs;
+  /** Returns the current state of this node's decision log. */
+  readonly ownLog: () => PresentedLog;
+  /** Called when a peer reports that this node's decision log has lost entries up to index `had`. */
+  readonly onWentBack: (had: LogIndex, reason: string) => void;
 }
 
 type Options = PeerListenerOptions & {
@@ -114,6 +124,12 @@ export class PeerListener {
 
   #onAuthenticated(socket: net.Socket, hello: Hello, peerLog: PresentedLog | undefined): void {
     const { keepalive, peerLogs } = this.#options;
+    if (this.#isUnlisted(hello)) {
+      const regression = this.#ownRegression(hello);
+      if (regression !== undefined) this.#options.onWentBack(regression.had, regression.reason);
+      socket.destroy();
+      return;
+    }
     // Check again, because another process may have connected with the same node ID during the handshake.
     const refusal = this.#duplicateRefusal(hello);
     if (refusal !== undefined) {
@@ -131,14 +147,28 @@ export class PeerListener {
   }
 
   #refusal(hello: Hello, socket: net.Socket): string | undefined {
-    const { cluster, self, peers } = this.#options;
+    const { cluster, self } = this.#options;
     // Let a fenced node finish the handshake. It then gets a signed refusal, which it can trust and act on.
     if (this.#isFenced(hello)) return undefined;
     if (hello.cluster !== cluster) return `this is cluster "${cluster}", not "${hello.cluster}"`;
     if (hello.to !== self) return `this is node ${self}, not node ${hello.to}`;
-    if (hello.node === self ? hello.kind !== 'command' : !peers.has(hello.node as NodeId))
-      return `node ${hello.node} is not listed under "nodes" in the configuration`;
+    if (this.#isUnlisted(hello))
+      return this.#ownRegression(hello) === undefined
+        ? `node ${hello.node} is not listed under "nodes" in the configuration`
+        : undefined;
     return this.#tlsRefusal(hello, socket) ?? this.#duplicateRefusal(hello);
+  }
+
+  #isUnlisted({ node, kind }: Hello): boolean {
+    return node === this.#options.self ? kind !== 'command' : !this.#options.peers.has(node as NodeId);
+  }
+
+  /**
+   * A machine that is restored to a time before the other nodes joined has a file and a log without them. It connects
+   * to none, and would be a cluster by itself. Such a node may therefore authenticate to report that, but gains no link.
+   */
+  #ownRegression({ recorded }: Hello): LogRegression | undefined {
+    return findOwnRegression(this.#options.self, recorded, this.#options.ownLog());
   }
 
   #tlsRefusal({ node, nonce }: Hello, socket: net.Socket): string | undefined {
