@@ -375,4 +375,4 @@ export interface Heartbeat {
  * A number that increases with each release that fixes a privilege escalation. docs/security.md lists what each level
  * closes. It is used only to warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
  */
-export const SECURITY_LEVEL = 4;
+export const SECURITY_LEVEL = 5;
