@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
+import { RECORDED_SETTINGS } from '../config/cluster-settings.ts';
 import { loadConfig } from '../config/load.ts';
 import { RELOAD_ANSWER, RELOAD_REQUEST, type ReloadAnswer, type ReloadRequest } from '../proxy/operations/reload.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
@@ -20,11 +21,14 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
     .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, dryRun = false }: { config: string; dryRun?: boolean }) => {
       // Errors in the file are reported here, before the proxy is signalled.
-      const { dataDir } = loadConfig(file);
+      const { dataDir, nodes } = loadConfig(file);
       const { applied, afterRestart, problems } = await askToReload(dataDir, { dryRun });
       if (problems.length > 0) throw new Error(`nothing was changed:\n${problems.join('\n')}`);
       for (const setting of applied) print(`${dryRun ? 'would be applied' : 'applied'}: ${setting}`);
       for (const setting of afterRestart) print(`requires a restart of the proxy: ${setting}`);
+      const shared = [...applied, ...afterRestart].filter((setting) => RECORDED_SETTINGS.includes(setting));
+      if (shared.length > 0 && nodes.length > 1)
+        print(`the cluster takes the new value only when all data nodes have it: ${shared.join(', ')}`);
       if (applied.length + afterRestart.length === 0) print('the proxy already uses this configuration');
       if (dryRun || !applied.includes('cluster.secret')) return;
       print('the admin token and the join tokens of this node have changed with it: see "pgmm token"');

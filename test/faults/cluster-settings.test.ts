@@ -4,6 +4,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { TYPE_TRIGGER } from '../../src/catalog/sql/triggers/event-triggers.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { reloadCommand } from '../../src/cli/reload.ts';
 import { openClient } from '../support/clients.ts';
 import { WITH_WORKERS } from '../support/cluster.ts';
 import { findingCodes, waitForFinding } from '../support/findings.ts';
@@ -88,5 +89,13 @@ describe.each([
     expect(await bothGetLock()).toBe(false);
     expect(await hasTypeTrigger(2)).toBe(true);
     await expect.poll(() => findingCodes(c.cluster, 1), PATIENCE).toEqual([]);
+  });
+
+  it('are named by a reload, which does not change them by itself', async () => {
+    writeFileSync(fileOf(1), stringify({ ...read(1), member: { slow_threshold: '7s' } }));
+    const lines: string[] = [];
+    await reloadCommand((line) => lines.push(line)).parseAsync(['--config', fileOf(1)], { from: 'user' });
+    expect(lines).toContain('the cluster takes the new value only when all data nodes have it: member.slow_threshold');
+    await waitForFinding(c.cluster, 1, 'settings-differ');
   });
 });
