@@ -13,7 +13,7 @@ function member(join: string): {
   secret: string;
   challenge?: string | undefined;
 } {
-  const config = parseConfig(exampleConfig().replace('join: automatic', join), 'pgmm.yaml');
+  const config = parseConfig(exampleConfig().replace('access: token', `access: token, ${join}`), 'pgmm.yaml');
   const { secret } = config.cluster;
   const added: object[] = [];
   const invitations = new Invitations(config, (entry) => Promise.resolve(void added.push(entry)));
@@ -31,7 +31,7 @@ it('adds exactly the entry that was signed with the secret, once', async () => {
 });
 
 it('offers no challenge unless admin.join allows it', () => {
-  expect(member('').challenge).toBeUndefined();
+  expect(member('join: manual').challenge).toBeUndefined();
 });
 
 it('refuses a correctly signed entry while a reload has made admin.join manual', async () => {

@@ -8,8 +8,11 @@ import { WalReader } from '../../../src/replication/row-locks/wal-reader.ts';
 import { lsn } from '../../../src/runtime/ids.ts';
 import { HEALTHY } from '../admin/statuses.ts';
 
-/** A server that answers every query with this row. */
-const serverWith = (row: object) => ({ ask: () => Promise.resolve({ rows: [row] }) }) as unknown as ControlClient;
+/** A server without other sessions, which answers every other query with this row. */
+const serverWith = (row: object) =>
+  ({
+    ask: (sql: string) => Promise.resolve({ rows: sql.includes('pg_stat_activity') ? [] : [row] }),
+  }) as unknown as ControlClient;
 
 it('does not parse WAL of an unknown format', async () => {
   const page = Buffer.alloc(24);
@@ -27,7 +30,7 @@ it.each([
 ])('PostgreSQL %s, new: %s, allowed: %s: %s', async (version, untouched, allowUntestedVersion, outcome) => {
   const parts = { identity: { validate: () => undefined }, lastIndex: () => 0, onChecked: () => undefined };
   const admission = new ServerAdmission(
-    { postgres: { allowUntestedVersion } } as Config,
+    { postgres: { allowUntestedVersion }, heartbeat: { timeout: 5000 } } as Config,
     parts as unknown as AdmissionParts,
   );
   const server = serverWith({ server_version: version, untouched, committed: null, in_recovery: true });

@@ -28,6 +28,7 @@ function outcome(kind: StatementKind): string {
   if (kind.type === 'prepare-transaction' || kind.type === 'finish-prepared') return 'on every node';
   if (kind.type === 'commit') return 'on every node where the transaction wrote';
   if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
+  if (kind.type === 'write' && kind.onlyReads === true) return 'local';
   if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';
   if (kind.type === 'job' && kind.job.action === 'subscription') return 'replicated; a proxy runs it';
   // A write counts as replicated too: the other nodes receive its effects instead of its text.
