@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { findingsOf } from '../../src/admin/diagnosis/diagnose.ts';
 import { IdentityFile } from '../../src/cluster/identity/identity.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { loadConfig } from '../../src/config/load.ts';
@@ -9,13 +10,17 @@ import { Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 
+const isLogLost = ({ code }: { code: string }): boolean => code === 'log-lost';
+
 /** A logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
 it.skipIf(installedBin === undefined)(
   'a machine that is restored to the time before the others joined does not continue as a cluster of one',
   async () => {
     const all = await Promise.all([1, 2, 3].map(() => Machine.create()));
     const [one, two, witness] = all;
-    onTestFinished(async () => void (await Promise.all(all.map((machine) => machine.remove()))));
+    onTestFinished(async () => {
+      await Promise.all(all.map((machine) => machine.remove()));
+    });
     await Promise.all([one, two].map((machine) => machine.install(installedBin)));
     await one.pgmm('init', ...one.options);
     await startAll([one]);
@@ -46,7 +51,8 @@ it.skipIf(installedBin === undefined)(
     await waitFor('node 1 gives up its log', () => one.log.includes('this node does not vote'), {
       describe: () => one.log.slice(-3000),
     });
-    await expect(one.values('INSERT INTO t VALUES (1)')).rejects.toThrow();
+    await waitFor('node 1 listens again', async () => findingsOf(await askStatus(one.admin)).some(isLogLost));
+    await expect(one.values('INSERT INTO t VALUES (1)')).rejects.toMatchObject({ code: '57P03' });
     await two.ready();
     expect(await two.values('INSERT INTO t VALUES (1) RETURNING seat')).toEqual([1]);
 

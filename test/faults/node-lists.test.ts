@@ -93,9 +93,7 @@ describe('files whose nodes differ from the voters of the log', () => {
   it('let one of two continue alone only by the command', async () => {
     await two.stopProxy('SIGKILL');
     list(one, 1);
-    await expect
-      .poll(() => one.pgmm('reload').catch((error: Error) => error.message))
-      .toContain('run "pgmm nodes remove 2"');
+    await expect.poll(() => one.pgmm('reload').catch(String)).toContain('run "pgmm nodes remove 2"');
     await one.pgmm('nodes', 'remove', '2');
     await write(one);
     await one.stopProxy('SIGKILL');
