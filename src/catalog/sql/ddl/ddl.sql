@@ -223,7 +223,11 @@ BEGIN
     WHERE (c.classid = 'pg_class'::regclass OR tg_tag = 'ALTER DOMAIN') AND c.schema_name <> 'pg_temp'))}}
   GET DIAGNOSTICS called = PG_CONTEXT;
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
-  IF tg_tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 THEN PERFORM multimaster.drop_copied_privacy(); END IF;
+  IF tg_tag = 'CREATE TABLE'
+    AND (pg_stat_get_xact_tuples_inserted('pg_statistic_ext'::regclass) > 0 OR current_setting('track_counts') <> 'on')
+  THEN
+    PERFORM multimaster.drop_copied_privacy();
+  END IF;
   IF state IN ('a', '') THEN
     -- A function that the statement called may have tampered with `multimaster.ddl_stack` to keep the statement from
     -- being replicated. Refuse the statement if its entry is missing, or if it is nested but marked 'a' (already sent).
