@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import type pg from 'pg';
+import pLimit from 'p-limit';
 import { tuneSocket } from '../runtime/sockets.ts';
 import type { ConnectionOptions } from './connection.ts';
 import { LosslessClient } from './encoding/lossless-client.ts';
@@ -67,12 +68,8 @@ export class ControlClient extends LosslessClient {
  * deprecated, and prints a warning when used.
  */
 function serialized<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
-  let last: Promise<unknown> = Promise.resolve();
-  return ((...parameters) => {
-    const result = last.then(() => method(...parameters));
-    last = Promise.allSettled([result]).then(() => undefined);
-    return result;
-  }) as Method;
+  const queue = pLimit(1);
+  return ((...parameters) => queue(method, ...parameters)) as Method;
 }
 
 /** Wraps a node-postgres method so that it rejects with a PgError. The wrapper's type keeps the method's overloads. */

@@ -1,4 +1,5 @@
 import { parentPort } from 'node:worker_threads';
+import pLimit from 'p-limit';
 import type { Answer, NamesMessage, ReleaseMessage, Request } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory-locks/advisory.ts';
 import { classifyLong } from './classify-long.ts';
@@ -48,7 +49,7 @@ async function handleMessage(message: NamesMessage | ReleaseMessage | Request): 
   }
 }
 
-let last = Promise.resolve();
+const queue = pLimit(1);
 parentPort?.on('message', (message: NamesMessage | ReleaseMessage | Request) => {
-  last = last.then(() => handleMessage(message));
+  void queue(handleMessage, message);
 });

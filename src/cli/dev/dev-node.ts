@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { NodeStatus, Component } from './control.ts';
 import { DevError } from './dev-error.ts';
 import type { PostgresServer } from './postgres-server.ts';
@@ -28,7 +29,7 @@ export class DevNode {
   readonly postgres: PostgresServer | undefined;
   readonly proxy: ProxyProcess;
   readonly addresses: NodeAddresses;
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #queue = pLimit(1);
 
   constructor(id: number, postgres: PostgresServer | undefined, proxy: ProxyProcess, addresses: NodeAddresses) {
     this.id = id;
@@ -48,9 +49,7 @@ export class DevNode {
    * commands for different nodes run concurrently.
    */
   async run(command: NodeCommand, what: Component, signal: AbortSignal): Promise<string> {
-    const result = this.#queue.then(() => this.#run(command, what, signal));
-    this.#queue = result.catch(() => undefined);
-    return await result;
+    return await this.#queue(() => this.#run(command, what, signal));
   }
 
   async throttle(percent: number, what: Component): Promise<string> {
@@ -66,7 +65,7 @@ export class DevNode {
 
   /** Resolves when all commands that are queued so far have finished. */
   async idle(): Promise<void> {
-    await this.#queue;
+    await this.#queue(() => undefined);
   }
 
   async #run(command: NodeCommand, what: Component, signal: AbortSignal): Promise<string> {

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import * as z from 'zod';
+import pLimit from 'p-limit';
 import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';
@@ -165,8 +166,8 @@ const FILE = 'identity.json';
 export class IdentityFile {
   readonly #path: string;
   #current: Identity | undefined;
-  /** The last save. Saves run one at a time, because they write to the same file. */
-  #saving: Promise<void> = Promise.resolve();
+  /** Saves run one at a time, because they write to the same file. */
+  readonly #queue = pLimit(1);
 
   constructor(directory: string) {
     this.#path = join(directory, FILE);
@@ -180,10 +181,7 @@ export class IdentityFile {
 
   /** Resolves when the identity is durable. */
   save(identity: Identity): Promise<void> {
-    const saved = this.#saving.then(() => this.#write(identity));
-    // The caller gets the error through `saved`. A failure must not prevent the next save.
-    this.#saving = saved.catch(() => undefined);
-    return saved;
+    return this.#queue(() => this.#write(identity));
   }
 
   async #write(identity: Identity): Promise<void> {

@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import * as z from 'zod';
+import pLimit from 'p-limit';
 import { errorCode } from '../../postgres/errors.ts';
 import { FrameReader } from './frames.ts';
 
@@ -92,7 +93,7 @@ export class CommandChannel implements CommandService {
   readonly #closed: Promise<void>;
   readonly #name: string;
   #failure = 'the connection was closed';
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #queue = pLimit(1);
   #onReply: ((reply?: z.infer<typeof REPLY>) => void) | undefined;
 
   /** `name` describes the other end in error messages. */
@@ -105,9 +106,7 @@ export class CommandChannel implements CommandService {
   }
 
   call(operation: string, input?: unknown): Promise<unknown> {
-    const result = this.#last.then(() => this.#request(operation, input));
-    this.#last = Promise.allSettled([result]);
-    return result;
+    return this.#queue(() => this.#request(operation, input));
   }
 
   async close(): Promise<void> {

@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { PgError } from '../../runtime/errors.ts';
 
@@ -9,8 +10,7 @@ const MAX_QUEUED = 1000;
 export class SharedConnection {
   readonly #connect: (database: string) => Promise<ControlClient>;
   #open: { readonly database: string; readonly client: ControlClient } | undefined;
-  #last: Promise<unknown> = Promise.resolve();
-  #queued = 0;
+  readonly #queue = pLimit(1);
   #idle: NodeJS.Timeout | undefined;
 
   constructor(connect: (database: string) => Promise<ControlClient>) {
@@ -19,19 +19,19 @@ export class SharedConnection {
 
   /** A task that fails may leave a transaction open, because its connection is then closed. */
   async run<Result>(database: string, task: (client: ControlClient) => Promise<Result>): Promise<Result> {
-    if (this.#queued >= MAX_QUEUED) throw new PgError('53000', 'too many requests about sessions are waiting');
-    this.#queued++;
+    if (this.#queue.activeCount + this.#queue.pendingCount >= MAX_QUEUED)
+      throw new PgError('53000', 'too many requests about sessions are waiting');
     clearTimeout(this.#idle);
-    const result = this.#last.then(async () => await task(await this.#clientFor(database)));
-    this.#last = result.then(
-      () => undefined,
-      () => this.#close(),
-    );
-    try {
-      return await result;
-    } finally {
-      if (--this.#queued === 0) this.#idle = setTimeout(() => this.#close(), IDLE_TIME).unref();
-    }
+    return await this.#queue(async () => {
+      try {
+        return await task(await this.#clientFor(database));
+      } catch (error) {
+        this.#close();
+        throw error;
+      } finally {
+        if (this.#queue.pendingCount === 0) this.#idle = setTimeout(() => this.#close(), IDLE_TIME).unref();
+      }
+    });
   }
 
   async #clientFor(database: string): Promise<ControlClient> {

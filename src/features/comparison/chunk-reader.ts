@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Reads } from '../../ports/reads.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
@@ -32,7 +33,7 @@ function queryFor({ table, after, through }: Range, maxRows: number | null): [sq
  */
 export class ChunkReader {
   readonly #options: ChunkReaderOptions;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #queue = pLimit(1);
 
   constructor(options: ChunkReaderOptions) {
     this.#options = options;
@@ -72,8 +73,6 @@ export class ChunkReader {
       const client = await connect(database);
       return await work(client).finally(() => client.end());
     };
-    const result = this.#last.then(() => objects.ownWrite(database, run));
-    this.#last = Promise.allSettled([result]);
-    return result;
+    return this.#queue(() => objects.ownWrite(database, run));
   }
 }

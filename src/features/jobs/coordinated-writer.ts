@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { DdlMessages } from '../../catalog/ddl-message.ts';
 import { DDL_PREFIX, GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { prepareAndCommit } from '../../postgres/own-commit.ts';
@@ -31,7 +32,7 @@ export class CoordinatedWriter {
   readonly #options: CoordinatedWriterOptions;
   readonly #database: string;
   #connection: Promise<ServerConnection> | undefined;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #queue = pLimit(1);
   #idle: NodeJS.Timeout | undefined;
 
   constructor(database: string, options: CoordinatedWriterOptions) {
@@ -44,9 +45,7 @@ export class CoordinatedWriter {
    * the outcome is unknown.
    */
   write(sql: string): Promise<void> {
-    const written = this.#last.then(() => this.#options.objects.ownWrite(this.#database, () => this.#write(sql)));
-    this.#last = written.catch(() => undefined);
-    return written;
+    return this.#queue(() => this.#options.objects.ownWrite(this.#database, () => this.#write(sql)));
   }
 
   async #write(sql: string): Promise<void> {

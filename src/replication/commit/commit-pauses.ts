@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { CommitPause, Committer } from '../../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../../commit/core/commit-progress.ts';
 import { deadline } from '../../runtime/deadline.ts';
@@ -32,7 +33,7 @@ export interface CommitPausesOptions {
 export class CommitPauses {
   readonly #options: CommitPausesOptions;
   /** Serializes the pauses. If two overlapped, the end of the first would resume commits during the second. */
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #queue = pLimit(1);
   #scheduled: { readonly after: number; readonly begin: () => void } | undefined;
 
   constructor(options: CommitPausesOptions) {
@@ -57,9 +58,7 @@ export class CommitPauses {
    * must itself check that no later entry was committed before a crash.
    */
   runAt<T>(point: PausePoint | undefined, limit: number, read: (index: LogIndex) => Promise<T>): Promise<T> {
-    const result = this.#last.then(() => this.#pause(point, limit, read));
-    this.#last = result.catch(() => undefined);
-    return result;
+    return this.#queue(() => this.#pause(point, limit, read));
   }
 
   /** Must be called just before the committer receives the entry at `index`. */

@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { Lsn } from '../../runtime/ids.ts';
 import type { TableLock } from './lock-record.ts';
 import type { LockedRelation, LockSurvey } from './lock-survey.ts';
@@ -52,7 +53,7 @@ export class OpenTransactionLocks {
   /** The tables whose locked rows exceeded MAX_ROWS when the locks were last listed. */
   #overLimit: ReadonlySet<LockedFile> = new Set();
   #partialLists = 0;
-  #listing: Promise<unknown> = Promise.resolve();
+  readonly #queue = pLimit(1);
 
   /** `from` is a position in the WAL before the transaction's first write. */
   constructor(surveys: () => SurveyPool | undefined, backend: number, from: Lsn) {
@@ -72,7 +73,7 @@ export class OpenTransactionLocks {
       return await surveys.use((survey) => this.#list(survey, isComplete));
     };
     // Serialize the calls, because the caller may stop waiting for a slow call and make the next one.
-    return (this.#listing = this.#listing.then(next, next));
+    return this.#queue(next);
   }
 
   async #list(survey: LockSurvey, isComplete: boolean): Promise<ListedLocks> {

@@ -1,4 +1,5 @@
 import { setImmediate } from 'node:timers/promises';
+import pLimit from 'p-limit';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { formatLsn, lsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
@@ -51,7 +52,7 @@ export class WalScanner {
   /** The scans in progress. A read continues to the end of the latest, so that one query serves them all. */
   readonly #scans = new Set<{ readonly to: Lsn }>();
   /** The queue of reads. A scan queues again for each chunk, so a long scan does not block a short one. */
-  #reading: Promise<unknown> = Promise.resolve();
+  readonly #reads = pLimit(1);
 
   private constructor(connection: ServerConnection, segmentSize: bigint, slot: string, index: WalIndex) {
     this.#connection = connection;
@@ -135,8 +136,7 @@ export class WalScanner {
   }
 
   #queueRead(at: bigint, isOwn: (xid: number) => boolean): Promise<LoadedExtent | undefined> {
-    const read = async (): Promise<LoadedExtent | undefined> => this.#cached(at, isOwn) ?? (await this.#read(at));
-    return (this.#reading = this.#reading.then(read, read));
+    return this.#reads(() => this.#cached(at, isOwn) ?? this.#read(at));
   }
 
   /** Parses a chunk of WAL, or more if the first record is longer, and adds the resulting extent to the index. */
