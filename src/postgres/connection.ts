@@ -14,6 +14,7 @@ import { Backend, lengthAt, MalformedMessage } from '../wire/codes.ts';
 import { readDataRow, readError } from '../wire/backend-messages.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
 import { isLarge, LargeMessage } from '../wire/large-message.ts';
+import { backendOf, connectionOf } from './client-internals.ts';
 
 export interface ConnectionOptions {
   /** A host name or address, or the absolute path of a socket directory. */
@@ -143,9 +144,9 @@ export class ServerConnection {
     };
     const lossless = options.isForeign === true ? undefined : new LosslessClient(config, beginOwnSession);
     const client: pg.Client = lossless ?? foreignClient(config);
-    const internals = client as unknown as { connection: NodeJS.EventEmitter & { stream: Socket }; processID: number };
+    const connection = connectionOf(client);
     let version = '';
-    internals.connection.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
+    connection.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
       if (status.parameterName === 'server_version') version = status.parameterValue;
     });
     // If the session is terminated during setup while no query is running, node-postgres rejects no promise. It only
@@ -162,21 +163,15 @@ export class ServerConnection {
     } catch (error) {
       throw asPgError(lost.at(0) ?? error, '08001');
     }
-    const { stream } = internals.connection;
+    const { stream } = connection;
     if (options.keepalive !== undefined) {
       tuneSocket(stream, options.keepalive);
       tolerateSlowReader(stream, options.keepalive);
     }
     for (const event of ['data', 'end', 'close', 'error', 'drain'] as const) stream.removeAllListeners(event);
-    internals.connection.removeAllListeners();
+    connection.removeAllListeners();
     const codec = lossless?.codec?.encoding === 'SQL_ASCII' ? undefined : lossless?.codec;
-    return new ServerConnection(
-      stream,
-      internals.processID,
-      versionNumber(version),
-      codec,
-      options.replication === true,
-    );
+    return new ServerConnection(stream, backendOf(client), versionNumber(version), codec, options.replication === true);
   }
 
   /** The error that closed the connection; undefined while the connection is open. */

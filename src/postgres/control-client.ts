@@ -1,7 +1,7 @@
-import type { Socket } from 'node:net';
 import type pg from 'pg';
 import pLimit from 'p-limit';
 import { tuneSocket } from '../runtime/sockets.ts';
+import { connectionOf } from './client-internals.ts';
 import type { ConnectionOptions } from './connection.ts';
 import { LosslessClient } from './encoding/lossless-client.ts';
 import { asPgError } from './errors.ts';
@@ -36,7 +36,7 @@ export class ControlClient extends LosslessClient {
     });
     // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
     this.on('error', () => undefined);
-    const { connection } = this as unknown as { connection: { stream: Socket } & NodeJS.EventEmitter };
+    const connection = connectionOf(this);
     // Close the connection if `beginOwnSession` fails, because the proxy depends on the settings that it applies.
     const fail = (error: unknown): void => void connection.stream.destroy(asPgError(error));
     this.once('connect', () => void beginOwnSession(this).catch(fail));

@@ -1,17 +1,9 @@
 import { Socket } from 'node:net';
 import type pg from 'pg';
 import type { OwnPasswords } from '../config/own-passwords.ts';
+import { connectionOf } from './client-internals.ts';
 
-/** The private parts of a node-postgres connection that a repeated login needs. */
-interface Connection {
-  stream: Socket;
-  /** Whether the client has been ended, or its connection timeout has passed. */
-  readonly _ending: boolean;
-  connect(portOrPath: number | string, host?: string): void;
-  emit: (event: string, ...values: unknown[]) => boolean;
-}
-
-const PASSWORD_REQUESTS = new Set([
+const PASSWORD_REQUESTS = new Set<string | symbol>([
   'authenticationCleartextPassword',
   'authenticationMD5Password',
   'authenticationSASL',
@@ -26,7 +18,7 @@ const isRefusal = (error: unknown): boolean => (error as pg.DatabaseError).code?
  * connection gets a new socket. The client sees only the last attempt's error, and its timeout covers all attempts.
  */
 export function retryPasswords(client: pg.Client, passwords: OwnPasswords): void {
-  const { connection } = client as unknown as { connection: Connection };
+  const connection = connectionOf(client);
   const emit = connection.emit.bind(connection);
   const candidates = passwords.candidates();
   let password: string | undefined;

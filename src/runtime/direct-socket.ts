@@ -17,12 +17,10 @@ const VIEWS = new Array<Buffer | undefined>(MAX_CACHED_VIEW + 1).fill(undefined)
 const firstBytes = (length: number): Buffer =>
   length <= MAX_CACHED_VIEW ? (VIEWS[length] ??= SHARED.subarray(0, length)) : SHARED.subarray(0, length);
 
-/**
- * The undocumented native handle of a Node.js socket. If it is unavailable, DirectSocket falls back to the stream API.
- */
+/** The undocumented native handle of a Node.js socket. */
 interface Handle {
-  readonly fd?: number;
-  readonly useUserBuffer?: (buffer: Buffer) => void;
+  readonly fd: number;
+  useUserBuffer(buffer: Buffer): void;
 }
 
 const handleOf = (socket: Socket): Handle | undefined => (socket as { _handle?: Handle | null })._handle ?? undefined;
@@ -31,9 +29,11 @@ const handleOf = (socket: Socket): Handle | undefined => (socket as { _handle?: 
  * The private symbols under which a socket stores its `onread` option. They are set directly, because net.Server cannot
  * pass that option to the sockets that it accepts.
  */
-const [BUFFER, ON_READ] = ['kBuffer', 'kBufferCb'].map((name) =>
-  Object.getOwnPropertySymbols(new Socket()).find(({ description }) => description === name),
-);
+const [BUFFER, ON_READ] = ['kBuffer', 'kBufferCb'].map((name) => {
+  const symbol = Object.getOwnPropertySymbols(new Socket()).find(({ description }) => description === name);
+  if (symbol !== undefined) return symbol;
+  throw new Error(`Node.js ${process.version} is not supported, because its sockets have no ${name}: use Node.js 24`);
+});
 
 /**
  * Reads and writes a connected socket directly, without its Node.js stream. The stream would cost more per query than
@@ -65,8 +65,7 @@ export class DirectSocket {
   readBorrowed(onData: (chunk: Buffer) => void): void {
     const socket = this.#socket;
     // If the stream has already buffered some data, keep using the stream, so that the data arrives in order.
-    const isDirect = socket.readableLength === 0 && this.#handle?.useUserBuffer !== undefined;
-    if (!isDirect || BUFFER === undefined || ON_READ === undefined) {
+    if (this.#handle === undefined || socket.readableLength > 0) {
       socket.on('data', onData);
       return;
     }

@@ -1,8 +1,8 @@
-import type { Socket } from 'node:net';
 import pg from 'pg';
 import type { OwnPasswords } from '../../config/own-passwords.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { startupMessage } from '../../wire/startup-packet.ts';
+import { connectionOf } from '../client-internals.ts';
 import { completeOptions } from '../environment.ts';
 import { retryPasswords } from '../password-retry.ts';
 import type { Codec } from './codec.ts';
@@ -10,16 +10,6 @@ import { loadCodec } from './load-codec.ts';
 import { byMessage, Transcoder } from './transcoder.ts';
 
 const PROTOCOL_3_0 = 0x30000;
-
-/**
- * The private methods of node-postgres that LosslessClient replaces, because the library has no option for a
- * client_encoding other than UTF8.
- */
-interface Internals extends NodeJS.EventEmitter {
-  readonly stream: Socket;
-  startup: (parameters: Record<string, string>) => void;
-  _send: (bytes: Buffer) => boolean;
-}
 
 export interface OwnClientConfig extends pg.ClientConfig {
   /** The passwords to try. `password` applies only if there are none. */
@@ -30,7 +20,7 @@ export interface OwnClientConfig extends pg.ClientConfig {
 export class LosslessClient extends pg.Client {
   /** The codec for the database's encoding; undefined for a UTF8 database. */
   codec: Codec | undefined;
-  readonly #internals = (this as unknown as { connection: Internals }).connection;
+  readonly #internals = connectionOf(this);
   readonly #begin: ((client: pg.ClientBase) => Promise<void>) | undefined;
   #encoding: string | undefined;
 

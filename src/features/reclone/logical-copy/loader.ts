@@ -27,6 +27,7 @@ import { loadParser } from '../../../sql/text/parser.ts';
 import { grantStatements, missingRoles } from './roles.ts';
 import { inOwnTransactions, statementsOf } from './script.ts';
 import type { TargetServer } from './target-server.ts';
+import { connectionOf } from '../../../postgres/client-internals.ts';
 
 const PURPOSE = `${APPLICATION_NAME} copy`;
 /**
@@ -287,7 +288,7 @@ export class CopyLoader {
     const client = new ControlClient({ ...this.#target.server, database, applicationName: PURPOSE });
     client.on('error', () => undefined);
     await client.connect();
-    const { connection } = client as unknown as { connection: { stream: { destroy(): void } } };
+    const connection = connectionOf(client);
     this.#track(connection.stream);
     try {
       await work(client);
