@@ -106,6 +106,14 @@ it('sends PGPASSWORD only to its own server', async () => {
   await expect(ServerConnection.connect({ ...options, isForeign: true })).rejects.toThrow('password');
 });
 
+it('recognizes the verifier of a password that SASLprep changes or rejects', async () => {
+  for (const password of ['soft\u00adhyphen', 'ﬁ\u0007ne']) {
+    await alter(password);
+    const { rows } = await admin.query<{ v: string }>(`SELECT rolpassword AS v FROM pg_authid WHERE rolname = 'pgmm'`);
+    expect(await matchesVerifier(rows[0].v, 'pgmm', password)).toBe(true);
+  }
+});
+
 it.each(['SCRAM', 'MD5', 'TLS', 'a socket'])('follows a change of the password with %s', async (way) => {
   if (way === 'MD5') await admin.query('SET password_encryption = md5');
   const config = configWith(way === 'TLS' ? { ssl: 'require' } : way === 'a socket' ? { host: server.socketDir } : {});
