@@ -15,3 +15,19 @@ export const quote = (name: string): string => `"${name.replaceAll('"', '""')}"`
  */
 export const textOf = (text: string): string =>
   `multimaster.from_utf8(pg_catalog.decode('${Buffer.from(text).toString('hex')}', 'hex'))`;
+
+/** The pattern of a name in double quotes. */
+export const QUOTED_NAME = '"(?:[^"]|"")*"';
+
+/** Removes the double quotes from a name, if it has any. */
+export const unquote = (word: string): string =>
+  word.startsWith('"') ? word.slice(1, -1).replaceAll('""', '"') : word;
+
+/** Returns the name that an identifier denotes. As in a UTF8 database, only ASCII letters are folded to lower case. */
+export const readName = (word: string): string =>
+  word.startsWith('"') ? unquote(word) : word.replace(/[A-Z]+/g, (upper) => upper.toLowerCase());
+
+const LISTED_NAME = new RegExp(String.raw`${QUOTED_NAME}|[^ \t\n\r\f,]+`, 'g');
+
+/** Splits a list such as search_path into its identifiers, which keep their quotes. */
+export const identifiersIn = (list: string): string[] => list.match(LISTED_NAME) ?? [];

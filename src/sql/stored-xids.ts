@@ -1,3 +1,5 @@
+import { readName } from '../runtime/sql-text.ts';
+
 // Recognizes SQL that stores a snapshot, or compares stored transaction IDs with one (docs/how-to/outbox.md).
 
 /** The objects of a database that take part in that, by their unqualified names. */
@@ -61,9 +63,7 @@ const BEFORE_RELATION = ['from', 'join', 'table', 'only'];
 
 /** Splits a text into names and signs. The contents of strings count too, because they may be dynamic SQL. */
 export const tokensOf = (sql: string): string[] =>
-  (sql.match(/"(?:[^"]|"")+"|[a-z_\u0080-\uffff](?:[\w\u0080-\uffff]|\$\w)*|\S/gi) ?? []).map((token) =>
-    token.startsWith('"') ? token.slice(1, -1).replaceAll('""', '"') : token.toLowerCase(),
-  );
+  (sql.match(/"(?:[^"]|"")+"|[a-z_\u0080-\uffff](?:[\w\u0080-\uffff]|\$\w)*|\S/gi) ?? []).map(readName);
 
 /** Returns the schema or name, and the name, of each relation that follows one of the key words. */
 export const relationsAfter = (tokens: readonly string[], words = BEFORE_RELATION): string[][] =>

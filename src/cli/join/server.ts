@@ -5,6 +5,7 @@ import { isSameValue, readPortableSettings } from '../../postgres/server-profile
 import { escapeIdentifier, escapeLiteral } from 'pg';
 import type { Print } from '../progress.ts';
 import { copyHostRules } from './host-rules.ts';
+import { identifiersIn, readName } from '../../runtime/sql-text.ts';
 
 export interface Permission {
   /** Whether the command may run ALTER SYSTEM. */
@@ -17,9 +18,9 @@ export interface Permission {
 /** Formats a value for ALTER SYSTEM. search_path is a list, whose elements must be separate literals. */
 const valueOf = (name: string, value: string): string =>
   name === 'search_path'
-    ? (value.match(/"(?:[^"]|"")*"|[^\s,]+/g) ?? [''])
-        .map((one) => escapeLiteral(one.startsWith('"') ? one.slice(1, -1).replaceAll('""', '"') : one.toLowerCase()))
-        .join(', ')
+    ? identifiersIn(value)
+        .map((one) => escapeLiteral(readName(one)))
+        .join(', ') || "''"
     : escapeLiteral(value);
 
 /**

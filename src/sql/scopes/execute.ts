@@ -1,6 +1,7 @@
 /** Lets the analysis of scopes see through the SQL command EXECUTE. All texts are decoded as Latin-1, byte for byte. */
 import { split } from '../text/split.ts';
 import { Words, type WordKind } from '../text/words.ts';
+import { readName } from '../../runtime/sql-text.ts';
 
 /** The longest text to expand or produce. An argument that is used many times could make the result very long. */
 export const MAX_EXPANDED = 64 * 1024;
@@ -21,9 +22,6 @@ function tokensOf(sql: string): Token[] {
   }
   return tokens;
 }
-
-const nameOf = ({ kind, text }: Token): string =>
-  kind === 'name' ? text.slice(1, -1).replaceAll('""', '"') : text.replace(/[A-Z]+/g, (upper) => upper.toLowerCase());
 
 /** Splits `COMMAND name [(item, …)] rest` into the items and the rest. */
 function listAfterName(tokens: readonly Token[]): { items: string[]; rest: readonly Token[] } {
@@ -72,7 +70,7 @@ export function withoutExecute(text: Buffer, definitionOf: (name: string) => str
   for (const { start, end } of split(text, 0, text.length)) {
     const tokens = tokensOf(sql.slice(start, end));
     if (tokens.length < 2 || tokens[0].text.toLowerCase() !== 'execute') continue;
-    const definition = definitionOf(nameOf(tokens[1]));
+    const definition = definitionOf(readName(tokens[1].text));
     scanned += definition?.length ?? 0;
     if (definition === undefined || Math.max(scanned, result.length) > MAX_EXPANDED) return undefined;
     const statement = withArguments(definition, listAfterName(tokens).items);

@@ -1,5 +1,6 @@
 import { findWord, splitBody } from '../text/plpgsql.ts';
 import { Words } from '../text/words.ts';
+import { unquote } from '../../runtime/sql-text.ts';
 
 /** The SQL that a PL/pgSQL body may run, collected from all of its branches. */
 export interface ExtractedSql {
@@ -55,7 +56,6 @@ function wordsIn(body: string): string[] {
 }
 
 const after = (words: readonly string[], ...wanted: string[]): string[] => words.slice(findWord(words, wanted) + 1);
-const unquoted = (word: string): string => (word.startsWith('"') ? word.slice(1, -1).replaceAll('""', '"') : word);
 
 class Extractor implements ExtractedSql {
   readonly statements: string[] = [];
@@ -154,10 +154,10 @@ class Extractor implements ExtractedSql {
 
   #assign(targets: readonly string[]): void {
     for (const [at, word] of targets.entries()) {
-      const name = unquoted(word);
+      const name = unquote(word);
       this.changed.add(name);
       if (name !== 'new' && name !== 'old') continue;
-      if (targets[at + 1] === '.') this.assigns?.push(unquoted(targets.at(at + 2) ?? ''));
+      if (targets[at + 1] === '.') this.assigns?.push(unquote(targets.at(at + 2) ?? ''));
       else this.assigns = undefined;
     }
   }

@@ -2,6 +2,7 @@ import type { FuncCall } from '@pgsql/types';
 import { stringOf, unwrap, type StatementNode } from '../text/tree.ts';
 import type { Role, Routine } from './schema.ts';
 import type { Table } from './tables.ts';
+import { identifiersIn, readName } from '../../runtime/sql-text.ts';
 
 /** The settings that decide what an unqualified name means. An absent field is unknown. */
 export interface SearchPath {
@@ -72,13 +73,12 @@ export class NameResolver {
   /** Returns the schemas of a path in order, or none if any of them is unknown. */
   #schemasOf({ setting = '', role }: SearchPath): string[] {
     const schemas = new Set<string>();
-    for (const word of setting.match(/"(?:[^"]|"")*"|[^ ,]+/g) ?? []) {
-      const isQuoted = word.startsWith('"');
-      const name = isQuoted ? word.slice(1, -1).replaceAll('""', '"') : word.toLowerCase();
+    for (const word of identifiersIn(setting)) {
+      const name = readName(word);
       const schema = name === '$user' ? this.#roles.get(role)?.name : name;
       if (schema === undefined || Buffer.byteLength(schema) > LONGEST_NAME) return [];
       // How PostgreSQL folds and separates other characters depends on the encoding and the version.
-      if (!isQuoted && /[^!-~]/.test(word)) return [];
+      if (!word.startsWith('"') && /[^!-~]/.test(word)) return [];
       schemas.add(schema);
     }
     return [...schemas];

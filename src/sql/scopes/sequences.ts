@@ -8,6 +8,7 @@ import type { SearchPath } from './search-path.ts';
 import type { Table } from './tables.ts';
 import { cast, termOf, type Term, type TermSource } from './terms.ts';
 import type { Values } from './values.ts';
+import { readName } from '../../runtime/sql-text.ts';
 
 export interface NamedSequence {
   readonly oid: number;
@@ -29,10 +30,7 @@ const MAX_SEARCHED = 64 * 1024;
 /** The number of constants, and of parameters, that may pass a name to dynamic SQL. */
 const MAX_ARGUMENTS = 8;
 
-const namesIn = (text: string): string[] =>
-  (text.match(NAME) ?? []).map((name) =>
-    name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.replace(/[A-Z]+/g, (s) => s.toLowerCase()),
-  );
+const namesIn = (text: string): string[] => (text.match(NAME) ?? []).map(readName);
 
 /** Returns the expression that names a sequence or, in pg_get_serial_sequence(), its table. */
 function nameIn(argument: Node | undefined): Node | undefined {

@@ -1,6 +1,6 @@
 import { matchesVerifier } from '../../../postgres/verifier.ts';
 import { Multimap } from '../../../runtime/multimap.ts';
-import { literal, quote } from '../../../runtime/sql-text.ts';
+import { identifiersIn, literal, quote, unquote } from '../../../runtime/sql-text.ts';
 
 /** A role of the donor. `password` is the stored hash, never the plain text. */
 export interface CopiedRole {
@@ -214,9 +214,7 @@ export function alterSetting({ role, database, name, value }: RoleSetting): stri
  * empty name.
  */
 export function splitNames(list: string): string[] {
-  const names = [...list.matchAll(/\s*(?:"((?:[^"]|"")*)"|([^,\s"]+))\s*(?:,|$)/g)].map(
-    ([, quoted, bare]: (string | undefined)[]) => quoted?.replaceAll('""', '"') ?? bare ?? '',
-  );
+  const names = identifiersIn(list).map(unquote);
   return names.length === 0 ? [''] : names;
 }
 

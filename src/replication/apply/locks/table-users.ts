@@ -3,6 +3,7 @@ import { PREPARED_PID, type Migration, type RelationLock, type TableUser } from 
 import type { ControlClient } from '../../../postgres/control-client.ts';
 import type { StrongMode } from '../../../sql/schema/lock-modes.ts';
 import { PROCESS_KIND, type ProcessKind } from './process-kinds.ts';
+import { identifiersIn, readName } from '../../../runtime/sql-text.ts';
 
 /** The locks of a migration, with the names resolved. */
 export interface ResolvedLocks {
@@ -113,8 +114,8 @@ WHERE l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_ca
 
 /** Splits a search_path value into schema names. */
 function schemasOf(searchPath: string, role: string): string[] {
-  return (searchPath.match(/"(?:[^"]|"")*"|[^\s,]+/g) ?? [])
-    .map((name) => (name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase()))
+  return identifiersIn(searchPath)
+    .map(readName)
     .map((name) => (name === '$user' ? role : name));
 }
 

@@ -1,4 +1,4 @@
-import { plainLiteral, quote } from '../../../runtime/sql-text.ts';
+import { plainLiteral, quote, QUOTED_NAME, readName } from '../../../runtime/sql-text.ts';
 
 /** A START_REPLICATION for a logical slot ("Streaming Replication Protocol"). */
 export interface StartCommand {
@@ -9,12 +9,9 @@ export interface StartCommand {
   readonly options: readonly (string | null)[];
 }
 
-const NAME = String.raw`"(?:[^"]|"")*"|[^\s"',()]+`;
+const NAME = String.raw`${QUOTED_NAME}|[^\s"',()]+`;
 const START = new RegExp(String.raw`^\s*START_REPLICATION\s*SLOT\s*(${NAME})\s*LOGICAL\s*[\dA-Fa-f]+/[\dA-Fa-f]+`);
 const OPTION = new RegExp(String.raw`\s*[(,]\s*(${NAME})\s*(?:'((?:[^']|'')*)')?`, 'gy');
-
-const identifier = (name: string): string =>
-  name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase();
 
 /** Parses a logical START_REPLICATION. Returns undefined for other commands, and for invalid syntax. */
 export function readStartCommand(sql: string): StartCommand | undefined {
@@ -24,8 +21,8 @@ export function readStartCommand(sql: string): StartCommand | undefined {
   const matches = [...rest.matchAll(OPTION)];
   const read = matches.reduce((length, [text]) => length + text.length, 0);
   if (!(read === 0 ? /^\s*;?\s*$/ : /^\s*\)\s*;?\s*$/).test(rest.slice(read))) return undefined;
-  const options = matches.flatMap((match) => [identifier(match[1]), match.at(2)?.replaceAll("''", "'") ?? null]);
-  return { slot: identifier(found[1]), head: found[0], options };
+  const options = matches.flatMap((match) => [readName(match[1]), match.at(2)?.replaceAll("''", "'") ?? null]);
+  return { slot: readName(found[1]), head: found[0], options };
 }
 
 /** The result of multimaster.plan_stream(). */
