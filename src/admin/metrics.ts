@@ -208,7 +208,7 @@ export class Metrics {
     this.workersLost = counter('workers_lost_total', 'Worker processes that exited unexpectedly.');
     this.headerRefusals = counter(
       'proxy_protocol_refusals_total',
-      'Connections refused because of their PROXY protocol header. See docs/how-to/proxy-protocol.md.',
+      'Connections refused because of their PROXY protocol header. See docs/how-to/client-access.md.',
       ['reason'],
     );
     this.spoolMemory = gauge('spool_memory_bytes', 'Decoded transactions held in memory.');

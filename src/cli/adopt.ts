@@ -38,7 +38,7 @@ export function adoptCommand(print: Print = console.log): Command {
   return new Command('adopt')
     .description("accept a manual copy of another node's data, or continue after the loss of the decision log")
     .addOption(configOption())
-    .option('--lost-log', 'replace a lost, old or damaged data_dir (see docs/how-to/lost-state.md)')
+    .option('--lost-log', 'replace a lost, old or damaged data_dir (see docs/how-to/reclone.md)')
     .option('--start', 'as root: stop the service first, and start it afterwards')
     .option('--dry-run', 'show what would be done, but change nothing')
     .addOption(forceOption())

@@ -119,7 +119,7 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   if (hasQuorum && !serverLog.isRestored && !(await hasLostOnlyLog(config))) {
     const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
     const cannotVote = running?.leader === null && running.voicelessPeers.length > 0;
-    if (cannotVote) throw new Error(`nodes ${ids} are running, but not all can vote: see docs/how-to/lost-state.md`);
+    if (cannotVote) throw new Error(`nodes ${ids} are running, but not all can vote: see docs/how-to/reclone.md`);
     throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
   }
   const salvage = await examineSurvivor(config, serverLog, commit, pointInTime === true);

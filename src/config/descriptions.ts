@@ -19,13 +19,13 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   data_dir:
     "The proxy's own directory for the decision log and spooled transactions. It must survive a power failure. " +
-    'If it is lost, see docs/reference/identity.md.',
+    'If it is lost, see docs/how-to/reclone.md.',
 
   listen: 'Where applications connect.',
   'listen.socket_directory': 'Where to create a Unix-domain socket, which is named after `port`.',
   'listen.proxy_protocol_from':
     'The load balancers that must send a PROXY protocol header, and can claim any client address in it. See ' +
-    'docs/how-to/proxy-protocol.md.',
+    'docs/how-to/client-access.md.',
   'listen.tls.cert_file': 'The certificate chain, in PEM format. Without `listen.tls` the proxy offers no TLS.',
   'listen.tls.key_file': 'The private key.',
   'listen.tls.ca_file': 'The authorities of client certificates, for `require-certificate` in `access`.',
@@ -53,7 +53,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   postgres: "This node's PostgreSQL server. A Unix-domain socket is fastest.",
   'postgres.user': "The superuser for the proxy's own connections. Applications use their own roles.",
   'postgres.password': 'Its password. If none is set, `PGPASSWORD` or `~/.pgpass` applies.',
-  'postgres.password_file': 'Contains the password. See docs/how-to/proxy-password.md.',
+  'postgres.password_file': 'Contains the password. See docs/how-to/secrets.md.',
   'postgres.database': 'The database to connect to for work on shared objects, such as roles.',
   'postgres.ssl': "TLS for the proxy's own connections. `require` does not verify the certificate.",
   'postgres.session_host': 'Where client sessions connect instead of `postgres.host`, whose socket may require `peer`.',

@@ -18,7 +18,7 @@ export interface HeldSession {
   readonly reason: string | undefined;
 }
 
-/** The metrics of a router; docs/reference/router.md explains them. */
+/** The metrics of a router; docs/how-to/router.md explains them. */
 export class RouterMetrics {
   readonly registry = new Registry();
   readonly #members: Members;

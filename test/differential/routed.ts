@@ -8,7 +8,7 @@ import { waitFor } from '../support/wait-for.ts';
 import { describeProgram, SESSIONS, type Program } from './program.ts';
 import type { Disturbance, Target } from './target.ts';
 
-/** The errors that docs/reference/router.md allows after the loss of a node. */
+/** The errors that docs/how-to/router.md allows after the loss of a node. */
 const DOCUMENTED = [
   /^40001 could not serialize access because the connection to a node was lost/,
   /^57P01 terminating connection because its node is unavailable/,

@@ -50,7 +50,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     await cluster.dev('start', String(node), 'both');
     const reason = async () => {
       const response = await fetch(new URL('/readyz', cluster.node(node).metrics));
-      return (await response.text()).includes(`docs/reference/identity.md: ${code}`);
+      return (await response.text()).includes(`docs/how-to/reclone.md: ${code}`);
     };
     await waitFor(`node ${node} is refused for ${code}`, reason, PATIENCE);
     await write(1);
@@ -202,7 +202,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     await direct(3, 'SELECT pg_promote()');
     const promoted = async () => {
       const response = await fetch(new URL('/readyz', cluster.node(3).metrics));
-      return (await response.text()).includes('docs/reference/identity.md: other-timeline');
+      return (await response.text()).includes('docs/how-to/reclone.md: other-timeline');
     };
     await waitFor('node 3 is refused for its timeline', promoted, PATIENCE);
     await cluster.dev('kill', '3', 'proxy');

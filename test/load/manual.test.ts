@@ -21,7 +21,7 @@ const TWO_NODES = 'how-to/two-nodes';
 const NODES = 'how-to/nodes';
 const BACKUP = 'how-to/backup';
 const REPAIR = 'how-to/repair';
-const LOST_STATE = 'how-to/lost-state';
+const RECLONE = 'how-to/reclone';
 const UPGRADE = 'how-to/upgrade';
 
 const followed = new Set<string>();
@@ -129,14 +129,14 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       two = await joined();
       three = await joined();
       await one.run(`sed -i 's/^log:/&\\n  slow_commit: 5s/' ${CONFIG}`);
-      expect(await one.run(block('how-to/tuning', 'pgmm reload'))).toContain('applied: log.slow_commit');
+      expect(await one.run(block('how-to/settings', 'pgmm reload'))).toContain('applied: log.slow_commit');
     });
     await expectEqual(one, 'node 1, node 2, node 3');
   });
 
   it('checks the indexes of all nodes', async () => {
     await one.run(`PGPASSWORD=dba psql -h 127.0.0.1 -p 6432 -U dba app -c 'CREATE EXTENSION amcheck'`);
-    const report = await one.run(block('how-to/verify', '--indexes'));
+    const report = await one.run(block(REPAIR, '--indexes'));
     for (const node of [1, 2, 3]) expect(report).toMatch(new RegExp(`app: node ${node}: checked [1-9]\\d* B-trees`));
   });
 
@@ -144,7 +144,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     const login = 'export PGHOST=127.0.0.1 PGUSER=app PGPASSWORD=app\n';
     await one.run(`${login}psql -p 6432 app -c 'CREATE TABLE orders (id int PRIMARY KEY)'`);
     await three.run(`psql app -c 'SET multimaster.guard = off' -c 'INSERT INTO orders VALUES (7)'`, 'postgres');
-    await expect(one.run(block('how-to/verify', 'pgmm verify'))).rejects.toThrow('public.orders');
+    await expect(one.run(block(REPAIR, 'pgmm verify'))).rejects.toThrow('public.orders');
     await underLoad([one, two, three], async () => {
       const file = /on that node in (.*)/.exec(await one.run(block(REPAIR, '--dry-run')))![1];
       expect(await three.run(login + block(REPAIR, 'COPY saved').replace('FILE', file))).toContain('COPY 1');
@@ -154,8 +154,8 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   it('replaces the log and the data of a node', async () => {
     await underLoad([one, two], async () => {
       await three.run('sudo systemctl stop pgmm; rm -r /var/lib/pgmm/raft');
-      await three.run(block(LOST_STATE, '--lost-log'));
-      await three.run(block(LOST_STATE, 'reclone'));
+      await three.run(block(RECLONE, '--lost-log'));
+      await three.run(block(RECLONE, 'reclone'));
       await ready([three]);
     });
     await expectEqual(one, 'node 1, node 2, node 3');

@@ -18,7 +18,7 @@ export function fresh<Value>(dated: Dated<Value> | undefined, limit = STALE_AFTE
 }
 
 export interface Failure {
-  /** An identity code (docs/reference/identity.md), a SQLSTATE, a system error code, or a code from `asFailure`. */
+  /** An identity code (docs/how-to/reclone.md), a SQLSTATE, a system error code, or a code from `asFailure`. */
   readonly code: string;
   readonly message: string;
 }

@@ -217,7 +217,7 @@ export function disagreement(configured: readonly NodeId[], voters: readonly Nod
     return (
       `the setting "nodes" has ${named(added)}, which the decision log does not count as voting, and only one node ` +
       'can be added at a time. Copy "nodes" from the file of a running node. If it is the same there, data_dir was ' +
-      'restored from an old copy: see docs/how-to/lost-state.md'
+      'restored from an old copy: see docs/how-to/reclone.md'
     );
   return undefined;
 }

@@ -58,7 +58,7 @@ export interface Identity {
 
 export const OUTDATED = 'PostgreSQL lacks transactions that this node had committed';
 
-/** The reason why this node must not use its log or server. `code` names a paragraph of docs/reference/identity.md. */
+/** The reason why this node must not use its log or server. `code` is listed in docs/how-to/reclone.md. */
 export interface Refusal {
   readonly code:
     | 'standby'

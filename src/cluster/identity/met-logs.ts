@@ -34,6 +34,6 @@ export function refuseStranger(node: number, own: readonly string[] | undefined,
   if (own === undefined || met === undefined || met.some((name) => own.includes(name))) return;
   throw new Error(
     `node ${node} belongs to another cluster of the same name: the node that is misplaced needs an empty data_dir ` +
-      'and a copy (docs/reference/identity.md)',
+      'and a copy (docs/how-to/reclone.md)',
   );
 }

@@ -20,7 +20,7 @@ export class IdentityError extends Error {
   readonly code: Refusal['code'];
 
   constructor({ code, reason }: Refusal) {
-    super(`${reason} (docs/reference/identity.md: ${code})`);
+    super(`${reason} (docs/how-to/reclone.md: ${code})`);
     this.code = code;
   }
 }

@@ -45,8 +45,8 @@ const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported u
 const CANCELLED = new PgError('57014', 'canceling statement due to user request');
 
 /**
- * Makes the cluster a logical replication subscriber (docs/how-to/subscriptions.md). It executes clients' subscription
- * statements, and runs a `SubscriptionWorker` for each enabled subscription.
+ * Makes the cluster a logical replication subscriber (docs/how-to/move-a-database.md). It executes clients'
+ * subscription statements, and runs a `SubscriptionWorker` for each enabled subscription.
  */
 export class Subscriptions implements ClusterJobs {
   readonly #options: SubscriptionsOptions;

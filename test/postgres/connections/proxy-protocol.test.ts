@@ -163,7 +163,7 @@ describe.each([0, 2])('the PROXY protocol with %i workers', (workers) => {
     'works behind HAProxy with %s',
     async (option) => {
       const [front, file, path] = [await freePort(), join(cluster.dir, 'haproxy.cfg'), join(cluster.dir, 'haproxy')];
-      const server = blocksOf('docs/how-to/proxy-protocol.md', 'conf')[0]
+      const server = blocksOf('docs/how-to/client-access.md', 'conf')[0]
         .replace('6434', new URL(cluster.node(1).metrics).port)
         .replace('10.0.0.1:6432', `127.0.0.1:${port} source ${BALANCER}`)
         .replace('send-proxy-v2', option);

@@ -87,7 +87,7 @@ describe('the reference', () => {
   it('lists every code with which a node refuses its data', () => {
     const union = /interface Refusal \{\s+readonly code:([^;]+);/.exec(source)![1];
     const codes = [...union.matchAll(/'([\w-]+)'/g)].map(([, code]) => code);
-    const listed = [...read('docs/reference/identity.md').matchAll(/^\| `([\w-]+)`/gm)].map(([, code]) => code);
+    const listed = [...read('docs/how-to/reclone.md').matchAll(/^\| `([\w-]+)`/gm)].map(([, code]) => code);
     expect(listed.sort()).toEqual(codes.sort());
   });
 });

@@ -44,7 +44,7 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
   log text NOT NULL
 );
 SELECT multimaster.set_comment('multimaster.membership', NULL,
-  'Which decision log of which node this server belongs to; see docs/reference/identity.md.');
+  'Which decision log of which node this server belongs to; see docs/how-to/reclone.md.');
 
 -- Whether the proxy's objects were installed on this server. If a dump has brought the event triggers to another
 -- server, they must do nothing there.

@@ -1,5 +1,5 @@
--- Subscriptions that a proxy runs (docs/how-to/subscriptions.md). Their definitions are in pg_subscription, where they
--- are always disabled, because PostgreSQL's apply worker would bypass the proxy. The tables below have their real
+-- Subscriptions that a proxy runs (docs/how-to/move-a-database.md). Their definitions are in pg_subscription, where
+-- they are always disabled, because PostgreSQL's apply worker would bypass the proxy. The tables below have their real
 -- state, and are equal on all nodes.
 
 -- @install
