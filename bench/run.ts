@@ -1,6 +1,6 @@
 /**
  * `npm run bench`: one PostgreSQL and a cluster, measured in turn on the same machine. See
- * docs/reference/performance.md.
+ * docs/internals/benchmarks.md.
  */
 import { execFileSync } from 'node:child_process';
 import { Command, InvalidArgumentError, Option } from 'commander';

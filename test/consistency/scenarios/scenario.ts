@@ -13,8 +13,8 @@ export type Errors = Readonly<Record<Level, readonly string[]>>;
 
 /**
  * Concurrent transactions, in the style of PostgreSQL's isolation tests. They run in every interleaving on one server,
- * and in some or all interleavings on a cluster. A scenario also has its text for docs/reference/conflicts.md, which is
- * checked against the results.
+ * and in some or all interleavings on a cluster. A scenario also has its text for
+ * docs/internals/conflict-scenarios.md, which is checked against the results.
  */
 export interface Scenario {
   /** The scenario's title in the manual's table. */

@@ -3,7 +3,7 @@ import { format, resolveConfig } from 'prettier';
 import { SECTIONS } from './all.ts';
 import type { Errors, Scenario } from './scenario.ts';
 
-export const DOCUMENT = fileURLToPath(new URL('../../../docs/reference/conflicts.md', import.meta.url));
+export const DOCUMENT = fileURLToPath(new URL('../../../docs/internals/conflict-scenarios.md', import.meta.url));
 
 const BEGIN = '<!-- scenarios:begin -->';
 const END = '<!-- scenarios:end -->';

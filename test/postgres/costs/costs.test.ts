@@ -63,7 +63,7 @@ it('releases an advisory lock without waiting for the end of its COMMIT', async 
   await committed;
 });
 
-// A change that raises a count needs a reason. docs/reference/performance.md has the same table.
+// A change that raises a count needs a reason. docs/internals/benchmarks.md has the same table.
 it.each([
   ['read', 0, 1, 0],
   ['update', 6, 8, 10],
