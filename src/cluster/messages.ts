@@ -373,6 +373,9 @@ export interface Heartbeat {
 
 /**
  * A number that increases with each release that fixes a privilege escalation. docs/security.md lists what each level
- * closes. It is used only to warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
+ * closes. A peer with a lower level causes a warning. Unlike the protocol version, it does not prevent a downgrade.
  */
 export const SECURITY_LEVEL = 5;
+
+/** The level of release 0.10. Nothing else distinguishes its proxies from those of 0.9, which are refused. */
+export const OLDEST_SECURITY_LEVEL = 4;

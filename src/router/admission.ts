@@ -20,8 +20,7 @@ const MAX_PASSWORD = 65_535;
 export interface Admitted {
   readonly credentials: Credentials;
   readonly upstream: Upstream;
-  /** Undefined if the proxy is too old to report it. */
-  readonly description: Description | undefined;
+  readonly description: Description;
 }
 
 export function int32(value: number): Buffer {
@@ -49,7 +48,7 @@ export async function admit(
       readOnly.add(upstream.endpoint);
       throw new Error('it does not accept writes');
     }
-    const description = upstream.connection.cooperates ? await describe(upstream.connection) : undefined;
+    const description = await describe(upstream.connection);
     const kept = (): Promise<Buffer> => password ?? Promise.reject(fatal('28P01', 'it now requires a password'));
     return { credentials: { ...credentials, password: kept }, upstream, description };
   };

@@ -49,8 +49,7 @@ export class ClientSession {
     this.#direct = new DirectSocket(socket);
     this.#upstream = upstream;
     this.#parameters = credentials.parameters;
-    const connection = { parameters: upstream.connection.parameters, version: description?.version ?? 1 };
-    this.#conversation = new Conversation(shared, connection, description?.state);
+    this.#conversation = new Conversation(shared, upstream.connection.parameters, description.state);
     this.#mover = new Mover(shared, this.#conversation, admitted, signal);
   }
 

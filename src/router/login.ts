@@ -2,12 +2,19 @@ import { createHash } from 'node:crypto';
 import { TLSSocket } from 'node:tls';
 import { serialize } from 'pg-protocol';
 import { PgError } from '../runtime/errors.ts';
+import { tooOld } from '../runtime/oldest-release.ts';
 import { plainAddress } from '../session/access/addresses.ts';
 import { isLoopback } from '../session/access/balancers.ts';
 import { fatal } from '../session/frontend/startup.ts';
 import { message, readBackendKey } from '../wire/backend-messages.ts';
 import { Backend, Frontend, ProtocolViolation } from '../wire/codes.ts';
-import { ROUTED_SESSION, ROUTER_PARAMETER, ROUTER_VERSION, routerMessage } from '../wire/router-messages.ts';
+import {
+  isOutdated,
+  ROUTED_SESSION,
+  ROUTER_PARAMETER,
+  ROUTER_VERSION,
+  routerMessage,
+} from '../wire/router-messages.ts';
 import type { Description, FromRouter } from '../wire/router-messages.ts';
 import { startupMessage } from '../wire/startup-packet.ts';
 import type { Endpoint } from './core/members.ts';
@@ -66,15 +73,20 @@ export async function logIn(
   return { endpoint, connection, key: readBackendKey(key), greeting: reply.filter((one) => one !== key) };
 }
 
-/** Asks a proxy that cooperates for the state of the session. */
+export const OUTDATED_PROXY = tooOld('its proxy');
+
+/** Asks a proxy for the state of the session. Throws if its release is too old. */
 export async function describe(
   connection: NodeConnection,
   request: FromRouter = { t: 'describe', version: ROUTER_VERSION },
 ): Promise<Description> {
+  if (!connection.cooperates) throw new Error(OUTDATED_PROXY);
   connection.write(routerMessage(request));
   for (;;) {
     const next = await connection.read();
-    if (!Buffer.isBuffer(next) && next.t === 'described') return next;
+    if (Buffer.isBuffer(next) || next.t !== 'described') continue;
+    if (request.t === 'describe' && isOutdated(next)) throw new Error(OUTDATED_PROXY);
+    return next;
   }
 }
 

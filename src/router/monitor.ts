@@ -5,6 +5,7 @@ import type { Logger } from '../runtime/log.ts';
 import { ROUTER_PARAMETER, STATUS_INTERVAL, STATUS_STREAM } from '../wire/router-messages.ts';
 import { startupMessage } from '../wire/startup-packet.ts';
 import type { Endpoint, Members } from './core/members.ts';
+import { OUTDATED_PROXY } from './login.ts';
 import { NodeConnection, PROTOCOL_3_0, type NodeTls } from './node-connection.ts';
 
 const REQUEST = startupMessage(PROTOCOL_3_0, new Map([[ROUTER_PARAMETER, STATUS_STREAM]]));
@@ -89,10 +90,9 @@ export class Monitor {
 }
 
 function recordFailure(endpoint: Endpoint, error: unknown): void {
-  // An older proxy treats the request as a login.
-  const isOlder = error instanceof PgError && error.message.startsWith('no PostgreSQL user name');
-  if (isOlder) endpoint.status = undefined;
-  endpoint.problem = isOlder ? undefined : error instanceof z.ZodError ? 'invalid status' : reasonOf(error);
+  // A proxy before release 0.9 treats the request as a login.
+  const isOutdated = error instanceof PgError && error.message.startsWith('no PostgreSQL user name');
+  endpoint.problem = isOutdated ? OUTDATED_PROXY : error instanceof z.ZodError ? 'invalid status' : reasonOf(error);
   // The machine still answers. A proxy that shuts down closes its port first, and lets open transactions finish.
   if (error instanceof PgError || (error as NodeJS.ErrnoException).code === 'ECONNREFUSED') endpoint.silence = 0;
 }

@@ -64,7 +64,7 @@ export class Mover {
     this.#conversation = conversation;
     this.#parameters = new Map(admitted.credentials.parameters);
     this.#login = { credentials: { ...admitted.credentials, parameters: this.#parameters }, signal };
-    this.#first = { types: admitted.description?.types ?? [], login: admitted.description?.login };
+    this.#first = { types: admitted.description.types, login: admitted.description.login };
     this.#pid = admitted.upstream.key.pid;
     this.#cluster = admitted.upstream.endpoint.status?.cluster;
   }
@@ -152,28 +152,24 @@ export class Mover {
 
   async #restore(upstream: Upstream, plan: Destination['plan'], sequenceValues?: string): Promise<Destination> {
     const { connection } = upstream;
-    if (!connection.cooperates) throw new Error('its proxy is too old');
     if (!acceptsWrites(upstream)) throw new Error('it does not accept writes');
     await catchUp(connection);
     const found = await describe(connection);
-    const { version = 1 } = found;
     this.#requireSameLogin(found);
     const assumed = 'assumed' in plan.state ? plan.state.assumed : undefined;
-    if (version >= 2) {
-      const { state } = await describe(connection, {
-        t: 'resume',
-        pid: this.#pid,
-        sequenceValues,
-        // The node must know its schema before it predicts the effects of a request that runs again.
-        assumed: assumed ?? (this.#conversation.isIdle ? undefined : { effects: [], settings: [] }),
-      });
-      if (state.obstacle !== undefined) throw unsuitable(state.obstacle.slice(0, -1));
-    } else if (assumed !== undefined) throw unsuitable('its proxy is too old to check a recent schema change');
+    const { state } = await describe(connection, {
+      t: 'resume',
+      pid: this.#pid,
+      sequenceValues,
+      // The node must know its schema before it predicts the effects of a request that runs again.
+      assumed: assumed ?? (this.#conversation.isIdle ? undefined : { effects: [], settings: [] }),
+    });
+    if (state.obstacle !== undefined) throw unsuitable(state.obstacle.slice(0, -1));
     await restoreSettings(connection, plan.state, movableState(found));
     const deferred = await restoreStatements(connection, plan.state.commands, this.#conversation.statementsFor(plan));
     if (plan.type === 'fail' && plan.isInBlock)
       await openFailedBlock(connection, this.#conversation.knowsOfFailure(plan));
-    return { upstream, plan, connection: { parameters: connection.parameters, version, deferred } };
+    return { upstream, plan, connection: { parameters: connection.parameters, deferred } };
   }
 
   /** The client's driver may have cached the OIDs of the types. */

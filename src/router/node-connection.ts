@@ -29,7 +29,7 @@ export class NodeConnection {
   readonly socket: Socket;
   /** The parameters that the node has reported before `handOver`. */
   readonly parameters = new Map<string, string>();
-  /** Whether the proxy has sent a message of wire/router-messages.ts, which an older one never does. */
+  /** Whether the proxy has sent a message of wire/router-messages.ts, which one before release 0.9 never does. */
   cooperates = false;
   readonly #direct: DirectSocket;
   readonly #splitter = new MessageSplitter(MAX_WHOLE_MESSAGE);

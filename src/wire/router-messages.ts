@@ -4,16 +4,18 @@ import { message } from './backend-messages.ts';
 import { Frontend, ProtocolViolation } from './codes.ts';
 import { MessageSplitter, type Piece } from './message-splitter.ts';
 
-/** The startup parameter by which a router identifies itself. An older proxy treats it as a custom setting. */
+/** The startup parameter by which a router identifies itself. */
 export const ROUTER_PARAMETER = 'multimaster.router';
 /** The values of that parameter, with the version of these messages. */
 export const [ROUTED_SESSION, STATUS_STREAM] = ['session 1', 'status 1'];
 
 /**
- * The version of the messages. Both sides name theirs in `describe` and its answer, and then use the lower one.
- * Version 2 has added `credit`, `leave`, `sequences`, `resume`, and the fields `login` and `provisional`.
+ * The version of the messages since release 0.10. Both sides name theirs in `describe` and its answer, and refuse a
+ * lower one. Earlier releases name none.
  */
 export const ROUTER_VERSION = 2;
+
+export const isOutdated = ({ version = 0 }: { readonly version?: number }): boolean => version < ROUTER_VERSION;
 
 /**
  * The bytes that a router may send beyond those for which it has credit, apart from the rest of one message. This

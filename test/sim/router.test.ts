@@ -18,7 +18,7 @@ const FAULTS = [
 type Fault = (typeof FAULTS)[number];
 
 const NO_SNAPSHOT = [...Buffer.from('312C33')].map((type) => message(type, Buffer.alloc(0))).concat(readyForQuery('T'));
-const CONNECTION = { parameters: new Map<string, string>(), version: 2 };
+const CONNECTION = { parameters: new Map<string, string>() };
 
 interface Cluster {
   readonly rng: Rng;
@@ -104,7 +104,7 @@ function simulate(seed: number, fault?: Fault): string[] {
     rng.chance(0.5) ? insert(2 * n) : ['BEGIN', insert(2 * n), insert(2 * n + 1), 'COMMIT'],
   ).flat();
   const options = { repeats: rng.chance(0.8), repeatBytes: rng.pick([5000, 1e6]) };
-  const core = new Conversation(options, CONNECTION, { settings: {}, parsed: [], commands: [] });
+  const core = new Conversation(options, CONNECTION.parameters, { settings: {}, parsed: [], commands: [] });
   const [depth, plans] = [rng.pick([1, 1, 4]), [] as string[]];
   const [toClient, toNode]: Buffer[][] = [[], []];
   const answered = () => {

@@ -60,7 +60,7 @@ export function diagnoseLinks({ node }: ClusterStatus, peers: readonly Peer[]): 
         'peer-refuses',
         [id],
         `Node ${id} answers, but the handshake with node ${node} fails`,
-        'Compare cluster.name, nodes and peer_tls on both nodes. The log has the reason, after "peer link".',
+        'Compare the release, cluster.name, nodes and peer_tls of both. The log has the reason, after "peer link".',
         [readLog(node)],
       ),
     ),

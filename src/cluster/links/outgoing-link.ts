@@ -48,6 +48,8 @@ export interface OutgoingLinkOptions {
   readonly tls: LinkTls | undefined;
   /** Whether the cluster has reached SINCE_0_11, so that no link may be unencrypted. */
   readonly mustEncrypt: () => boolean;
+  /** Returns the reason to refuse a peer whose release is too old. */
+  readonly releaseRefusal: (peer: NodeId) => string | undefined;
   readonly traffic: PeerTraffic;
   readonly log: Logger;
   readonly ownLog: () => PresentedLog;
@@ -184,11 +186,15 @@ export class OutgoingLink {
     else this.#socket?.destroy();
   }
 
-  #handshake(socket: net.Socket): Promise<Greeting> {
-    const { self, cluster, run, secrets, ownLog, peerLogs } = this.#options;
+  async #handshake(socket: net.Socket): Promise<Greeting> {
+    const { self, cluster, run, secrets, ownLog, peerLogs, releaseRefusal } = this.#options;
     const recorded = peerLogs.recordFor(this.#peer);
     const hello = { cluster, node: self, to: this.#peer, kind: this.#kind, run, recorded };
-    return greet(socket, secrets.keyring.accepted, hello, ownLog, this.#options);
+    const greeting = await greet(socket, secrets.keyring.accepted, hello, ownLog, this.#options);
+    // This follows the handshake, so that the status shows a refused peer and not a silent one.
+    const refusal = releaseRefusal(this.#peer);
+    if (refusal !== undefined) throw new Error(refusal);
+    return greeting;
   }
 
   #onAuthenticated(greeting: Greeting): void {

@@ -53,7 +53,9 @@ export class PeerLinks {
   constructor(options: PeerLinksOptions) {
     this.#options = options;
     this.#tls = options.tls && new LinkTls(options.tls);
-    this.#incoming = new IncomingLinks(options, this.traffic);
+    this.#incoming = new IncomingLinks(options, this.traffic, (peer, reason) => {
+      for (const link of this.#linksTo([peer])) link.reconnect(reason);
+    });
     const version = (): number => options.version?.() ?? 0;
     const mustEncrypt = (): boolean => version() >= SINCE_0_11;
     const metLogs = () => this.metLogs();
@@ -64,6 +66,7 @@ export class PeerLinks {
       run: randomUUID(),
       tls: this.#tls,
       mustEncrypt,
+      releaseRefusal: (peer) => this.#incoming.releaseRefusal(peer),
       traffic: this.traffic,
     };
     this.commands = new CommandLinks(this.#outgoingOptions, version);

@@ -156,7 +156,8 @@ export class PeerListener {
       return this.#ownRegression(hello) === undefined
         ? `node ${hello.node} is not listed under "nodes" in the configuration`
         : undefined;
-    return this.#tlsRefusal(hello, socket) ?? this.#duplicateRefusal(hello);
+    const outdated = this.#incoming.releaseRefusal(hello.node as NodeId, hello);
+    return outdated ?? this.#tlsRefusal(hello, socket) ?? this.#duplicateRefusal(hello);
   }
 
   #isUnlisted({ node, kind }: Hello): boolean {

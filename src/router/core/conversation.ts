@@ -28,12 +28,10 @@ export interface ConversationOptions {
   readonly repeats: boolean;
 }
 
-/** A connection on which a session begins or continues. */
+/** A connection on which a session continues. */
 export interface Connection {
   /** The parameters that the node has reported. */
   readonly parameters: ReadonlyMap<string, string>;
-  /** The version of the messages that its proxy knows (wire/router-messages.ts). */
-  readonly version: number;
   /** The statements that are prepared at their next use. */
   readonly deferred?: readonly Statement[];
 }
@@ -75,8 +73,7 @@ export class Conversation {
   readonly #departure = new Departure();
   #phase: Phase = FORWARDING;
   #state: SessionState;
-  #node: NodeChannel;
-  #version: number;
+  #node = new NodeChannel([]);
   /** The parameters of a new node, until the client has them too. */
   #newParameters: Map<string, string> | undefined;
   /** The client's messages that are not in the journal yet. */
@@ -87,15 +84,11 @@ export class Conversation {
   #rest: 'none' | 'sent' | 'discarded' = 'none';
   #isOver = false;
 
-  /** `state` is undefined if the node's proxy is too old to report it. */
-  constructor(options: ConversationOptions, { parameters, version }: Connection, state: SessionState | undefined) {
+  constructor(options: ConversationOptions, parameters: Connection['parameters'], state: SessionState) {
     this.#options = options;
     this.#journal = new Journal(options.repeatBytes);
     this.#client = new ClientOutput(this.#journal, parameters);
-    this.#version = version;
-    this.#node = new NodeChannel({ sendsCredit: version >= 2, deferred: [] });
-    this.#state = state ?? { obstacle: 'The proxy of the node is too old to report the state of sessions.' };
-    if (state === undefined) this.#journal.disable();
+    this.#state = state;
   }
 
   get hasBacklog(): boolean {
@@ -226,15 +219,14 @@ export class Conversation {
   }
 
   /** Continues on a new connection, on which the plan's state has been restored. */
-  attach(plan: Exclude<Plan, { type: 'end' }>, { parameters, version, deferred = [] }: Connection): void {
+  attach(plan: Exclude<Plan, { type: 'end' }>, { parameters, deferred = [] }: Connection): void {
     const { answered = [], head } = this.#journal;
     assert(this.#phase.type === 'interrupted' || this.isIdle, 'the old connection may still run a request');
     assert(head?.commit === undefined && head?.mayHaveCommitted !== true, 'a request may have committed');
     assert(plan.type === 'repeat' || answered.length === 0, 'a failed block would run again');
     this.#client.discard();
     this.#departure.cancel();
-    this.#version = version;
-    this.#node = new NodeChannel({ sendsCredit: version >= 2, deferred });
+    this.#node = new NodeChannel(deferred);
     this.#newParameters = new Map(parameters);
     if (this.#rest === 'sent') this.#rest = 'discarded';
     if (plan.type === 'fail' && plan.error !== undefined) this.#failRequest(plan.error);
@@ -259,8 +251,7 @@ export class Conversation {
     let count = 0;
     while (count < this.#input.length && this.#admits(this.#input[count])) this.#forward(this.#input[count++]);
     if (count > 0) this.#input = this.#input.slice(count);
-    if (this.#departure.isRequested && this.isIdle && this.#departure.becameIdle(this.#version >= 2))
-      this.#node.sendUrgent(LEAVE);
+    if (this.#departure.isRequested && this.isIdle && this.#departure.becameIdle()) this.#node.sendUrgent(LEAVE);
   }
 
   get #takesInput(): boolean {

@@ -6,7 +6,6 @@ const PATIENCE = 8;
  *
  * ```
  * staying ──request──▶ waiting ──becameIdle──▶ asking ──answered, or no answer in time──▶ ready
- *                         └──────becameIdle, if the proxy cannot be asked────────────────▶
  * any state ──cancel──▶ staying
  * ```
  */
@@ -50,10 +49,10 @@ export class Departure {
   }
 
   /** Returns true if the node must be asked now. */
-  becameIdle(canAsk: boolean): boolean {
+  becameIdle(): boolean {
     if (this.#state.type !== 'waiting') return false;
-    this.#state = canAsk ? { type: 'asking', requests: 0 } : { type: 'ready', sequenceValues: undefined };
-    return canAsk;
+    this.#state = { type: 'asking', requests: 0 };
+    return true;
   }
 
   answered(sequenceValues: string | undefined): void {

@@ -19,7 +19,7 @@ export class Endpoint {
   readonly name: string;
   /** A random number that orders the nodes, so that different routers prefer different ones. */
   readonly rank: number;
-  /** The last status, which an older proxy never sends. */
+  /** The last status, or undefined before the first. */
   status: RoutingStatus | undefined;
   /** Why the node cannot be reached, or undefined if it answers. */
   problem: string | undefined = 'no answer yet';
@@ -91,17 +91,15 @@ export class Members {
     const { policy } = this.#options;
     const ready = this.ready.sort((a, b) => a.rank - b.rank);
     if (policy === 'spread') return ready.sort((a, b) => a.sessions - b.sessions);
-    const preference = (one: Endpoint): number => {
-      if (one.status === undefined) return Number(one === this.#current);
-      return one === this.#current ? 4 : 2 + Number(policy === 'writer' && one.status.holdsLease);
-    };
+    const preference = (one: Endpoint): number =>
+      one === this.#current ? 2 : Number(policy === 'writer' && one.status?.holdsLease === true);
     this.#current = ready.sort((a, b) => preference(b) - preference(a)).at(0);
     return ready;
   }
 
   /** Returns the number of sessions that should leave a node between their transactions. */
   surplusOf(endpoint: Endpoint): number {
-    const best = this.choose().find(({ status }) => status !== undefined);
+    const best = this.choose().at(0);
     if (best === undefined || best === endpoint) return 0;
     if (this.#options.policy !== 'spread' || !this.ready.includes(endpoint)) return Infinity;
     return endpoint.sessions > best.sessions + 1 ? 1 : 0;

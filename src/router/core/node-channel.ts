@@ -8,19 +8,11 @@ import { prepareLate, type Exchange } from './exchanges.ts';
 import { OwedReplies } from './owed-replies.ts';
 import { keyOf, type Statement } from './statements.ts';
 
-export interface ChannelOptions {
-  /** Whether the proxy reports how much input it has taken. */
-  readonly sendsCredit: boolean;
-  /** The statements for which the server has only a placeholder. */
-  readonly deferred: readonly Statement[];
-}
-
 /**
  * The messages on one connection to a node. It inserts the router's own messages between those of the client, and
  * removes their replies.
  */
 export class NodeChannel {
-  readonly #window: number;
   readonly #deferred: Map<string, Statement>;
   readonly #output: Buffer[] = [];
   readonly #waiting: Piece[] = [];
@@ -37,8 +29,8 @@ export class NodeChannel {
   /** Whether the last reply, which may arrive in pieces, belongs to the exchange. */
   #isOwnReply = false;
 
-  constructor({ sendsCredit, deferred }: ChannelOptions) {
-    this.#window = sendsCredit ? INPUT_WINDOW : Infinity;
+  /** `deferred` are the statements for which the server has only a placeholder. */
+  constructor(deferred: readonly Statement[]) {
     this.#deferred = new Map(deferred.map((statement) => [statement.name, statement]));
     if (deferred.length > 0) this.#owed = new OwedReplies();
   }
@@ -115,7 +107,7 @@ export class NodeChannel {
   /** Whether a piece may be sent now. If it uses a deferred statement, this begins to prepare that. */
   #admits(piece: Piece): boolean {
     if (!piece.isFirst) return true;
-    if (this.#exchange !== undefined || this.#untaken > this.#window) return false;
+    if (this.#exchange !== undefined || this.#untaken > INPUT_WINDOW) return false;
     const statement = this.#deferred.size === 0 || piece === this.#preparedFor ? undefined : this.#usedBy(piece);
     if (statement === undefined) return true;
     this.#preparedFor = piece;

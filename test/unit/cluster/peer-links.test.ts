@@ -6,6 +6,7 @@ import { LinkSecrets } from '../../../src/cluster/links/link-secrets.ts';
 import { greet, receive, type LinkKind } from '../../../src/cluster/links/handshake.ts';
 import { PeerLinks, type Address } from '../../../src/cluster/links/peer-links.ts';
 import { PeerLogs, type PresentedLog } from '../../../src/cluster/identity/peer-logs.ts';
+import type { PeerMessage } from '../../../src/cluster/messages.ts';
 import { nodeId, logIndex, type Gid, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
 import { freePort } from '../../support/free-ports.ts';
 import { waitFor } from '../../support/wait-for.ts';
@@ -86,6 +87,26 @@ describe('the links between two nodes', () => {
     expect(first.heard).toEqual([]);
     expect(first.wentBack).toEqual([]);
   });
+
+  it.each([undefined, 3])(
+    'refuse a process whose heartbeat has security level %s, until it is replaced',
+    async (security) => {
+      const start = await pair();
+      const first = await start(1, { name: 'a', last: logIndex(0) }, new PeerLogs());
+      const second = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
+      await waitFor('both links are up', () => first.links.isUp(two) && second.links.isUp(one));
+      second.links.broadcast({ t: 'beat', clock: 1, committed: 0, epoch: 0, postgres: true, security } as PeerMessage);
+      const reason = 'node 2 runs a release before 0.10: upgrade all proxies to 0.10 first, or stop them all';
+      await expect.poll(() => second.warnings.join()).toContain(`refused by node 1: ${reason}`);
+      await expect.poll(() => first.links.failedHandshake(two)?.value).toBe('refused');
+      expect(first.warnings.join()).toContain(`peer link: ${reason}`);
+      expect([first.links.isUp(two), first.heard]).toEqual([false, []]);
+
+      await open.pop()!.stop();
+      const upgraded = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
+      await waitFor('both links are up again', () => first.links.isUp(two) && upgraded.links.isUp(one));
+    },
+  );
 
   it('write a broadcast before the event-loop iteration ends', async () => {
     const start = await pair();

@@ -8,14 +8,14 @@ import { send } from '../../postgres/session/session-raw.ts';
 const QUARTER = send.copyData(Buffer.alloc(INPUT_WINDOW / 4 - 5));
 const quartersOf = (channel: NodeChannel) => Buffer.concat(channel.takeOutput()).length / QUARTER.length;
 
-function withEightQuarters(sendsCredit: boolean): NodeChannel {
-  const channel = new NodeChannel({ sendsCredit, deferred: [] });
+function withEightQuarters(): NodeChannel {
+  const channel = new NodeChannel([]);
   for (let count = 0; count < 8; count++) channel.send(asPiece(QUARTER));
   return channel;
 }
 
 it('a router sends one message beyond its window, and the others as it gets credit', () => {
-  const channel = withEightQuarters(true);
+  const channel = withEightQuarters();
   expect([quartersOf(channel), channel.hasBacklog]).toEqual([5, true]);
   channel.addCredit(QUARTER.length);
   expect(quartersOf(channel)).toBe(1);
@@ -23,19 +23,15 @@ it('a router sends one message beyond its window, and the others as it gets cred
   expect([quartersOf(channel), channel.hasBacklog]).toEqual([2, false]);
 });
 
-it('a router has no window with an older proxy, which would never give credit', () => {
-  expect(quartersOf(withEightQuarters(false))).toBe(8);
-});
-
 it('an acknowledgment overtakes the messages that wait for credit', () => {
-  const channel = withEightQuarters(true);
+  const channel = withEightQuarters();
   channel.takeOutput();
   channel.sendUrgent(ACKNOWLEDGMENT);
   expect(channel.takeOutput()).toEqual([ACKNOWLEDGMENT]);
 });
 
 it('a long message is sent to its end without credit, and an acknowledgment follows it', () => {
-  const channel = new NodeChannel({ sendsCredit: true, deferred: [] });
+  const channel = new NodeChannel([]);
   const message = send.copyData(Buffer.alloc(2 * INPUT_WINDOW));
   const splitter = new MessageSplitter(1024);
   channel.send(splitter.push(message.subarray(0, -1))[0]);

@@ -58,6 +58,8 @@ export class Bench {
   /** The state of a ticket that is requested or renewed now. */
   lease: TicketState = 'granted';
   readonly tickets: { state: TicketState; readonly calls: string[] }[] = [];
+  /** The errors with which the engine has ended the session. */
+  readonly terminations: PgError[] = [];
   wake: () => void = () => undefined;
   refusal: () => PgError | undefined = () => undefined;
   readWait: ReadWait = { result: 'ready', cancel: () => undefined };
@@ -178,7 +180,7 @@ export class Bench {
         step();
         this.#exchange();
       },
-      onLost: () => undefined,
+      onLost: (error) => this.terminations.push(error),
       retryBytes: 65536,
       statementRetries,
       readmissionTimeout,

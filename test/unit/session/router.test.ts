@@ -2,7 +2,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { afterEach, beforeAll, expect, it, vi } from 'vitest';
 import { loadParser } from '../../../src/sql/text/parser.ts';
-import { ACKNOWLEDGMENT } from '../../../src/wire/router-messages.ts';
+import { ACKNOWLEDGMENT, routerMessage } from '../../../src/wire/router-messages.ts';
 import { send } from '../../postgres/session/session-raw.ts';
 import { Bench } from './bench.ts';
 
@@ -30,6 +30,14 @@ it.each<[string, (bench: Bench) => unknown, string | undefined]>([
   expect([bench.server.executed.at(-1), results]).toEqual([`PREPARE TRANSACTION 'gid-1'`, []]);
   await event(bench);
   expect(results).toEqual([sqlstate]);
+});
+
+it('a router of a release before 0.10 is refused', async () => {
+  const bench = new Bench({ isRouted: true });
+  await bench.say(routerMessage({ t: 'describe' }));
+  expect(bench.terminations).toMatchObject([
+    { sqlstate: '0A000', message: expect.stringContaining('upgrade all routers and proxies to 0.10 first') as string },
+  ]);
 });
 
 it('a statement with external effects runs only when the router knows of them', async () => {

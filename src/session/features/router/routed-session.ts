@@ -1,9 +1,10 @@
 import * as z from 'zod';
 import { PgError } from '../../../runtime/errors.ts';
 import type { Gid } from '../../../runtime/ids.ts';
+import { tooOld } from '../../../runtime/oldest-release.ts';
 import { Effect } from '../../../sql/session-effects.ts';
 import { ProtocolViolation } from '../../../wire/codes.ts';
-import { NODE_LOST, ROUTER_VERSION } from '../../../wire/router-messages.ts';
+import { isOutdated, NODE_LOST, ROUTER_VERSION } from '../../../wire/router-messages.ts';
 import type { FromRouter, Resumption, SessionState, ToRouter } from '../../../wire/router-messages.ts';
 import { Analysis } from '../../analysis.ts';
 import type { Context, Coroutine } from '../../context.ts';
@@ -34,6 +35,8 @@ const RESUMPTION = z.object({
   sequenceValues: z.hex().optional(),
   assumed: z.object({ effects: z.array(z.tuple([z.string(), z.int()])), settings: z.array(z.string()) }).optional(),
 });
+
+const OUTDATED_ROUTER = new PgError('0A000', tooOld('the router', 'routers and proxies'));
 
 /** Tells a router what it needs to continue a session on another node; see docs/internals/router.md. */
 export class RoutedSession implements RouterHooks {
@@ -166,7 +169,8 @@ export class RoutedSession implements RouterHooks {
   }
 
   #onRequest(message: FromRouter | ToRouter): void {
-    if (message.t === 'describe') this.#answer = () => this.#describe(message.version ?? 1);
+    if (message.t === 'describe' && isOutdated(message)) this.#context.onLost(OUTDATED_ROUTER);
+    else if (message.t === 'describe') this.#answer = () => this.#describe();
     else if (message.t === 'leave') this.#answer = () => this.#sendSequenceValues();
     else if (message.t === 'abort') this.#context.fail(NODE_LOST);
     else if (message.t === 'resume' && RESUMPTION.safeParse(message).success)
@@ -174,9 +178,9 @@ export class RoutedSession implements RouterHooks {
     else throw new ProtocolViolation('unexpected message from a router');
   }
 
-  *#describe(version: number): Coroutine {
-    if (version >= 2) this.channel.beginCredit();
-    const listsLogin = version >= 2 && !this.#isDescribed;
+  *#describe(): Coroutine {
+    this.channel.beginCredit();
+    const listsLogin = !this.#isDescribed;
     this.#isDescribed = true;
     this.#beginReport();
     const found = yield* queryState(this.#context, { ...this.#query, listsTypes: true, listsLogin });

@@ -42,7 +42,7 @@ export class RouterChannel {
   #unacknowledged = 0;
   /** Whether the server has got a Flush since it last sent something. */
   #hasFlushed = false;
-  /** The bytes of input for which the router has no credit yet. Undefined if it knows no credit. */
+  /** The bytes of input for which the router has no credit yet. Undefined until it sends `describe`. */
   #uncredited: number | undefined;
 
   constructor(context: Context, handlers: Handlers) {
