@@ -52,11 +52,11 @@ function lastList({ snapshot, entries }: Restored): readonly NodeId[] | undefine
 
 /**
  * Returns the nodes that must be voters although the log has no list, because it is new or has not reached SINCE_0_11.
- * No node is removed while it is a member, and no founder while the log has its first version.
+ * No node is removed while it is a member, and no founder before the log's first UPGRADE entry.
  */
 function knownVoters({ founders }: VoterState, restored: Restored): NodeId[] {
-  const { members, version } = stateAtEnd(restored);
-  const isNew = version === FIRST_VERSION;
+  const { members, recordedVersion } = stateAtEnd(restored);
+  const isNew = recordedVersion === FIRST_VERSION;
   return [...new Set([...members.keys(), ...(isNew ? (founders ?? []).map(([id]) => id) : [])])];
 }
 

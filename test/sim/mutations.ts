@@ -698,10 +698,6 @@ export const MUTATIONS: readonly Mutation[] = [
     noticedBy: 'test/unit/commit/participant.test.ts',
   },
   {
-    name: 'sends groups before all nodes know them',
-    edits: [[ORIGIN, 'this.#node.log.state.version >= GROUPS_SINCE ?', 'GROUPS_SINCE > 0 ?']],
-  },
-  {
     name: 'a group that waits for long is waited for',
     edits: [[COORDINATOR, 'waited >= Math.min(voteTimeout / 2, GROUP_VOTE_TIMEOUT)', 'waited >= 1e9']],
     because: 'its members vote for it in the end, or are excluded for that they do not',
@@ -709,13 +705,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'upgrades the log before all nodes can read it',
-    edits: [
-      [
-        DUTIES,
-        'this.#settings.voters.map((node) => this.#versions.get(node) ?? FIRST_VERSION)',
-        '[...this.#versions.values()]',
-      ],
-    ],
+    edits: [[DUTIES, 'reported.length === voters.length || version < SINCE_0_11', 'SINCE_0_11 > 0']],
   },
   {
     name: 'raft: does not ask again for what a voter acknowledged before its vote counted',

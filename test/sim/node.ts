@@ -3,7 +3,7 @@ import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { NodeList } from '../../src/cluster/core/node-list.ts';
 import type { Heartbeat, PeerMessage } from '../../src/cluster/messages.ts';
 import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
-import { FIRST_VERSION, GROUPS_SINCE, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
+import { OLDEST_VERSION, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
 import { priorityOf } from '../../src/commit/seniority.ts';
@@ -33,9 +33,6 @@ import { PROXY_STOPPED } from '../../src/cluster/core/exclusion-causes.ts';
 /** The number of pieces of a large transaction that remain to be decoded when it is announced to the members. */
 const EARLY_BY = 3;
 
-/** The protocol version of an up-to-date node. */
-export const NEWEST_VERSION = Math.max(PROTOCOL_VERSION, GROUPS_SINCE);
-
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 const encode = (value: unknown): Uint8Array => encoder.encode(JSON.stringify(value));
@@ -63,7 +60,7 @@ export class SimNode implements Endpoint {
   /** The number of times that the proxy has started. */
   run = 0;
   /** The newest protocol version that the proxy can read. */
-  version = NEWEST_VERSION;
+  version = PROTOCOL_VERSION;
   #sequence = 0;
   readonly #events: NodeEvent[] = [];
   #stepping = false;
@@ -162,7 +159,7 @@ export class SimNode implements Endpoint {
     if (this.world.changesVoters && refusesToStart(this)) return;
     this.process.start();
     this.run++;
-    this.version = this.run === 1 && rng.chance(settings.outdated) ? FIRST_VERSION : NEWEST_VERSION;
+    this.version = this.run === 1 && rng.chance(settings.outdated) ? OLDEST_VERSION : PROTOCOL_VERSION;
     this.#events.length = 0;
     this.#stepping = false;
     this.#sequence = 0;
@@ -204,7 +201,7 @@ export class SimNode implements Endpoint {
       get heartbeatTimeout() {
         return file?.longerTimeout ?? heartbeatTimeout;
       },
-      file: this.version === FIRST_VERSION ? undefined : file,
+      file: this.version === OLDEST_VERSION ? undefined : file,
       resendAfter,
       voteTimeout,
       decisionTimeout,
@@ -215,8 +212,8 @@ export class SimNode implements Endpoint {
       recentCommits,
       groups,
       lease: settings.lease,
-      followWriter: this.version === FIRST_VERSION ? 0 : settings.followWriter,
-      health: this.version === FIRST_VERSION ? undefined : settings.health,
+      followWriter: settings.followWriter,
+      health: settings.health,
       version: this.version,
     };
     const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
@@ -280,7 +277,7 @@ export class SimNode implements Endpoint {
         health: core.health.report(this.now),
         proof: core.proof.request(this.now),
         ...this.nodeList.report,
-        ...(this.version !== FIRST_VERSION && { version: this.version }),
+        version: this.version,
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
       this.feed({ type: 'tick', now: this.now, wall: this.wall });

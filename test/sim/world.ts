@@ -1,3 +1,4 @@
+import { PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
@@ -12,7 +13,7 @@ import { checkLocks } from './lock-clients.ts';
 import type { LockEnds } from './lock-clients.ts';
 import { Loop } from './loop.ts';
 import { Network } from './network.ts';
-import { NEWEST_VERSION, SimNode } from './node.ts';
+import { SimNode } from './node.ts';
 import { Oracle } from './oracle.ts';
 import { Rng } from './rng.ts';
 import { drawSettings, type SimSettings } from './settings.ts';
@@ -159,14 +160,14 @@ export class World {
 
   /** Upgrades the remaining older proxies one by one under load, and waits until the log has the new version. */
   #upgrade(): void {
-    for (const node of this.nodes.filter(({ version }) => version !== NEWEST_VERSION)) {
+    for (const node of this.nodes.filter(({ version }) => version !== PROTOCOL_VERSION)) {
       // The node may be in a reclone, during which its proxy and its server are down.
       this.#until('the node is there', () => node.process.alive && node.postgres.process.alive);
       node.crash();
       this.startProxy(node);
       this.#until('the upgraded node is a member', () => node.core.state === 'member');
     }
-    const isUpgraded = ({ core }: SimNode) => core.logState.version === NEWEST_VERSION;
+    const isUpgraded = ({ core }: SimNode) => core.logState.version === PROTOCOL_VERSION;
     this.#until('the log is upgraded', () => this.nodes.every(isUpgraded));
   }
 

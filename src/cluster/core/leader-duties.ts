@@ -1,6 +1,6 @@
 import type { LogState, Votes } from '../../commit/core/log-state.ts';
 import { hasHolderAmong, holdersAway } from '../../commit/core/client-prepared.ts';
-import { FIRST_VERSION, PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
+import { OLDEST_VERSION, PROTOCOL_VERSION, SINCE_0_11 } from '../../commit/core/protocol-version.ts';
 import type { LogCommand, Rejection, SettingValues } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -134,13 +134,17 @@ export class LeaderDuties {
     return index;
   }
 
-  /** The highest protocol version that all voters support, or undefined if the log already has that version. */
+  /** The highest protocol version that all voters support, or undefined if that is unknown or already recorded. */
   get upgrade(): number | undefined {
-    const version = Math.min(...this.#settings.voters.map((node) => this.#versions.get(node) ?? FIRST_VERSION));
-    return version > this.#overlay.version ? version : undefined;
+    const { voters } = this.#settings;
+    const reported = voters.flatMap((node) => this.#versions.get(node) ?? []);
+    const version = Math.min(...reported);
+    // No voter has a lower version than a proxy before SINCE_0_11, which needs the entry in order to use its features.
+    const isKnown = reported.length === voters.length || version < SINCE_0_11;
+    return isKnown && version > this.#overlay.recordedVersion ? version : undefined;
   }
 
-  onVersion(from: NodeId, version: number = FIRST_VERSION): void {
+  onVersion(from: NodeId, version: number = OLDEST_VERSION): void {
     this.#versions.set(from, version);
   }
 

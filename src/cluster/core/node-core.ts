@@ -297,7 +297,7 @@ export class NodeCore {
       case 'beat':
         this.#parts.health.onBeat(from, message);
         proofs.onBeat(from, message);
-        proposals.duties?.onBeat(from, message, this.#node.instant);
+        proposals.onBeat(from, message, this.#node.instant);
         return this.#onCommittedElsewhere(from, message.committed);
       case 'announce':
         return peers.onAnnounce(message);

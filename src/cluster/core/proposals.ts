@@ -1,9 +1,9 @@
 import { isLeaseMove } from '../../commit/core/lease-holder.ts';
 import type { LogState } from '../../commit/core/log-state.ts';
-import { PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
+import { OLDEST_VERSION, PROTOCOL_VERSION, SINCE_0_11 } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { PeerMessage } from '../messages.ts';
+import type { Heartbeat, PeerMessage } from '../messages.ts';
 import { LeaderDuties } from './leader-duties.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './types.ts';
 
@@ -32,6 +32,8 @@ export class Proposals {
   readonly #view: ProposalsView;
   #leader: { readonly node: NodeId; readonly term: number } | undefined;
   #duties: LeaderDuties | undefined;
+  /** The peers whose last heartbeat came from a proxy before SINCE_0_11. */
+  readonly #earlierPeers = new Set<NodeId>();
   /**
    * Set while this leader accepts no proposals because Raft has refused to append an entry. `index` is the last index
    * before that entry, and `duties` is the leader's state at the refusal.
@@ -60,6 +62,12 @@ export class Proposals {
   /** Defined only while this node is the leader and accepts proposals. */
   get duties(): LeaderDuties | undefined {
     return this.#duties;
+  }
+
+  onBeat(from: NodeId, beat: Heartbeat, now: number): void {
+    if ((beat.version ?? OLDEST_VERSION) < SINCE_0_11) this.#earlierPeers.add(from);
+    else this.#earlierPeers.delete(from);
+    this.#duties?.onBeat(from, beat, now);
   }
 
   // ---- leadership
@@ -110,6 +118,8 @@ export class Proposals {
   requestAdmission(command: Extract<LogCommand, { type: 'admit' }>, mustBeCurrent: boolean): void {
     if (this.#leader === undefined) return;
     const { node, term } = this.#leader;
+    // Such a leader keeps a lower version until all voters have reported. This node cannot be a member at that version.
+    if (this.#earlierPeers.has(node) && this.#view.logState().recordedVersion < OLDEST_VERSION) return;
     const version = this.#settings.version ?? PROTOCOL_VERSION;
     this.#send(node, { t: 'propose', term, command, votes: [], asOf: this.#view.readUpTo(), version, mustBeCurrent });
   }

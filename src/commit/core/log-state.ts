@@ -9,7 +9,7 @@ import {
   ClientPreparedTransactions,
   type ClientPreparedSnapshot,
 } from './client-prepared.ts';
-import { FIRST_VERSION, neededVersion } from './protocol-version.ts';
+import { FIRST_VERSION, neededVersion, OLDEST_VERSION } from './protocol-version.ts';
 import type { LogCommand, Members, Rejection, SettingValues } from './types.ts';
 
 type Commit = Extract<LogCommand, { type: 'commit' }>;
@@ -36,7 +36,7 @@ export interface LogSnapshot {
   readonly voterList?: readonly NodeId[];
   /** The advisory lock table. Absent if it tracks no session, and in snapshots of older versions. */
   readonly locks?: AdvisoryLocksSnapshot;
-  /** The protocol version. Absent if it is FIRST_VERSION. */
+  /** The version of the last UPGRADE entry. Absent if there is none. */
   readonly version?: number;
   /** The lease holder, its epoch and the lease term. Absent if they can be derived from `members`. */
   readonly home?: readonly [NodeId, Epoch, LogIndex];
@@ -80,7 +80,7 @@ export class LogState {
   #locks = new AdvisoryLocks();
   /** The newest entry that concerns advisory locks. */
   #locksChanged = 0 as LogIndex;
-  #version = FIRST_VERSION;
+  #recordedVersion = FIRST_VERSION;
   #settings = NO_SETTINGS;
   #leaseHolder: LeaseHolder | undefined;
   #clientPrepared = new ClientPreparedTransactions();
@@ -105,9 +105,17 @@ export class LogState {
     return this.#index;
   }
 
-  /** The cluster's protocol version, which every node supports. */
+  /**
+   * The cluster's protocol version, which every node supports. It decides which entries may be appended. `apply` must
+   * not depend on it, because a stored entry may have been written under a lower version.
+   */
   get version(): number {
-    return this.#version;
+    return Math.max(this.#recordedVersion, OLDEST_VERSION);
+  }
+
+  /** The version of the last UPGRADE entry, or FIRST_VERSION. Proxies before SINCE_0_11 use only its features. */
+  get recordedVersion(): number {
+    return this.#recordedVersion;
   }
 
   /** The list of the last VOTERS entry. Undefined before the first. */
@@ -185,7 +193,7 @@ export class LogState {
    * which the proposer has read the log without finding its transaction's COMMIT.
    */
   check(command: LogCommand, votes: Votes, asOf: LogIndex, minimumMembers: number): Rejection | undefined {
-    if (neededVersion(command) > this.#version) return { type: 'too-early' };
+    if (neededVersion(command) > this.version) return { type: 'too-early' };
     switch (command.type) {
       case 'commit':
         if (command.finishedBy !== undefined) return this.#checkClientPreparedCommit(command.gid);
@@ -210,7 +218,7 @@ export class LogState {
       case 'settings':
         return undefined;
       case 'upgrade':
-        return command.version > this.#version ? undefined : { type: 'no-change' };
+        return command.version > this.#recordedVersion ? undefined : { type: 'no-change' };
       case 'serializable-home':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };
         if (!this.#clientPrepared.areReadsKnownTo(command.node)) return { type: 'not-home' };
@@ -313,7 +321,7 @@ export class LogState {
         this.#settings = command.values;
         return NO_OUTCOMES;
       case 'upgrade':
-        this.#version = command.version;
+        this.#recordedVersion = command.version;
         return NO_OUTCOMES;
       case 'serializable-home':
         this.#leaseHolder = { node: command.node, epoch: command.epoch, term: index };
@@ -405,7 +413,7 @@ export class LogState {
       ...(clientPrepared !== undefined && { parked: clientPrepared }),
       ...(this.#settings !== NO_SETTINGS && { settings: this.#settings }),
       ...(this.#locks.hasSessions && { locks: this.#locks.snapshot() }),
-      ...(this.#version !== FIRST_VERSION && { version: this.#version }),
+      ...(this.#recordedVersion !== FIRST_VERSION && { version: this.#recordedVersion }),
       ...(leaseHolder !== undefined &&
         !isDefaultLeaseHolder(leaseHolder, this.#members) && {
           home: [leaseHolder.node, leaseHolder.epoch, leaseHolder.term] as const,
@@ -418,7 +426,7 @@ export class LogState {
     logState.#index = logState.#recentFrom = logState.#locksChanged = snapshot.index;
     logState.#lastCommit = snapshot.lastCommit;
     logState.#voters = snapshot.voterList;
-    logState.#version = snapshot.version ?? FIRST_VERSION;
+    logState.#recordedVersion = snapshot.version ?? FIRST_VERSION;
     logState.#settings = snapshot.settings ?? NO_SETTINGS;
     logState.#clientPrepared = new ClientPreparedTransactions(snapshot.parked);
     if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);

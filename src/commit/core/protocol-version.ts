@@ -91,7 +91,10 @@ export const INVALID_INDEXES_SINCE = 6;
 /** The first version in which every node suppresses ENABLE ALWAYS and ENABLE REPLICA triggers during replay. */
 export const FIRING_SINCE = 6;
 
-/** The initial protocol version, which every release can read. */
+/** The version of release 0.10. Proxies with a lower one are refused, so every cluster runs at least this version. */
+export const OLDEST_VERSION = 17;
+
+/** The version that a log records before its first UPGRADE entry. */
 export const FIRST_VERSION = 1;
 
 /** The first version in which every node replays a transaction's sequence messages (catalog/sequence-message.ts). */

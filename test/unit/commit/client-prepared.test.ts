@@ -36,8 +36,10 @@ function clientPreparedAnd(...later: LogCommand[]): LogState {
 const verdict = (state: LogState, command: LogCommand, asOf: number = state.index): string | undefined =>
   state.check(command, state.members, logIndex(asOf), 1)?.type;
 
-it('accepts no PARK entry before all nodes can read it', () => {
-  expect(verdict(new LogState(), PARK)).toBe('too-early');
+it('accepts a PARK entry before the first UPGRADE entry, unlike an entry of the present version', () => {
+  const state = new LogState();
+  state.apply(logIndex(1), admit(one));
+  expect([verdict(state, PARK), verdict(state, { type: 'voters', voters: [one] })]).toEqual([undefined, 'too-early']);
 });
 
 it('recognizes a late duplicate of a PARK entry, also after its ROLLBACK', () => {
