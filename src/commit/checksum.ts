@@ -57,8 +57,8 @@ export interface ExpectedChanges {
    */
   readonly members: readonly string[] | undefined;
   /**
-   * Whether a missing checksum is an error. False while the sender may be an older proxy. A checksum that is present is
-   * always verified.
+   * Whether a missing checksum is an error. The locks of a stand-in have none. A checksum that is present is always
+   * verified.
    */
   readonly isRequired: boolean;
 }

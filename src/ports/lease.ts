@@ -83,8 +83,6 @@ export interface ClaimHandle {
 
 /** The interface through which sessions request scopes of the write lease. */
 export interface Claims {
-  /** True once every proxy's version supports `Scope.removalCheck`. */
-  readonly checksRemovals?: boolean;
   /** Returns the next changes to the lock schema, or undefined if they cannot be read. Never rejects. */
   schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined>;
   /** Records a request in the metrics and the log. */
@@ -101,18 +99,13 @@ export interface Lease {
   readonly schemaWaits?: SchemaWaits;
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
   readonly isDefault: boolean;
-  /**
-   * False if any proxy's version is too old to support the lease, or if this node is the only member. SERIALIZABLE
-   * transactions use the lease even then.
-   */
+  /** False if this node is the only member. SERIALIZABLE transactions use the lease even then. */
   readonly isAvailable: boolean;
-  /** Undefined while some proxy is too old to coordinate migrations. */
+  /** Without this, migrations do not wait for the users of their tables. */
   readonly migrations?: Migrations | undefined;
-  /** True if the sessions of all proxies request `VIEW_READ` (sql/core/scopes.ts). */
-  readonly hasViewScopes?: boolean;
   /**
-   * Undefined as long as any proxy's version is too old to support scopes. When this is defined, transactions claim
-   * scopes through it, and only SERIALIZABLE transactions still call `request`.
+   * Transactions claim scopes through this, and only SERIALIZABLE transactions call `request`. Without it, all
+   * transactions call `request`.
    */
   readonly claims?: Claims | undefined;
   /**

@@ -31,8 +31,6 @@ export interface ClusterJobs {
 
 /** Allocates sequence values to this node (catalog/sql/sequences/blocks.sql). */
 export interface Sequences {
-  /** Whether new sequences are allocated in blocks, which requires that all nodes support sequence blocks. */
-  inBlocks(): boolean;
   /** All data nodes. */
   readonly nodes: readonly NodeId[];
   /**

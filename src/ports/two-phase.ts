@@ -28,8 +28,6 @@ export interface Finish {
  * rejects.
  */
 export interface TwoPhase {
-  /** Returns the client's error if PREPARE TRANSACTION is not available yet. */
-  refusal(): PgError | undefined;
   /** Returns the client-prepared transactions according to the log entries that this node has read. */
   known(): readonly PreparedXact[];
   /** Waits until `known` reflects all entries that were decided before the call. Returns an error if that fails. */

@@ -4,7 +4,6 @@ import type { ProxyWaits } from '../features/activity/local-activity.ts';
 import { SharedConnection } from '../features/activity/shared-connection.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { PeerMessage } from '../cluster/messages.ts';
-import { ACTIVITY_SINCE, FIRST_VERSION } from '../commit/core/protocol-version.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
@@ -29,10 +28,6 @@ export function createActivity(
   const nodes = (): NodeId[] => dataNodes(config).map(({ id }) => id);
   const send = (to: NodeId, message: PeerMessage): boolean => links.send(to, message);
   const isMember = (id: NodeId): boolean => node.core.logState.members.has(id);
-  const isOlder = (id: NodeId): boolean => {
-    const beat = node.lastHeartbeatOf(id);
-    return beat !== undefined && (beat.version ?? FIRST_VERSION) < ACTIVITY_SINCE;
-  };
   const peers = (): NodeId[] => nodes().filter((id) => id !== self);
   const connection = new SharedConnection((key) =>
     connect(config, databases.nameOf(key), `${APPLICATION_NAME} activity`),
@@ -48,7 +43,7 @@ export function createActivity(
     },
   };
   return {
-    cancels: new Cancels({ peers, isOlder, send, cancelHere, log }),
-    activity: new ClusterActivity({ self, nodes, isMember, isOlder, send, connection, waits, log }),
+    cancels: new Cancels({ peers, send, cancelHere, log }),
+    activity: new ClusterActivity({ self, nodes, isMember, send, connection, waits, log }),
   };
 }

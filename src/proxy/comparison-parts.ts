@@ -1,7 +1,5 @@
-import { hasEscapes } from '../postgres/encoding/codec.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { Bookmark } from '../features/comparison/bookmark.ts';
-import { COMPARISON_SINCE, ESCAPES_SINCE } from '../commit/core/protocol-version.ts';
 import { ChunkReader } from '../features/comparison/chunk-reader.ts';
 import { Comparison } from '../features/comparison/comparison.ts';
 import { PeerDigests } from '../features/comparison/peer-digests.ts';
@@ -31,14 +29,7 @@ export function createComparison(
   const digests = new PeerDigests(reader, (to, message) => links.send(to, message));
   const comparison = new Comparison({
     reader,
-    digests: {
-      // The keys that bound a range can contain escapes for bytes that have no UTF-8 equivalent. Skip such a range
-      // while the cluster may have an older proxy, which would not decode the escapes and would read other rows.
-      ask: (peer, range) =>
-        node.core.logState.version < ESCAPES_SINCE && hasEscapes(Buffer.from(JSON.stringify(range)))
-          ? Promise.resolve(null)
-          : digests.ask(peer, range),
-    },
+    digests,
     nameOf,
     log,
     bookmark: new Bookmark(config.dataDir, log),
@@ -47,8 +38,8 @@ export function createComparison(
     unguardedWrites: (key) => (replica.hasJobs(key) ? undefined : replica.database(key)?.unguardedWrites),
     ownRole: config.postgres.user,
     peers: () => {
-      const { members, version } = node.core.logState;
-      if (node.core.refusal !== undefined || version < COMPARISON_SINCE) return [];
+      const { members } = node.core.logState;
+      if (node.core.refusal !== undefined) return [];
       return [...members.keys()].filter((id) => id !== config.node && links.isUp(id));
     },
   });

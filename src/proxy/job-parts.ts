@@ -56,7 +56,6 @@ export function createJobs(
     log,
     messages: { encode: (...message) => new DdlMessages(signingSecret()).encode(...message) },
     members: () => new Set(node.core.logState.members.keys()),
-    version: () => node.core.logState.version,
   });
 }
 
@@ -72,6 +71,5 @@ export function createSubscriptions(
     find: () => databases.subscriptions(),
     isSubscriber: () =>
       node.core.refusal === undefined && Math.min(...node.core.logState.members.keys()) === config.node,
-    version: () => node.core.logState.version,
   });
 }

@@ -14,7 +14,6 @@ import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { CloneSender, Replica } from '../cluster/ports.ts';
 import { connect } from '../postgres/connect.ts';
-import { FORMER_OUTCOMES_SINCE } from '../commit/core/protocol-version.ts';
 import { winnerOf } from '../commit/core/reports.ts';
 import { passwordIn, readValue } from '../config/file-text.ts';
 import type { Config } from '../config/schema.ts';
@@ -184,7 +183,6 @@ function createOutcomes(
       clusters: config.cluster.supersedes ?? [],
       successor: config.cluster.name,
       recorded: formerOutcomesIn(config.dataDir),
-      canAskPeers: () => created().node.core.logState.version >= FORMER_OUTCOMES_SINCE,
     },
     members: () => created().node.core.logState.members.keys(),
     isInProgress: (gid) => created().commits.isInProgress(gid),

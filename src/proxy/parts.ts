@@ -113,7 +113,6 @@ export function createSecretChange(
     keyring: new Keyring(config.dataDir, config.cluster.secret),
     peers: () => links().peers,
     hasReferee: config.referee !== undefined,
-    version: () => node().core.logState.version,
     clock: () => node().clock.next(),
     send: (to, message) => links().send(to, message),
     onSigningChanged: () => onSigningChanged?.(),

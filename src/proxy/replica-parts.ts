@@ -56,7 +56,6 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
       apply,
       directory: config.dataDir,
       dispatched: () => parts.node().core.dispatched,
-      protocolVersion: () => parts.node().core.logState.version,
       safetyChanged: parts.safetyChanged,
       committers: commit.committers,
       retention: config.retention,

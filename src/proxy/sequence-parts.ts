@@ -1,7 +1,6 @@
 import type { Metrics } from '../admin/metrics.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_SINCE } from '../commit/core/protocol-version.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import { SEQUENCE_WRITER } from '../replication/apply/locks/process-kinds.ts';
@@ -24,7 +23,6 @@ export function createSequences(
     commits,
     objects: databases,
     safety: (database) => replica.lastKnown(database)?.safety,
-    supportsBlocks: () => node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
     carry: (gid, claims) => new SequenceMessages(signingSecret()).encode(gid, claims),
     connect: (database) => connect(config, databases.nameOf(database), SEQUENCE_WRITER),
     reportUnordered: (database, sequences) => order.reportUnordered(database, sequences),
@@ -33,7 +31,7 @@ export function createSequences(
     ...shared,
     self: config.node,
     writer: keeper.writer,
-    isAvailable: () => config.sequences.ordered && node.core.logState.version >= HANDOVERS_SINCE,
+    isAvailable: () => config.sequences.ordered,
     hasStrict: () => config.sequences.strict !== undefined,
     isStrict: (key, sequence) =>
       config.sequences.strict?.some((one) =>

@@ -11,7 +11,6 @@ import { shownSettings } from '../config/shown-settings.ts';
 import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
 import { BUILD } from '../cluster/build.ts';
 import { NodeReports } from '../cluster/node-reports.ts';
-import { FIRST_VERSION, REPORTS_SINCE } from '../commit/core/protocol-version.ts';
 import { findDrift, versionIn } from '../postgres/server-profile.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { asFailure, Observer } from './observer.ts';
@@ -73,7 +72,7 @@ export class NodeStatusSource implements StatusSource {
   constructor(parts: StatusParts) {
     this.#parts = parts;
     this.#catchUp = new CatchUpWatch(parts);
-    const { config, node, links, replica, listener, maintenance, databases, log } = parts;
+    const { config, links, replica, listener, maintenance, databases, log } = parts;
     this.observer = new Observer({ ...parts, server: { isUp: () => replica.isUp, usage: () => databases.usage() } });
     this.reports = new NodeReports({
       describe: () => ({
@@ -91,8 +90,7 @@ export class NodeStatusSource implements StatusSource {
           .map(({ code, headline }) => ({ code, headline })),
       }),
       readProfile: () => (replica.isUp ? databases.profile() : undefined),
-      peers: () =>
-        otherNodes(config).filter((id) => links.isUp(id) && (node.lastHeartbeatOf(id)?.version ?? 0) >= REPORTS_SINCE),
+      peers: () => otherNodes(config).filter((id) => links.isUp(id)),
       send: (to, report) => links.send(to, report),
       log,
     });
@@ -153,7 +151,8 @@ export class NodeStatusSource implements StatusSource {
       ...summary,
       nodes: summary.nodes.map((one) => ({
         ...one,
-        protocolVersion: one.id === summary.node ? BUILD.protocolVersion : this.#protocolVersionOf(one.id as NodeId),
+        protocolVersion:
+          one.id === summary.node ? BUILD.protocolVersion : this.#parts.node.lastHeartbeatOf(one.id as NodeId)?.version,
         latencies: node.core.health.latenciesOf(one.id as NodeId),
         report: one.reachable ? this.#report(one.id as NodeId) : undefined,
       })),
@@ -271,11 +270,6 @@ export class NodeStatusSource implements StatusSource {
       const { id, reachable, lag } = this.#node(other);
       return { id, lag: reachable && raft.status.leader !== null ? lag : null };
     });
-  }
-
-  #protocolVersionOf(peer: NodeId): number | undefined {
-    const heartbeat = this.#parts.node.lastHeartbeatOf(peer);
-    return heartbeat && (heartbeat.version ?? FIRST_VERSION);
   }
 
   #report(id: NodeId): NodeStatus['report'] {

@@ -2,7 +2,6 @@ import { GuardKeeper, switchGuard, type UnguardedWrites } from '../catalog/guard
 import { clearTemplateRecords, installCatalog, PUBLICATION } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
 import { SchemaModel } from '../catalog/model/schema-model.ts';
-import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/text/parser.ts';
@@ -257,7 +256,6 @@ export class DatabaseReplica {
       notifications,
       events,
       log,
-      requiresChecksums: () => this.#options.protocolVersion() >= CHECKSUMS_SINCE,
       // Updates of the job queue are replayed like schema statements, but do not change the schema.
       onDdl: (gid, mayRename) => {
         if (this.#jobs.has(gid)) return;
@@ -300,7 +298,7 @@ export class DatabaseReplica {
   }
 
   #createReader(): LiveReader {
-    const { server, database, spool, notifications, protocolVersion, log } = this.#options;
+    const { server, database, spool, notifications, log } = this.#options;
     const { key, own, events, receivedBefore = ZERO_LSN } = this.#options;
     const connection = { ...server, database, applicationName: `${APPLICATION_NAME} decoder` };
     return new LiveReader({
@@ -319,7 +317,6 @@ export class DatabaseReplica {
           slot,
           spool,
           notifications,
-          protocolVersion,
           log,
           key,
           own,

@@ -123,7 +123,6 @@ export class LocalReplica {
       mayCommit: options.mayCommit,
       replays: this.#replays,
       events: options.events,
-      protocolVersion: options.database.protocolVersion,
     });
     this.#large = new LargeTransactions({
       databases: this.#databases,

@@ -23,7 +23,6 @@ export interface LocalReplicaOptions {
     | 'committers'
     | 'directory'
     | 'dispatched'
-    | 'protocolVersion'
     | 'retention'
     | 'guard'
     | 'typeOids'

@@ -27,7 +27,6 @@ export class SessionClaim {
   refusedKeys: readonly Scope[] = [];
   /** True while a statement that has already waited for removed keys requests its scopes. */
   skipsRemovalCheck = false;
-  readonly #checksRemovals: boolean;
   readonly #handle: ClaimHandle;
   readonly #wake: () => void;
   /** The granted scopes, in which statements may take locks without a new request. */
@@ -52,10 +51,9 @@ export class SessionClaim {
   #isAsking = false;
   #isRollingBack = false;
 
-  constructor(claims: Pick<Claims, 'open' | 'checksRemovals'>, transaction: LeaseRequest, wake: () => void) {
+  constructor(claims: Pick<Claims, 'open'>, transaction: LeaseRequest, wake: () => void) {
     this.#handle = claims.open(transaction, (notice) => this.#onNotice(notice));
     this.#wake = wake;
-    this.#checksRemovals = claims.checksRemovals === true;
   }
 
   get isWaiting(): boolean {
@@ -97,7 +95,7 @@ export class SessionClaim {
   }
 
   #withRemovalCheck(scopes: readonly Scope[]): readonly Scope[] {
-    if (!this.#checksRemovals || this.skipsRemovalCheck || !scopes.some(isKnownKey)) return scopes;
+    if (this.skipsRemovalCheck || !scopes.some(isKnownKey)) return scopes;
     // With NOWAIT, a refusal would be ambiguous.
     if (scopes.some(({ policy }) => policy === 'nowait')) return scopes;
     return scopes.map((scope) => (isKnownKey(scope) ? { ...scope, removalCheck: 'before grant' } : scope));

@@ -48,12 +48,8 @@ export interface MirroredState {
   readonly epoch: Epoch;
   readonly canCommitUnprepared: boolean;
   readonly hasLease: boolean;
-  readonly hasScopes: boolean;
-  readonly hasViewScopes: boolean;
-  readonly checksRemovals: boolean;
-  /** The databases with pending migrations. Undefined while some proxy is too old to coordinate migrations. */
+  /** The databases with pending migrations. */
   readonly migrating: readonly string[] | undefined;
-  readonly inBlocks: boolean;
 }
 
 export interface Settings {
@@ -180,7 +176,6 @@ export interface CommitCalls
   lost(gid: Gid, error: PgError): void;
   /** Confirms that an unprepared transaction is still open, in reply to the core's request with this number. */
   stillOpen(gid: Gid, question: number): void;
-  twoPhaseRefusal: TwoPhase['refusal'];
   listClientPrepared: TwoPhase['known'];
   refreshClientPrepared: TwoPhase['refresh'];
   finishClientPrepared: TwoPhase['finish'];

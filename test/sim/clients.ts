@@ -1,5 +1,4 @@
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
-import { LEASE_MOVES_SINCE, LEASE_SINCE, CLIENT_PREPARED_SINCE } from '../../src/commit/core/protocol-version.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Tx, Write } from './locks.ts';
@@ -111,7 +110,7 @@ class Client {
     this.#isExclusive = isExclusive;
     this.#again = isExclusive ? statements : undefined;
     const { core, world } = this.#node;
-    const hasLease = core.refusal === undefined && core.logState.version >= LEASE_SINCE && world.settings.leased > 0;
+    const hasLease = core.refusal === undefined && world.settings.leased > 0;
     this.#isLeased = hasLease && !isPlain && (isExclusive || world.rng.chance(world.settings.leased));
     this.#gid = isExclusive || this.#isLeased ? this.#node.allocate(this.#senior, this.#isLeased) : undefined;
     this.busy = true;
@@ -177,8 +176,7 @@ class Client {
     }
     if (core.refusal !== undefined || !replica.isUp) return this.#failed('57P03');
     const serializable = this.#serializable;
-    const term =
-      serializable && core.leases.tenure.admit(serializable.since, core.logState.version >= LEASE_MOVES_SINCE);
+    const term = serializable && core.leases.tenure.admit(serializable.since);
     if (term instanceof PgError) return this.#failed(term.sqlstate);
     const gid = this.#gid ?? this.#node.allocate(this.#senior);
     this.#gid = gid;
@@ -188,7 +186,7 @@ class Client {
     if (isUnprepared) this.#keepUnprepared(gid, backend);
     if (serializable !== undefined) world.oracle.begunSerializable(gid, this.#node.id, serializable.seen);
     world.count('commits asked for');
-    const mayClientPrepare = !isUnprepared && !this.#isExclusive && core.logState.version >= CLIENT_PREPARED_SINCE;
+    const mayClientPrepare = !isUnprepared && !this.#isExclusive;
     const clientName = mayClientPrepare ? world.manager.draw(gid) : undefined;
     const times = clientName === undefined ? this.#schemaChange : undefined;
     if (times !== undefined) world.oracle.schemaChanges.begun(gid, times.seen);

@@ -1,6 +1,5 @@
 import type { LeaseAgentEffect } from '../../src/cluster/core/lease/lease-agent.ts';
 import type { Wait } from '../../src/cluster/core/lease/long-transactions.ts';
-import { SCOPES_SINCE } from '../../src/commit/core/protocol-version.ts';
 import type { ClaimNotice } from '../../src/ports/lease.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { SessionClaim } from '../../src/session/claim.ts';
@@ -73,11 +72,11 @@ export class LeaseClients {
   }
 
   /**
-   * Whether this run uses scopes. Other seeds use the whole lease, as a cluster with an older proxy does. They include
-   * the seeds that have found bugs in the whole lease.
+   * Whether this run uses scopes. Other seeds use the whole lease for every transaction. They include the seeds that
+   * have found bugs in the whole lease.
    */
   get hasScopes(): boolean {
-    return [2, 5, 6].includes(this.#node.world.seed % 7) && this.#node.core.logState.version >= SCOPES_SINCE;
+    return [2, 5, 6].includes(this.#node.world.seed % 7);
   }
 
   holds(key: string): boolean {

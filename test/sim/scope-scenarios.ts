@@ -1,4 +1,3 @@
-import { REMOVAL_CHECKS_SINCE, STEP_BACK_SINCE } from '../../src/commit/core/protocol-version.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
@@ -118,9 +117,7 @@ const SCENARIOS: readonly Scenario[] = [unrelatedRows, manyWaiters, newKeys, fai
 export function* scopeScenario(world: World, one: SimNode, other: SimNode): Steps {
   yield* SCENARIOS[world.seed % SCENARIOS.length](world, one, other);
   yield ['the transactions with scopes end', () => world.nodes.every((node) => !node.leases.busy)];
-  if (world.nodes.every(({ core }) => core.logState.version >= STEP_BACK_SINCE)) {
-    yield* steppingBack(world, one);
-    if (world.seed % 4 === 1) yield* releasedRow(world, one, other);
-  }
-  if (one.core.logState.version >= REMOVAL_CHECKS_SINCE) yield* removedKeys(one, other);
+  yield* steppingBack(world, one);
+  if (world.seed % 4 === 1) yield* releasedRow(world, one, other);
+  yield* removedKeys(one, other);
 }

@@ -1,5 +1,4 @@
 import type { CoordinatorOutcome } from '../../commit/core/coordinator.ts';
-import { CLIENT_PREPARED_SINCE } from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -17,9 +16,6 @@ export interface ClientTwoPhaseOptions {
   readonly nameOf: (database: string) => string;
 }
 
-const UPGRADE_REQUIRED = new PgError('0A000', 'PREPARE TRANSACTION is not supported until all nodes are upgraded', {
-  hint: 'Upgrade and start every proxy and witness of the cluster.',
-});
 const NOT_OWNER = new PgError('42501', 'permission denied to finish prepared transaction', {
   hint: 'Must be superuser or the user that prepared the transaction.',
 });
@@ -36,10 +32,6 @@ export class ClientTwoPhase implements TwoPhase {
 
   constructor(options: ClientTwoPhaseOptions) {
     this.#options = options;
-  }
-
-  refusal(): PgError | undefined {
-    return this.#options.node().core.logState.version < CLIENT_PREPARED_SINCE ? UPGRADE_REQUIRED : undefined;
   }
 
   known(): readonly PreparedXact[] {

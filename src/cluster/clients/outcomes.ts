@@ -38,7 +38,6 @@ export interface OutcomesOptions {
     readonly successor: string;
     /** Only the node that ran the command has records. */
     readonly recorded: (gid: Gid) => TransactionOutcome;
-    readonly canAskPeers: () => boolean;
   };
   readonly members?: () => Iterable<NodeId>;
   /** Whether a transaction of this node is being committed, or may still be prepared. */
@@ -98,7 +97,7 @@ export class Outcomes {
   async #formerOutcome(gid: Gid): Promise<TransactionOutcome> {
     const { former, members } = this.#options;
     const own = await this.#ownOutcome(gid);
-    return own === 'unknown' && former?.canAskPeers() === true ? await this.#askAll(gid, members?.() ?? []) : own;
+    return own === 'unknown' && former !== undefined ? await this.#askAll(gid, members?.() ?? []) : own;
   }
 
   #inLog(gid: Gid, parts: GidParts): TransactionOutcome | undefined {

@@ -127,13 +127,13 @@ export class Announcements {
   /**
    * Returns the next transaction or group to announce, or undefined if nothing is due yet.
    *
-   * - `canJoin` returns whether a transaction may be part of a group. Without it, no groups are formed.
+   * - `canJoin` returns whether a transaction may be part of a group.
    * - `now` is the monotonic clock, and `idle` a clock that runs only while the process has no work.
    */
-  next(canJoin: ((gid: Gid) => boolean) | undefined, now: number, idle = now): readonly Gid[] | undefined {
+  next(canJoin: (gid: Gid) => boolean, now: number, idle = now): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;
     if (this.#ready.length === 0) return undefined;
-    if (canJoin === undefined || this.#hasManyConflicts) return [this.#ready.shift()!];
+    if (this.#hasManyConflicts) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
     if (this.#mayOverlap(now, idle)) return this.#takeGroup();

@@ -1,5 +1,4 @@
 import type { LogState } from '../../commit/core/log-state.ts';
-import { SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
@@ -137,7 +136,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
       offerTo: (to) => node.emit({ type: 'hand-over', to, isMainWriter: true }),
     },
     {
-      isHeld: () => log.state.version >= SCOPES_SINCE && log.state.leaseHolder?.node === self,
+      isHeld: () => log.state.leaseHolder?.node === self,
       offerTo: (to) => leases.offer(to),
     },
   ]);

@@ -5,7 +5,6 @@ import type { LogCommand, Rejection, SettingValues } from '../../commit/core/typ
 import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Heartbeat } from '../messages.ts';
-import { DirectRequests } from './lease/old-proxies/direct-requests.ts';
 import { silentFor } from './exclusion-causes.ts';
 
 /** A node that lags by more log entries than this is not admitted, because all commits would wait for it. */
@@ -55,7 +54,6 @@ export class LeaderDuties {
   #checkedAt: number;
   /** For each ended epoch that still holds advisory locks, the time at which this leader first noticed its end. */
   readonly #orphanedAt = new Map<string, number>();
-  readonly #directRequests = new DirectRequests();
 
   /** When Raft refuses an entry, this object is rebuilt within the same term. `former` is then the old instance. */
   constructor(settings: LeaderSettings, term: number, applied: LogState, now: number, former?: LeaderDuties) {
@@ -111,14 +109,9 @@ export class LeaderDuties {
     return false;
   }
 
-  /**
-   * Whether the proposer may move the lease to the node `to`. The lease holder may hand it over at any time. In older
-   * protocol versions, a node proposes to take the lease for itself. Such proposals are rate-limited, and a refused
-   * node asks again.
-   */
-  mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
-    if (proposer !== to) return proposer === this.#overlay.leaseHolder?.node;
-    return this.#directRequests.mayMoveLease(now);
+  /** Only the lease holder may hand the lease over, and only to another node. */
+  mayMoveLease(proposer: NodeId, to: NodeId): boolean {
+    return proposer !== to && proposer === this.#overlay.leaseHolder?.node;
   }
 
   /**
@@ -129,7 +122,6 @@ export class LeaderDuties {
     const index = (this.#overlay.index + 1) as LogIndex;
     // The heartbeat timeout of a new member starts at its admission.
     if (command.type === 'admit') this.#lastHealthyAt.set(command.node, now);
-    this.#directRequests.onAppend(command, now);
     this.#overlay.apply(index, command);
     return index;
   }

@@ -1,5 +1,4 @@
 import { Coordinator, type CoordinatorEffect, type CoordinatorEvent } from '../../commit/core/coordinator.ts';
-import { EARLY_UNLOCK_SINCE, GROUPS_SINCE } from '../../commit/core/protocol-version.ts';
 import type { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import { groupGid, parseGid } from '../../commit/gid.ts';
@@ -133,8 +132,7 @@ export class Origin {
   /** Announces the decoded transactions, except those that wait for a group to fill (announcements.ts). */
   announceReady(): void {
     const now = this.#node.instant;
-    const canJoin =
-      this.#node.log.state.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoinGroup(gid) : undefined;
+    const canJoin = (gid: Gid): boolean => this.#coordinator.canJoinGroup(gid);
     let unit: readonly Gid[] | undefined;
     while ((unit = this.#announcements.next(canJoin, now, this.#node.idle)) !== undefined) {
       if (unit.length === 1) {
@@ -231,7 +229,6 @@ export class Origin {
     // The transactions can release the lease before they commit. Their replays already hold their locks on every
     // member, and any later change of lease holder enters the log after this proposal.
     for (const name of members ?? [gid]) leases.proposed(name);
-    if (clientName === undefined && this.#node.log.state.version >= EARLY_UNLOCK_SINCE)
-      for (const name of members ?? [gid]) this.#parts.locks.onProposed(name);
+    if (clientName === undefined) for (const name of members ?? [gid]) this.#parts.locks.onProposed(name);
   }
 }

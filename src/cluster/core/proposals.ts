@@ -143,7 +143,7 @@ export class Proposals {
     const duties = this.#duties;
     // Only the leader of the addressed term may answer. Other nodes ignore the proposal, and the sender retries.
     if (duties === undefined || duties.term !== term || duties.isSuperseded(command)) return;
-    if (isLeaseMove(command) && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
+    if (isLeaseMove(command) && !duties.mayMoveLease(from, command.node)) return;
     // A request for admission carries the node's protocol version, which may allow the cluster's version in the log to
     // be raised. Do that before appending the ADMIT, so that a new cluster has all features by the time its last node
     // accepts writes.

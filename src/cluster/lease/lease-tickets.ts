@@ -1,13 +1,5 @@
 import { performance } from 'node:perf_hooks';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
-import {
-  LEASE_MOVES_SINCE,
-  LEASE_SINCE,
-  MIGRATIONS_SINCE,
-  REMOVAL_CHECKS_SINCE,
-  SCOPES_SINCE,
-  VIEW_SCOPES_SINCE,
-} from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type {
@@ -106,28 +98,19 @@ export class LeaseTickets implements Lease, Claims {
   }
 
   get isAvailable(): boolean {
-    const { version, members } = this.#node.core.logState;
-    return version >= LEASE_SINCE && members.size > 1;
+    return this.#node.core.logState.members.size > 1;
   }
 
-  get hasViewScopes(): boolean {
-    return this.#node.core.logState.version >= VIEW_SCOPES_SINCE;
+  get migrations(): MigrationWaits {
+    return this.waits;
   }
 
-  get migrations(): MigrationWaits | undefined {
-    return this.#node.core.logState.version >= MIGRATIONS_SINCE ? this.waits : undefined;
-  }
-
-  get claims(): Claims | undefined {
-    return this.#node.core.logState.version >= SCOPES_SINCE ? this : undefined;
-  }
-
-  get checksRemovals(): boolean {
-    return this.#node.core.logState.version >= REMOVAL_CHECKS_SINCE;
+  get claims(): Claims {
+    return this;
   }
 
   admit(after: number): LogIndex | PgError {
-    return this.#node.core.leases.tenure.admit(after, this.#node.core.logState.version >= LEASE_MOVES_SINCE);
+    return this.#node.core.leases.tenure.admit(after);
   }
 
   async schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined> {
@@ -165,7 +148,7 @@ export class LeaseTickets implements Lease, Claims {
         tracked.askedAt = performance.now();
         // Do not call `wake` if the lease is granted synchronously.
         tracked.wake = undefined;
-        this.#node.step({ type: 'lease-enter', gid, hasScopes: this.claims !== undefined });
+        this.#node.step({ type: 'lease-enter', gid, hasScopes: true });
         tracked.wake = wake;
       },
       hurry: () => this.#node.step({ type: 'lease-hurry' }),

@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
-import { SCHEMA_WAITS_SINCE } from '../../commit/core/protocol-version.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { SchemaStatement, SchemaWaits } from '../../ports/migrations.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -104,9 +103,9 @@ export class OpenSchemaChanges implements SchemaWaits {
 
   #publish(message: OpenSchemaMessage): void {
     const { self, node, links } = this.#options;
-    const { version, members } = node().core.logState;
+    const { members } = node().core.logState;
     this.onMessage(message);
-    if (version >= SCHEMA_WAITS_SINCE) for (const peer of members.keys()) if (peer !== self) links.send(peer, message);
+    for (const peer of members.keys()) if (peer !== self) links.send(peer, message);
   }
 
   /** Forgets the transactions that have been open for too long, or that cannot commit because their epoch has ended. */

@@ -1,11 +1,9 @@
 import { performance } from 'node:perf_hooks';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
-import { SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import type { LeaseRequest } from '../../ports/lease.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Wait } from '../core/lease/long-transactions.ts';
 import type { LocalNode, Replica } from '../ports.ts';
-import { releaseAdvisoryWaiters } from './old-proxies.ts';
 
 /** A vertex of the wait-for graph: a backend's process ID, or the name of a request for an advisory lock. */
 type Vertex = number | string;
@@ -13,7 +11,6 @@ type Vertex = number | string;
 export interface WaitSearchOptions {
   readonly node: () => LocalNode;
   readonly replica: Pick<Replica, 'standIns' | 'lockWaits'>;
-  readonly waitsForAdvisoryLock: (backend: number) => boolean;
   readonly advisoryWaits: () => Iterable<readonly [waiter: Vertex, holder: Vertex]>;
 }
 
@@ -61,10 +58,7 @@ export class WaitSearch {
     const open = before.filter(({ gid }) => this.#transactions.has(gid));
     this.#beganAt = undefined;
     this.#endedAt = performance.now();
-    const node = this.#options.node();
-    if (node.core.logState.version < SCOPES_SINCE)
-      releaseAdvisoryWaiters(node, open, this.#options.waitsForAdvisoryLock);
-    else this.#addAdvisoryWaits(graph, open);
+    this.#addAdvisoryWaits(graph, open);
     this.#report(this.#reduceGraph(graph, new Map(open.map(({ backend, gid }) => [backend, gid]))));
   }
 

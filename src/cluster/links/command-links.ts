@@ -1,7 +1,6 @@
 import { once } from 'node:events';
 import net from 'node:net';
 import * as z from 'zod';
-import { COMMANDS_SINCE } from '../../commit/core/protocol-version.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { CommandChannel, CommandError, serveChannel, UNREACHABLE, type CommandService } from './command-channel.ts';
 import { greet, HANDSHAKE_TIMEOUT, type DiallerSecurity } from './handshake.ts';
@@ -40,7 +39,6 @@ export async function dialService(
     socket.destroy();
     if (error instanceof CommandError) throw error;
     const { message, code } = (failure ?? error) as NodeJS.ErrnoException;
-    if (message.includes('invalid "kind"')) throw new CommandError(UNREACHABLE, `${name} runs an earlier version`);
     throw new CommandError(UNREACHABLE, `could not connect to ${name}: ${message || code}`);
   }
 }
@@ -52,14 +50,11 @@ export async function dialService(
  */
 export class CommandLinks {
   readonly #options: OutgoingLinkOptions;
-  readonly #version: () => number;
   readonly #services = new Map<string, () => CommandService>();
   #links = 0;
 
-  /** `version` returns the protocol version that the cluster has reached. */
-  constructor(options: OutgoingLinkOptions, version: () => number) {
+  constructor(options: OutgoingLinkOptions) {
     this.#options = options;
-    this.#version = version;
   }
 
   /** Offers a service under a name. `create` is called once for each link. */
@@ -77,8 +72,6 @@ export class CommandLinks {
     }
     const address = peers.get(node);
     if (address === undefined) throw new CommandError(UNREACHABLE, `the proxy of node ${self} has no peer ${node}`);
-    if (this.#version() < COMMANDS_SINCE)
-      throw new CommandError(UNREACHABLE, `the cluster has not reached protocol version ${COMMANDS_SINCE}`);
     return await dialService(this.#options, { ...address, node }, { node, service });
   }
 

@@ -44,11 +44,6 @@ export class LinkSecrets {
     return this.#incoming(peer)?.id;
   }
 
-  /** Whether `secret` has authenticated the connection on which the peer's messages arrive. */
-  hasProved(peer: NodeId, secret: string): boolean {
-    return this.#incoming(peer)?.proved.has(secret) === true;
-  }
-
   /** Records that a peer that knows `secret` has listed these connections as its own. */
   prove(peer: NodeId, ids: readonly string[], secret: string): void {
     for (const { id, proved } of this.#of(peer)) if (ids.includes(id)) proved.add(secret);

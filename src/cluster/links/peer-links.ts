@@ -18,7 +18,7 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   /** The address of each node. `PeerLinks.add` and `PeerLinks.updatePeers` modify this map. */
   readonly peers: Map<NodeId, Address>;
   readonly tls?: LinkTlsOptions | undefined;
-  /** Returns the protocol version that the cluster has reached. Without it, no command is relayed. */
+  /** Returns the protocol version that the cluster has reached. Without it, links may be unencrypted. */
   readonly version?: () => number;
   /** Called when this node has connected to the peer, and can send messages to it. */
   onUp(peer: NodeId): void;
@@ -56,8 +56,7 @@ export class PeerLinks {
     this.#incoming = new IncomingLinks(options, this.traffic, (peer, reason) => {
       for (const link of this.#linksTo([peer])) link.reconnect(reason);
     });
-    const version = (): number => options.version?.() ?? 0;
-    const mustEncrypt = (): boolean => version() >= SINCE_0_11;
+    const mustEncrypt = (): boolean => (options.version?.() ?? 0) >= SINCE_0_11;
     const metLogs = () => this.metLogs();
     const ownLog = () => ({ ...options.ownLog(), met: metLogs() });
     this.#outgoingOptions = {
@@ -69,7 +68,7 @@ export class PeerLinks {
       releaseRefusal: (peer) => this.#incoming.releaseRefusal(peer),
       traffic: this.traffic,
     };
-    this.commands = new CommandLinks(this.#outgoingOptions, version);
+    this.commands = new CommandLinks(this.#outgoingOptions);
     this.#listener = new PeerListener({ ...options, mustEncrypt, metLogs }, this.#tls, this.#incoming, this.commands);
     for (const peer of options.peers.keys()) if (peer !== options.self) this.#createLinks(peer);
   }

@@ -1,4 +1,3 @@
-import { SECRET_CHANGES_SINCE } from '../../commit/core/protocol-version.ts';
 import { STEPS } from '../../runtime/hybrid-clock.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -14,8 +13,6 @@ export interface SecretChangeOptions {
   /** Returns all other configured nodes, including witnesses. */
   readonly peers: () => readonly NodeId[];
   readonly hasReferee: boolean;
-  /** Returns the protocol version that the cluster has reached. */
-  readonly version: () => number;
   /** Reads the hybrid clock that supplies the time in this node's gids. */
   readonly clock: () => number;
   readonly send: (to: NodeId, message: SecretsMessage) => boolean;
@@ -58,10 +55,8 @@ export class SecretChange {
 
   /** Begins to accept a reloaded `secret` beside the secret in use. Throws if that would disconnect a peer. */
   begin(secret: string, dryRun: boolean): void {
-    const { peers, version } = this.#options;
+    const { peers } = this.#options;
     const connected = peers().filter((peer) => this.links.incomingId(peer) !== undefined);
-    if (connected.length > 0 && version() < SECRET_CHANGES_SINCE)
-      throw new Error('upgrade pgmm on all nodes first, and wait until this node is a member');
     const accepted = this.keyring.acceptedAfterReload(secret);
     const hasAny = (peer: NodeId, secrets: readonly string[]): boolean =>
       secrets.some((one) => this.#reportOf(peer, one) !== undefined);
@@ -96,8 +91,7 @@ export class SecretChange {
 
   /** Sends this node's report to the peers that lack it. This is cheap if there are none. */
   publish(): void {
-    const { self, peers, version, send, keyring } = this.#options;
-    if (version() < SECRET_CHANGES_SINCE) return;
+    const { self, peers, send, keyring } = this.#options;
     for (const peer of peers()) {
       if (this.#informed.has(peer)) continue;
       // If the link is down, its next handshake clears this set.
@@ -169,11 +163,7 @@ export class SecretChange {
 
   #stateOf(peer: NodeId): SecretState {
     if (this.links.incomingId(peer) === undefined) return 'away';
-    const { accepted, isChanging } = this.keyring;
-    // No reports are sent during an upgrade. A node whose wrong secret is corrected then must rely on the handshakes,
-    // or it would continue to sign with the wrong secret.
-    const isUpgrading = this.#options.version() < SECRET_CHANGES_SINCE && this.#received.size === 0;
-    if (isChanging && isUpgrading && this.links.hasProved(peer, accepted[0])) return 'same';
+    const { accepted } = this.keyring;
     if (accepted.every((secret) => this.#reportOf(peer, secret) === undefined)) return 'unknown';
     const reports = this.#received.get(peer)?.reports ?? [];
     const hasConfigured = this.#reportOf(peer, accepted[0], reports.slice(0, 1)) !== undefined;

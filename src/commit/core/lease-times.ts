@@ -184,16 +184,6 @@ export const LEASE_TIMES = {
    * node last held the lease (`lastTerm`), up to a limit.
    */
   longTicketPause: ({ patience }: LeaseSettings, lastTerm: number): number => Math.min(lastTerm, patience / 4),
-  /**
-   * The minimum time before the leader moves the lease again, so that each lease holder makes progress. Applies only
-   * before protocol version 7.
-   */
-  shortestDirectTerm: 100,
-  /**
-   * The longer minimum that applies instead of `shortestDirectTerm` as long as the lease holder keeps committing.
-   * Moving the lease would abort that node's transactions.
-   */
-  busyDirectTerm: 500,
 
   // ---- stand-ins
 

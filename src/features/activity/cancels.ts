@@ -12,8 +12,6 @@ const WARNING_INTERVAL = 60_000;
 interface Options {
   /** The other data nodes. */
   readonly peers: () => readonly NodeId[];
-  /** Whether a node does not understand the request. */
-  readonly isOlder: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: CancelMessage) => boolean;
   /** Resolves to false if no session of this node has the process ID and the key. */
   readonly cancelHere: (pid: number, key: Buffer) => Promise<boolean>;
@@ -59,9 +57,8 @@ export class Cancels {
   }
 
   async #ask(node: NodeId, pid: number, key: Buffer): Promise<boolean> {
-    const { send, isOlder } = this.#options;
+    const { send } = this.#options;
     try {
-      if (isOlder(node)) throw new Error(`node ${node} runs an older proxy`);
       return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'cancel', id, pid, key }));
     } catch (error) {
       this.#warn((error as Error).message);

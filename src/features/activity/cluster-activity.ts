@@ -29,7 +29,6 @@ interface Options {
   readonly self: NodeId;
   readonly nodes: () => readonly NodeId[];
   readonly isMember: (node: NodeId) => boolean;
-  readonly isOlder: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: ActivityMessage) => boolean;
   readonly connection: SharedConnection;
   readonly waits: ProxyWaits;
@@ -111,9 +110,8 @@ export class ClusterActivity {
   }
 
   async #ask(node: NodeId, request: ActivityRequest, isSuperuser: boolean): Promise<ActivityAnswer> {
-    const { self, isMember, isOlder, send } = this.#options;
+    const { self, isMember, send } = this.#options;
     if (node === self) return await this.#askHere(request);
-    if (isOlder(node)) throw new PgError('0A000', `node ${node} runs an older proxy`);
     // A node that is not a member may have missed a renaming of roles, so that the name means another role there.
     const absent = [self, node].find((one) => !isMember(one));
     if (absent !== undefined && !isSuperuser && request.action !== 'find')

@@ -1,5 +1,4 @@
 import type { DdlMessages } from '../../catalog/ddl-message.ts';
-import { GUARDED_CLEANUP_SINCE, INVALID_INDEXES_SINCE } from '../../commit/core/protocol-version.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
@@ -35,8 +34,6 @@ export interface JobCenterOptions {
   readonly messages: Pick<DdlMessages, 'encode'>;
   readonly registry: VictimRegistry;
   readonly members: () => ReadonlySet<NodeId>;
-  /** Returns the protocol version that all nodes support. */
-  readonly version: () => number;
   readonly log: Logger;
 }
 
@@ -56,13 +53,6 @@ export interface JobStatus {
 /** The name of the queue for server-wide jobs. It cannot collide with a database, whose name is never empty. */
 const SERVER_QUEUE = '';
 
-/** The first protocol version with jobs. An older proxy would ignore a job. */
-const JOBS_SINCE = 2;
-
-const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
-  detail: 'Every node must run it, and one node runs a version that does not support it.',
-  hint: 'Upgrade the proxies of all nodes, or run the statement without CONCURRENTLY.',
-});
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
 const NOT_CANCELLED = new PgError('01000', 'could not cancel the statement on all nodes', {
   severity: 'WARNING',
@@ -162,8 +152,7 @@ export class JobCenter implements ClusterJobs {
     const timeout = toMilliseconds(as.settings['statement_timeout']);
     if (timeout > 0)
       wait.after(Math.max(timeout, SHORTEST_DEADLINE), () => void this.#cancel(queue, id, job, TIMED_OUT));
-    if (this.#options.version() < JOBS_SINCE) wait.finish(UPGRADE_REQUIRED);
-    else void this.#submit(id, queue, database, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
+    void this.#submit(id, queue, database, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
     return wait;
   }
 
@@ -177,10 +166,9 @@ export class JobCenter implements ClusterJobs {
     job: JobStatement,
     wait: JobWaiter,
   ): Pick<JobCommand, 'job' | 'finishes' | 'undoable' | 'keepsInvalid'> {
-    const { objects, nameOf, version } = this.#options;
+    const { objects, nameOf } = this.#options;
     const undoable = isUndoable(job);
-    if (job.shared === undefined)
-      return { job, finishes: false, undoable, keepsInvalid: version() >= INVALID_INDEXES_SINCE };
+    if (job.shared === undefined) return { job, finishes: false, undoable, keepsInvalid: true };
     const { refusal, finishes } = prepareSharedJob(job, nameOf(database), objects);
     if (refusal !== undefined) wait.finish(refusal);
     return { job: { ...job, shared: { ...job.shared, key: newKey(job.shared.name, id) } }, finishes, undoable };
@@ -265,8 +253,7 @@ export class JobCenter implements ClusterJobs {
       jobs.filter(({ ended }) => !ended),
     );
     // multimaster.refuse_beside_cleanup() runs during replay, so it needs a second member.
-    const isGuarded = (): boolean =>
-      this.#options.version() >= GUARDED_CLEANUP_SINCE && this.#options.members().size > 1;
+    const isGuarded = (): boolean => this.#options.members().size > 1;
     for (const { id, ended, outcome, command, goal } of jobs) {
       const wait = this.#waiting.get(id)?.wait;
       if (wait === undefined) continue;

@@ -27,8 +27,6 @@ export interface SequenceKeeperOptions extends AllocationWriterOptions {
   readonly nodes: () => readonly NodeId[];
   /** Returns the cached facts about a database's schema. Every schema change replaces the object. */
   readonly safety: (database: string) => SafetyNames | undefined;
-  /** Whether every node's protocol version supports sequence blocks. */
-  readonly supportsBlocks: () => boolean;
   readonly reportUnordered: SequenceMover['reportUnordered'];
 }
 
@@ -37,9 +35,9 @@ export interface SequenceKeeperOptions extends AllocationWriterOptions {
  * (catalog/sql/sequences/blocks.sql).
  *
  * Older versions made sequences count in _steps_: a larger increment interleaves the nodes' values, as in 1, 4, 7 on
- * one node and 2, 5, 8 on the next (catalog/sql/sequences/steps.sql). Once all nodes are upgraded, this class converts
- * such sequences to blocks. Each node records a limit for its interleaved values. One node then restarts the sequence
- * beyond all those limits, with its declared increment.
+ * one node and 2, 5, 8 on the next (catalog/sql/sequences/steps.sql). This class converts such sequences to blocks.
+ * Each node records a limit for its interleaved values. One node then restarts the sequence beyond all those limits,
+ * with its declared increment.
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: AllocationWriter;
@@ -77,10 +75,6 @@ export class SequenceKeeper implements Sequences {
 
   get nodes(): readonly NodeId[] {
     return this.#options.nodes();
-  }
-
-  inBlocks(): boolean {
-    return this.#options.supportsBlocks();
   }
 
   allocationMessage(gid: Gid, allocations: string): string {
@@ -153,7 +147,7 @@ export class SequenceKeeper implements Sequences {
       // yet divided into blocks, and such a database has none unless its template did.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
       if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
-      if (!this.#options.supportsBlocks() || now < (this.#nextScan.get(database) ?? 0)) continue;
+      if (now < (this.#nextScan.get(database) ?? 0)) continue;
       this.#nextScan.set(database, Infinity);
       void this.#convert(database);
     }

@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import { SUBSCRIPTIONS_SINCE } from '../../commit/core/protocol-version.ts';
 import { JobWaiter } from '../jobs/job-center.ts';
 import type { JobCommand } from '../jobs/job.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
@@ -35,13 +34,8 @@ export interface SubscriptionsOptions extends SubscriberNode {
    * subscription's progress is committed together with its rows.
    */
   readonly isSubscriber: () => boolean;
-  /** Returns the protocol version that all nodes support. */
-  readonly version: () => number;
 }
 
-const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
-  hint: 'Upgrade the proxies of all nodes.',
-});
 const CANCELLED = new PgError('57014', 'canceling statement due to user request');
 
 /**
@@ -76,8 +70,7 @@ export class Subscriptions implements ClusterJobs {
 
   async #run(command: JobCommand, order: Omit<CommandOptions, 'node' | 'role' | 'session'>): Promise<void> {
     const node = this.#options;
-    const refusal =
-      node.commits.refusal(order.database) ?? (node.version() < SUBSCRIPTIONS_SINCE ? UPGRADE_REQUIRED : undefined);
+    const refusal = node.commits.refusal(order.database);
     if (refusal !== undefined) throw refusal;
     const [database, applicationName] = [node.nameOf(order.database), `${APPLICATION_NAME} subscription`];
     const session = await WorkSession.open({

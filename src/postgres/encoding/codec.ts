@@ -10,7 +10,7 @@ export const ESCAPE_BASE = 0x10fe00;
 const ESCAPES = Array.from({ length: 256 }, (_, byte) => Buffer.from(String.fromCodePoint(ESCAPE_BASE + byte)));
 const ESCAPE_PREFIXES = [0x80, 0xc0].map((byte) => ESCAPES[byte].subarray(0, 3));
 
-export const hasEscapes = (text: Buffer): boolean => ESCAPE_PREFIXES.some((prefix) => text.includes(prefix));
+const hasEscapes = (text: Buffer): boolean => ESCAPE_PREFIXES.some((prefix) => text.includes(prefix));
 
 export class TextTooLong extends PgError {}
 

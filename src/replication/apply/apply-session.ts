@@ -55,8 +55,6 @@ export interface ApplySessionOptions {
   readonly statements: Pick<SignedStatements, 'ddl' | 'nestedDdl' | 'sequences'>;
   /** Receives the notifications of a replayed transaction. Each attempt passes them again. */
   readonly notifications: Pick<Notifications, 'addReplayed'>;
-  /** Whether changes must carry a checksum. False while a peer may be an older proxy, which sends no checksums. */
-  readonly requiresChecksums: () => boolean;
   /** Called when a replayed transaction has changed the schema. */
   readonly onDdl: (gid: Gid, mayRename: boolean) => void;
   /** Called when a replayed transaction may have changed roles. */
@@ -281,7 +279,7 @@ export class ApplySession {
     for (let at = next?.at ?? 0; ;) {
       if (this.#slotChanges > 0) await this.#changeSlot();
       if (this.#stale) this.#clearCaches();
-      const changes = new VerifiedChanges(gid, source, this.#options.requiresChecksums());
+      const changes = new VerifiedChanges(gid, source, true);
       const outcome = await this.#attempt(gid, changes, ATTEMPTS[at], waived);
       if (outcome.type === 'prepared' || outcome.type === 'lost') return outcome;
       if (outcome.type === 'again') {

@@ -43,8 +43,6 @@ export interface DatabaseReplicaOptions {
   /** The directory for the state file of the history slot. */
   readonly directory: string;
   readonly dispatched: () => LogIndex;
-  /** Returns the protocol version that all nodes support; see commit/core/protocol-version.ts. */
-  readonly protocolVersion: () => number;
   /** Returns the log index up to which all entries are committed locally. */
   readonly committed: () => LogIndex;
   /** Called when `safety`, the cached catalog facts for classifying statements, has been replaced. */

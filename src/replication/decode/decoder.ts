@@ -4,7 +4,6 @@ import type { Checksum } from '../../commit/checksum.ts';
 import { UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { hasEscapes } from '../../postgres/encoding/codec.ts';
 import { isApplyOrigin } from '../commit/origins.ts';
 import {
   hasPrefix,
@@ -54,10 +53,6 @@ interface DecoderHandlers {
   ddl(gid: Gid): void;
   /** The transaction contains a schema statement that ran inside a function, a DO block or a trigger. */
   nestedDdl(gid: Gid): void;
-  /** The transaction changes large objects. */
-  largeObjects(gid: Gid): void;
-  /** The transaction may enable a trigger to fire under session_replication_role = replica. */
-  firing(gid: Gid): void;
   /** The transaction may rename an object, or has written values that name objects. */
   names?(gid: Gid, use: 'rename' | 'stored name'): void;
   /** The transaction may change roles. */
@@ -74,8 +69,6 @@ interface DecoderHandlers {
   prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
   /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy, and committed at `end`. */
   bypass(xid: number, relations: ChangedTables, end: Lsn): void;
-  /** The transaction has text without an exact UTF-8 equivalent, which postgres/encoding/codec.ts has escaped. */
-  escapes(gid: Gid): void;
   /**
    * PostgreSQL cannot decode a transaction, and no more of its records will arrive. `gid` is set if `wants` had
    * accepted the transaction.
@@ -247,7 +240,6 @@ export class Decoder {
     this.#delivered.add(transaction);
     streams.begin(gid);
     for (const chunk of transaction.chunks) handlers.changes(gid, chunk);
-    if (transaction.hasEscapes) handlers.escapes(gid);
     this.#reportDdl(gid, transaction);
     this.#reportFeatures(gid, records);
     handlers.prepared(gid, records.checksum, xid, end, false);
@@ -357,7 +349,6 @@ export class Decoder {
     if (this.#postponed !== undefined)
       return void this.#postponed.push({ message: Buffer.from(bytes.subarray(at, end)), position });
     const { current } = this.#streamed;
-    if (this.#walsender.mayHaveEscapes) this.#reportEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end, position);
     switch (bytes[at]) {
       case Message.streamStart:
@@ -402,10 +393,6 @@ export class Decoder {
         this.#records.add(bytes, at, end);
         this.#count(end - at);
     }
-  }
-
-  #reportEscapes(gid: Gid | undefined, message: Buffer): void {
-    if (gid !== undefined && hasEscapes(message)) this.#options.handlers.escapes(gid);
   }
 
   #onStreamedMessage(streamed: Streamed, bytes: Buffer, at: number, end: number, position: number): void {
@@ -614,15 +601,10 @@ export class Decoder {
     if (hasNestedDdl) this.#options.handlers.nestedDdl(gid);
   }
 
-  #reportFeatures(
-    gid: Gid,
-    { notifications, changesLargeObjects, changesFiring, mayChangeRoles, mayRename, storesNames }: TransactionRecords,
-  ): void {
+  #reportFeatures(gid: Gid, { notifications, mayChangeRoles, mayRename, storesNames }: TransactionRecords): void {
     if (mayChangeRoles) this.#options.handlers.roles(gid);
     if (mayRename) this.#options.handlers.names?.(gid, 'rename');
     if (storesNames) this.#options.handlers.names?.(gid, 'stored name');
-    if (changesFiring) this.#options.handlers.firing(gid);
-    if (changesLargeObjects) this.#options.handlers.largeObjects(gid);
     if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);
   }
 

@@ -13,7 +13,6 @@ export interface ExpressTransaction {
   readonly chunks: Buffer[];
   hasDdl: boolean;
   hasNestedDdl: boolean;
-  hasEscapes: boolean;
 }
 
 /**

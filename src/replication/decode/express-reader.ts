@@ -1,5 +1,4 @@
 import { ServerConnection } from '../../postgres/connection.ts';
-import { hasEscapes } from '../../postgres/encoding/codec.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { lsn, parseLsn, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -150,7 +149,6 @@ export class ExpressReader {
       chunks: [],
       hasDdl: false,
       hasNestedDdl: false,
-      hasEscapes: false,
     };
     this.#begin(xid, endLsn);
   }
@@ -179,7 +177,6 @@ export class ExpressReader {
     }
     if (this.#collected !== undefined) {
       this.#collected.hasDdl ||= bytes[at] === Message.message && isDdl(bytes, at, end);
-      this.#collected.hasEscapes ||= this.#server?.codec !== undefined && hasEscapes(bytes.subarray(at, end));
     }
     // A discarded transaction is added too, because the walsender describes each relation only once.
     this.#records.add(bytes, at, end);

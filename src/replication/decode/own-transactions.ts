@@ -11,7 +11,6 @@ export interface OwnTransactionsOptions {
   /** Checks a local transaction for conflicts with the replays in progress. */
   readonly replays: { ownDecoded(gid: Gid, database: string, data: Uint8Array): void };
   readonly events: Pick<ReplicaEvents, 'decoded'>;
-  readonly protocolVersion: () => number;
 }
 
 /** The decoders' state for each transaction that originates on this node, kept until `release` is called for it. */
@@ -63,10 +62,10 @@ export class OwnTransactions {
 
   /** Reports that a transaction is fully decoded. `data` has its changes, unless they must be read from the spool. */
   onDecoded(gid: Gid, database: string, data: Buffer | undefined): void {
-    const { replays, events, protocolVersion } = this.#options;
+    const { replays, events } = this.#options;
     this.#decoded.add(gid);
     if (data !== undefined) replays.ownDecoded(gid, database, data);
-    events.decoded(gid, database, data, data === undefined || isUngroupable(data, protocolVersion()));
+    events.decoded(gid, database, data, data === undefined || isUngroupable(data));
   }
 
   /** The fully decoded transactions, each with the key of its database. */

@@ -1,12 +1,6 @@
 import { PUBLICATION } from '../../catalog/install.ts';
 import { checksumRecord } from '../../commit/checksum.ts';
-import {
-  ESCAPES_SINCE,
-  FIRING_SINCE,
-  LARGE_OBJECTS_SINCE,
-  NESTED_DDL_SINCE,
-} from '../../commit/core/protocol-version.ts';
-import { PgError } from '../../runtime/errors.ts';
+import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
@@ -35,7 +29,6 @@ export interface SpoolingDecoderOptions extends Pick<
   readonly schema: KnownSchema;
   readonly locks: LockCompletion;
   readonly notifications: Notifications;
-  readonly protocolVersion: () => number;
   readonly key: string;
   readonly own: OwnTransactions;
   readonly unprepared: UnpreparedTransactions;
@@ -53,7 +46,7 @@ const QUERY_INTERVAL = 100;
 
 /** Creates a decoder that writes one database's local transactions to the spool, where other nodes fetch them. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
-  const { connection, slot, spool, schema, locks, protocolVersion } = options;
+  const { connection, slot, spool, schema, locks } = options;
   const { key, own, events, closed, log } = options;
   let nextQueryAt = 0;
   const offerIfPrepared = async (xid: number): Promise<void> => {
@@ -94,12 +87,6 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       decoding: () => events.decoding(key),
       large: (xid) => void offerIfPrepared(xid),
       ...commitEffects(options),
-      largeObjects: (gid) => {
-        if (protocolVersion() < LARGE_OBJECTS_SINCE) spool.fail(gid, LARGE_OBJECTS_NEED_UPGRADE);
-      },
-      firing: (gid) => {
-        if (protocolVersion() < FIRING_SINCE) spool.fail(gid, REPLICA_TRIGGERS_NEED_UPGRADE);
-      },
       prepared: (gid, checksum, xid, to, held) => {
         schema.prepared(gid);
         // Report an unsupported feature here. Normally a peer gets the error when it reads the spool, but there is no
@@ -127,7 +114,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
 function commitEffects(
   options: SpoolingDecoderOptions,
 ): Pick<DecoderOptions['handlers'], 'ddl' | 'nestedDdl' | 'names' | 'roles' | 'notifies'> {
-  const { own, schema, notifications, spool, protocolVersion, events, key } = options;
+  const { own, schema, notifications, events, key } = options;
   const ddl = (gid: Gid, isNested = false): void => {
     if (!own.mayCommit(gid)) return;
     schema.add(gid);
@@ -135,10 +122,7 @@ function commitEffects(
   };
   return {
     ddl,
-    nestedDdl: (gid) => {
-      ddl(gid, true);
-      if (protocolVersion() < NESTED_DDL_SINCE) spool.fail(gid, NESTED_DDL_NEEDS_UPGRADE);
-    },
+    nestedDdl: (gid) => ddl(gid, true),
     names: (gid, use) => events.usesSchema(gid, key, use),
     roles: (gid) => {
       if (own.mayCommit(gid)) schema.addRoleChange(gid);
@@ -150,10 +134,8 @@ function commitEffects(
 }
 
 /** Returns the decoder callbacks that fail a transaction whose changes cannot be decoded or sent to the peers. */
-function refusals(
-  options: SpoolingDecoderOptions,
-): Pick<DecoderOptions['handlers'], 'escapes' | 'undecodable' | 'notStreaming'> {
-  const { connection, spool, own, unprepared, key, events, protocolVersion, log } = options;
+function refusals(options: SpoolingDecoderOptions): Pick<DecoderOptions['handlers'], 'undecodable' | 'notStreaming'> {
+  const { connection, spool, own, unprepared, key, events, log } = options;
   const fail = (gid: Gid, error: PgError): void => {
     spool.fail(gid, error);
     events.undecodable(gid, error);
@@ -161,9 +143,6 @@ function refusals(
     own.onDecoded(gid, key, spool.complete(gid));
   };
   return {
-    escapes: (gid) => {
-      if (protocolVersion() < ESCAPES_SINCE) spool.fail(gid, ESCAPES_NEED_UPGRADE);
-    },
     undecodable: (error, xid, gid) => {
       log.warn({ err: error, database: connection.database, xid, gid }, 'PostgreSQL could not decode a transaction');
       if (gid !== undefined) fail(gid, error === STALE_SNAPSHOT ? error : undecodable(error));
@@ -177,27 +156,3 @@ function refusals(
     },
   };
 }
-
-const ESCAPES_NEED_UPGRADE = new PgError(
-  '0A000',
-  'characters that have no exact equivalent in UTF8 are not supported while nodes are being upgraded',
-  { hint: 'Upgrade pgmm on all nodes first.' },
-);
-
-const NESTED_DDL_NEEDS_UPGRADE = new PgError(
-  '0A000',
-  'schema statements inside functions, DO blocks and triggers are not supported while nodes are being upgraded',
-  { hint: 'Upgrade pgmm on all nodes first, or send the statement separately.' },
-);
-
-const LARGE_OBJECTS_NEED_UPGRADE = new PgError(
-  '0A000',
-  'changes of large objects are not supported while nodes are being upgraded',
-  { hint: 'Upgrade pgmm on all nodes first.' },
-);
-
-const REPLICA_TRIGGERS_NEED_UPGRADE = new PgError(
-  '0A000',
-  'ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER are not supported while nodes are being upgraded',
-  { hint: 'Upgrade pgmm on all nodes first.' },
-);

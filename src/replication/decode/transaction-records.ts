@@ -48,9 +48,6 @@ function isOwn(schema: string, name: string): boolean {
   return !text.startsWith(SENT_ROWS) && text !== SENT_STATEMENTS;
 }
 
-/** Matches ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER in JSON text, where line breaks and tabs are escaped. */
-const FIRES_AS_REPLICA = /enable(\s|\\[nrt])+(always|replica)(\s|\\[nrt])+trigger/i;
-
 /** The number of buffered bytes at which records are emitted. */
 const CHUNK = 64 * 1024;
 /** The initial size in bytes of a transaction's buffer. */
@@ -101,8 +98,6 @@ export class TransactionRecords {
   #storesNames = false;
   /** From the TYPE messages that precede a RELATION message. */
   readonly #namingDomains = new Set<number>();
-  #changesLargeObjects = false;
-  #changesFiring = false;
   #namesRoles = false;
   /**
    * The buffer that collects records, to avoid an allocation per record. It cannot be reused after a flush, because the
@@ -136,8 +131,6 @@ export class TransactionRecords {
     this.#lastRelation = undefined;
     this.#notifications = [];
     this.#mayRename = this.#storesNames = false;
-    this.#changesLargeObjects = false;
-    this.#changesFiring = false;
     this.#namesRoles = false;
     this.#emitted = 0;
     this.#checksum = EMPTY_CHECKSUM;
@@ -217,19 +210,6 @@ export class TransactionRecords {
     return this.#storesNames;
   }
 
-  /** Whether the transaction changes large objects. Valid until the next `begin`. */
-  get changesLargeObjects(): boolean {
-    return this.#changesLargeObjects;
-  }
-
-  /**
-   * Whether the text of a schema statement contains ENABLE ALWAYS TRIGGER or ENABLE REPLICA TRIGGER. Valid until the
-   * next `begin`.
-   */
-  get changesFiring(): boolean {
-    return this.#changesFiring;
-  }
-
   /**
    * Whether the transaction may change roles. Role changes inside a function appear as rows of `replayed_statement`.
    * Valid until the next `begin`.
@@ -282,7 +262,6 @@ export class TransactionRecords {
   }
 
   #scanStatement(text: Buffer): void {
-    this.#changesFiring ||= FIRES_AS_REPLICA.test(text.toString('latin1'));
     this.#mayRename ||= mayRename(text);
     this.#namesRoles ||= mayChangeRoles(text);
   }
@@ -325,7 +304,6 @@ export class TransactionRecords {
   #onLargeObject(insert: Buffer): void {
     const [, change, content] = readRowChange(insert).row ?? [];
     if (!Buffer.isBuffer(change)) throw new Error('a change of a large object was decoded without its description');
-    this.#changesLargeObjects = true;
     // A bytea arrives in hex format: \x, then two digits for each byte.
     const bytes = Buffer.isBuffer(content) ? Buffer.from(content.toString('latin1', 2), 'hex') : Buffer.alloc(0);
     const record = Buffer.concat([Buffer.from([LARGE_OBJECT_RECORD]), change, Buffer.from([0]), bytes]);

@@ -1,5 +1,4 @@
 import { CHECKSUM_RECORD } from '../../commit/checksum.ts';
-import { GROUPED_NOTIFICATIONS_SINCE } from '../../commit/core/protocol-version.ts';
 import { GID_PREFIX, NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 import { decodeLocks, LOCKS_RECORD } from '../row-locks/lock-record.ts';
@@ -13,7 +12,7 @@ import { decodeLocks, LOCKS_RECORD } from '../row-locks/lock-record.ts';
  * - TRUNCATE and table locks block more than single rows.
  * - A locked row without a key is found by its values, which another transaction of the group may have changed.
  */
-export function isUngroupable(records: Buffer, version: number): boolean {
+export function isUngroupable(records: Buffer): boolean {
   for (let at = 0; at < records.length; at += 4 + records.readUInt32BE(at)) {
     const start = at + 4;
     switch (records[start]) {
@@ -24,7 +23,7 @@ export function isUngroupable(records: Buffer, version: number): boolean {
       case CHECKSUM_RECORD:
         break;
       case Message.message:
-        if (isGroupableMessage(records.subarray(start, start + records.readUInt32BE(at)), version)) break;
+        if (isGroupableMessage(records.subarray(start, start + records.readUInt32BE(at)))) break;
         return true;
       case LOCKS_RECORD: {
         const { tables, rows } = decodeLocks(records.subarray(start, start + records.readUInt32BE(at)));
@@ -38,8 +37,7 @@ export function isUngroupable(records: Buffer, version: number): boolean {
   return false;
 }
 
-/** Notifications depend on the protocol version, because an older proxy would merge identical ones across a group. */
-function isGroupableMessage(message: Buffer, version: number): boolean {
+function isGroupableMessage(message: Buffer): boolean {
   const { prefix } = readLogicalMessage(message);
-  return prefix === GID_PREFIX || (prefix === NOTIFY_PREFIX && version >= GROUPED_NOTIFICATIONS_SINCE);
+  return prefix === GID_PREFIX || prefix === NOTIFY_PREFIX;
 }

@@ -68,17 +68,11 @@ export class Walsender {
   #stream: ReplicationStream | undefined;
   /** Whether pgoutput sends large transactions while they are in progress. */
   #isStreaming = true;
-  #mayHaveEscapes = false;
   readonly #lifecycle = new Lifecycle();
 
   constructor(options: WalsenderOptions, reader: WalReader) {
     this.#options = options;
     this.#reader = reader;
-  }
-
-  /** Whether messages can contain escapes for characters that have no UTF-8 equivalent (postgres/encoding/codec.ts). */
-  get mayHaveEscapes(): boolean {
-    return this.#mayHaveEscapes;
   }
 
   get isStopped(): boolean {
@@ -96,7 +90,6 @@ export class Walsender {
       server.end();
       return;
     }
-    this.#mayHaveEscapes = server.codec !== undefined;
     const stream = new ReplicationStream(server, {
       ...this.#reader,
       message: (bytes, at, end, position) => {

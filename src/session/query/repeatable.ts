@@ -19,7 +19,7 @@ const USES_SEQUENCE = /insert|merge|nextval/i;
  * allocated in blocks, so that a statement can fail by using up this node's block.
  */
 export const mayRepeat = ({ statementRetries, ddl }: Context): boolean =>
-  statementRetries > 0 || ddl.sequences?.inBlocks() === true;
+  statementRetries > 0 || ddl.sequences !== undefined;
 
 const OTHER_CONNECTION = /dblink/i;
 

@@ -65,7 +65,6 @@ export class RemoteCommits implements Commits {
     };
     this.lease = new RemoteLease(core, mirror);
     this.twoPhase = {
-      refusal: () => core.callSync('twoPhaseRefusal'),
       known: () => core.callSync('listClientPrepared'),
       refresh: () => core.request('refreshClientPrepared'),
       finish: (request) => core.request('finishClientPrepared', request),

@@ -7,13 +7,10 @@ import type { ToCore } from '../calls.ts';
 import { toMachineTime } from '../machine-clock.ts';
 import type { Mirror } from './mirror.ts';
 
-function remoteClaims(core: ToCore, mirror: Mirror): Claims {
+function remoteClaims(core: ToCore): Claims {
   const listeners = new Map<Gid, (notice: ClaimNotice) => void>();
   core.serve({ claimNotice: (gid, notice) => listeners.get(gid)?.(notice) });
   return {
-    get checksRemovals() {
-      return mirror.state.checksRemovals;
-    },
     schema: async (database, after) => {
       const json = await core.request('lockSchema', database, after);
       return json === undefined ? undefined : (JSON.parse(json) as LockSchemaChanges);
@@ -38,8 +35,8 @@ export class RemoteLease implements Lease {
   readonly #core: ToCore;
   readonly #mirror: Mirror;
   readonly schemaWaits: SchemaWaits;
-  readonly #migrations: Migrations;
-  readonly #claims: Claims;
+  readonly migrations: Migrations;
+  readonly claims: Claims;
   readonly #listeners = new Map<Gid, (state: TicketState) => void>();
 
   constructor(core: ToCore, mirror: Mirror) {
@@ -50,7 +47,7 @@ export class RemoteLease implements Lease {
       wait: (statement, limit) => core.request('awaitSchemaChanges', statement, limit),
       leave: (gid) => core.notify('leaveSchemaChange', gid),
     };
-    this.#migrations = {
+    this.migrations = {
       get databases() {
         return mirror.state.migrating ?? [];
       },
@@ -58,7 +55,7 @@ export class RemoteLease implements Lease {
       contested: (gid) => core.request('awaitContest', gid),
       stop: (gid) => core.notify('stopMigration', gid),
     };
-    this.#claims = remoteClaims(core, mirror);
+    this.claims = remoteClaims(core);
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });
   }
 
@@ -68,18 +65,6 @@ export class RemoteLease implements Lease {
 
   get isAvailable(): boolean {
     return this.#mirror.state.hasLease;
-  }
-
-  get hasViewScopes(): boolean {
-    return this.#mirror.state.hasViewScopes;
-  }
-
-  get migrations(): Migrations | undefined {
-    return this.#mirror.state.migrating === undefined ? undefined : this.#migrations;
-  }
-
-  get claims(): Claims | undefined {
-    return this.#mirror.state.hasScopes ? this.#claims : undefined;
   }
 
   admit(after: number): LogIndex | PgError {

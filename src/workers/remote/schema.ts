@@ -32,7 +32,6 @@ export function remoteSchema(
     },
     sequences: {
       allocationMessage: carry,
-      inBlocks: () => mirror.state.inBlocks,
       get nodes() {
         return mirror.settings.nodes;
       },

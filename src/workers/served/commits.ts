@@ -81,7 +81,6 @@ export class ServedCommits {
       beforePrepare: (database, pid) => commits.beforePrepare(database, pid),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
       releaseNotifications: (database, gid) => commits.releaseNotifications(database, gid),
-      twoPhaseRefusal: () => twoPhase.refusal(),
       listClientPrepared: () => twoPhase.known(),
       refreshClientPrepared: () => twoPhase.refresh(),
       finishClientPrepared: (request) => {

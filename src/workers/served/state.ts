@@ -39,7 +39,7 @@ export class ServedState {
    * changed.
    */
   refresh(): MirroredState {
-    const { commits, ddl } = this.#ports;
+    const { commits } = this.#ports;
     const before = this.#state;
     const now: MirroredState = {
       isWritable: commits.isWritable && !commits.hasUnreadyDatabase,
@@ -47,11 +47,7 @@ export class ServedState {
       epoch: commits.epoch,
       canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,
-      hasScopes: commits.lease.claims !== undefined,
-      hasViewScopes: commits.lease.hasViewScopes === true,
-      checksRemovals: commits.lease.claims?.checksRemovals === true,
       migrating: commits.lease.migrations?.databases,
-      inBlocks: ddl.sequences.inBlocks(),
     };
     this.#state = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();
@@ -76,8 +72,4 @@ const isSame = (a: MirroredState, b: MirroredState): boolean =>
   a.epoch === b.epoch &&
   a.canCommitUnprepared === b.canCommitUnprepared &&
   a.hasLease === b.hasLease &&
-  a.hasScopes === b.hasScopes &&
-  a.hasViewScopes === b.hasViewScopes &&
-  a.checksRemovals === b.checksRemovals &&
-  a.migrating === b.migrating &&
-  a.inBlocks === b.inBlocks;
+  a.migrating === b.migrating;

@@ -96,7 +96,6 @@ it("a group's transactions are committed by idle apply sessions, all at the time
     notifications: { addReplayed: unused },
     events: { progress: unused },
     onDdl: unused,
-    requiresChecksums: () => true,
     onRoles: unused,
     applied: unused,
     cancelBackend: unused,

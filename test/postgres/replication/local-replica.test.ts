@@ -2,7 +2,6 @@ import { EventEmitter, once } from 'node:events';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { DdlMessages } from '../../../src/catalog/ddl-message.ts';
 import { checksumRecord, EMPTY_CHECKSUM } from '../../../src/commit/checksum.ts';
-import { PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../../src/commit/gid.ts';
 import { DDL_PREFIX, NOTIFY_PREFIX } from '../../../src/postgres/message-prefixes.ts';
 import { LocalReplica } from '../../../src/replication/local-replica.ts';
@@ -53,7 +52,6 @@ describe('the local PostgreSQL', () => {
         committers: 1,
         directory,
         dispatched: () => logIndex(0),
-        protocolVersion: () => PROTOCOL_VERSION,
         retention: { wal: 1 << 30, time: 3_600_000 },
         guard: undefined,
       },

@@ -378,7 +378,6 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         },
         notifications: { addReplayed: () => undefined },
         onDdl: () => undefined,
-        requiresChecksums: () => true,
         onRoles: () => undefined,
         events: { progress: () => undefined },
         onCancelFailed: (error, gid) => failedCancels.push([gid, String(error)]),

@@ -110,12 +110,6 @@ test('an ungroupable transaction is sent at once, and one of another database se
   expect(own.next(anyone, 0)).toEqual([d]);
 });
 
-test('no transaction waits if a node does not support groups', () => {
-  decode(b);
-  decode(c);
-  expect([own.next(undefined, 0), own.next(undefined, 0), own.next(undefined, 0)]).toEqual([[b], [c], undefined]);
-});
-
 test('grouping stops while conflicts are frequent, and resumes afterwards', () => {
   for (const gid of [b, c, d]) decode(gid);
   own.lostConflict();

@@ -9,7 +9,6 @@ import { greet } from '../../../src/cluster/links/handshake.ts';
 import { LinkSecrets } from '../../../src/cluster/links/link-secrets.ts';
 import { LINK_TLS, LinkTls, type LinkTlsOptions } from '../../../src/cluster/links/link-tls.ts';
 import { PeerLinks } from '../../../src/cluster/links/peer-links.ts';
-import { COMMANDS_SINCE } from '../../../src/commit/core/protocol-version.ts';
 import { peerTlsFiles } from '../../../src/config/tls.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
 import { TlsFiles } from '../../../src/runtime/tls-files.ts';
@@ -39,7 +38,7 @@ afterEach(async () => {
 afterAll(() => removeTempDir(folder));
 
 /** Starts two nodes with a service `echo`. `dial` connects to node 1, as a command on its machine does. */
-async function start(tls?: LinkTlsOptions, version = COMMANDS_SINCE) {
+async function start(tls?: LinkTlsOptions) {
   const addresses = [await freePort(), await freePort()].map((port) => ({ host: '127.0.0.1', port }));
   const closed: number[] = [];
   const nodes = [credentials(), credentials()];
@@ -54,7 +53,6 @@ async function start(tls?: LinkTlsOptions, version = COMMANDS_SINCE) {
       onWentBack: ignore,
       self,
       tls,
-      version: () => version,
       listen: addresses[self - 1],
       peers: new Map([one, two].map((id) => [id, addresses[id - 1]])),
       keepalive: { idle: 10_000, interval: 1000, count: 3, userTimeout: 10_000 },
@@ -95,11 +93,6 @@ it('requires the secret, and the certificate if peers need one', async () => {
   await expect(dial(1, credentials('another'))).rejects.toThrow('secret');
   await expect(dial(1, { tls: undefined })).rejects.toThrow('requires TLS');
   await expect(dial(2, { self: two })).rejects.toThrow('relays only for its own commands');
-});
-
-it('does not relay before the cluster has reached the version', async () => {
-  const { dial } = await start(undefined, COMMANDS_SINCE - 1);
-  await expect(dial(2)).rejects.toMatchObject({ code: UNREACHABLE });
 });
 
 it.each(['the command', 'the own proxy', 'the peer'])('closes a busy service when %s ends', async (which) => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { Tenure } from '../../../src/cluster/core/lease/tenure.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
-import { LEASE_MOVES_SINCE } from '../../../src/commit/core/protocol-version.ts';
+import { OLDEST_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import { epoch, logIndex, nodeId, type LogIndex } from '../../../src/runtime/ids.ts';
@@ -14,7 +14,7 @@ class Log {
 
   constructor() {
     for (const node of [one, two, three]) this.add({ type: 'admit', node, previous: epoch(0), time: 0 });
-    this.add({ type: 'upgrade', version: LEASE_MOVES_SINCE });
+    this.add({ type: 'upgrade', version: OLDEST_VERSION });
   }
 
   add(command: LogCommand): void {
@@ -70,23 +70,15 @@ describe('the lease holder', () => {
       own.follow(log.logState.leaseHolder, log.logState.index, logIndex(committed), now);
     follow(4, 10);
     expect(own.isHeld).toBe(false);
-    expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });
+    expect(own.admit(20)).toMatchObject({ sqlstate: '40001' });
     follow(5, 30);
     follow(6, 40);
-    expect(own.admit(29, true)).toMatchObject({ sqlstate: '40001' });
-    expect(own.admit(30, true)).toBe(5);
+    expect(own.admit(29)).toMatchObject({ sqlstate: '40001' });
+    expect(own.admit(30)).toBe(5);
     log.take(one);
     log.take(two);
     follow(7, 50);
-    expect(own.admit(45, true)).toMatchObject({ sqlstate: '40001' });
-    expect(own.admit(50, true)).toBe(7);
-  });
-
-  it('is named in the error on other nodes if the lease cannot move', () => {
-    const own = new Tenure(two);
-    own.follow(new Log().logState.leaseHolder, logIndex(4), logIndex(4), 10);
-    const hint = expect.stringContaining('node 1') as string;
-    expect(own.admit(20, false)).toMatchObject({ sqlstate: '0A000', hint });
-    expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });
+    expect(own.admit(45)).toMatchObject({ sqlstate: '40001' });
+    expect(own.admit(50)).toBe(7);
   });
 });

@@ -5,7 +5,7 @@ import { LeaseAgent, type LeaseAgentEvent } from '../../../src/cluster/core/leas
 import type { LeaseMessage } from '../../../src/cluster/messages.ts';
 import { leaseMove } from '../../../src/commit/core/lease-holder.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
-import { SCOPES_SINCE } from '../../../src/commit/core/protocol-version.ts';
+import { OLDEST_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { epoch, logIndex, nodeId, type Gid } from '../../../src/runtime/ids.ts';
 import type { Scope } from '../../../src/sql/core/scopes.ts';
@@ -69,7 +69,7 @@ it('no sequence of peer messages violates an invariant of the lease', () => {
     const log = new LogState();
     const append = (command: LogCommand) => log.apply(logIndex(log.index + 1), command);
     for (const node of [one, two]) append({ type: 'admit', node, previous: epoch(0), time: 0 });
-    append({ type: 'upgrade', version: SCOPES_SINCE });
+    append({ type: 'upgrade', version: OLDEST_VERSION });
     const agent = new LeaseAgent(SETTINGS, {
       epoch: () => epoch(1),
       acceptsWrites: () => true,

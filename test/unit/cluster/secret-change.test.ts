@@ -9,7 +9,6 @@ import { PeerLinks, type Address } from '../../../src/cluster/links/peer-links.t
 import { Keyring } from '../../../src/cluster/secrets/keyring.ts';
 import { decryptReport, encryptReport } from '../../../src/cluster/secrets/report.ts';
 import { SecretChange } from '../../../src/cluster/secrets/secret-change.ts';
-import { PROTOCOL_VERSION, SECRET_CHANGES_SINCE } from '../../../src/commit/core/protocol-version.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import { SignedStatements } from '../../../src/replication/apply/schema/signed-statements.ts';
 import { logIndex, nodeId, type Epoch, type NodeId } from '../../../src/runtime/ids.ts';
@@ -36,7 +35,7 @@ async function addresses(count: number): Promise<Map<NodeId, Address>> {
 async function start(
   self: NodeId,
   peers: Map<NodeId, Address>,
-  { cluster = 'test', version = PROTOCOL_VERSION, secret = 'old' } = {},
+  { cluster = 'test', secret = 'old' } = {},
 ): Promise<TestNode> {
   const dir = makeTempDir('secrets');
   const objections: number[] = [];
@@ -45,7 +44,6 @@ async function start(
     keyring: new Keyring(dir, secret),
     peers: () => links.peers,
     hasReferee: false,
-    version: () => version,
     clock: () => NOW,
     send: (to, message) => links.send(to, message),
     onSigningChanged: ignore,
@@ -146,15 +144,6 @@ it('finishes only once it can record that', async () => {
   expect(one.change.keyring.accepted).toEqual(['new']);
 });
 
-it('does not begin beside older proxies', async () => {
-  const peers = await addresses(2);
-  const [one] = await Promise.all(
-    [...peers.keys()].map((id) => start(id, peers, { version: SECRET_CHANGES_SINCE - 1 })),
-  );
-  await sees(one, 'unknown');
-  expect(() => one.change.begin('new', false)).toThrow('upgrade pgmm on all nodes first');
-});
-
 it('still fences a node of a superseded cluster that has a former secret', async () => {
   const peers = await addresses(2);
   const one = await start(nodeId(1), peers, { secret: 'new' });
@@ -173,14 +162,17 @@ it('ignores a report that is damaged, from another sender, or for other connecti
   expect(one.change.keyring.isChanging).toBe(true);
 });
 
-it('stops signing with a wrong secret that is corrected beside older proxies', async () => {
-  const [peers, version] = [await addresses(3), SECRET_CHANGES_SINCE - 1];
-  await start(nodeId(1), peers, { version });
-  const { change } = await start(nodeId(2), peers, { version, secret: 'wrong' });
+it('stops signing with a wrong secret that is corrected', async () => {
+  const peers = await addresses(3);
+  const one = await start(nodeId(1), peers);
+  const { change } = await start(nodeId(2), peers, { secret: 'wrong' });
   change.begin('old', false);
-  await waitFor('node 1 has connected', () => change.links.incomingId(nodeId(1)) !== undefined);
-  change.poll();
-  expect(change.keyring.accepted).toEqual(['old']);
+  const accepted = (): readonly string[] => {
+    one.change.poll();
+    change.poll();
+    return change.keyring.accepted;
+  };
+  await expect.poll(accepted).toEqual(['old']);
 });
 
 it('quotes nothing from a damaged file', async () => {

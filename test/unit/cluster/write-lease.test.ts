@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { LongTransactions } from '../../../src/cluster/core/lease/long-transactions.ts';
 import { WholeLease } from '../../../src/cluster/core/lease/whole-lease.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
-import { LEASE_SINCE } from '../../../src/commit/core/protocol-version.ts';
+import { OLDEST_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { epoch, logIndex, nodeId, type Gid } from '../../../src/runtime/ids.ts';
 
@@ -15,7 +15,7 @@ function holder() {
   const log = new LogState();
   const append = (command: LogCommand) => log.apply(logIndex(log.index + 1), command);
   for (const node of [one, two]) append({ type: 'admit', node, previous: epoch(0), time: 0 });
-  append({ type: 'upgrade', version: LEASE_SINCE });
+  append({ type: 'upgrade', version: OLDEST_VERSION });
   const effects: unknown[] = [];
   const lease = new WholeLease(
     { self: one, resendAfter: 50, heartbeatTimeout: 1000, lease: { slice: 10, patience: 100 } },

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { LogState } from '../../../src/commit/core/log-state.ts';
-import { CLIENT_PREPARED_SINCE } from '../../../src/commit/core/protocol-version.ts';
+import { OLDEST_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { decodeCommand, decodeSnapshot, encodeCommand, encodeSnapshot } from '../../../src/commit/log-codec.ts';
 import { logIndex, nodeId, type Epoch, type Gid, type NodeId } from '../../../src/runtime/ids.ts';
@@ -28,7 +28,7 @@ const admit = (node: NodeId, lost?: Gid[]): LogCommand => ({
  */
 function clientPreparedAnd(...later: LogCommand[]): LogState {
   const state = new LogState();
-  for (const command of [admit(one), { type: 'upgrade', version: CLIENT_PREPARED_SINCE } as const, PARK, ...later])
+  for (const command of [admit(one), { type: 'upgrade', version: OLDEST_VERSION } as const, PARK, ...later])
     state.apply(logIndex(state.index + 1), decodeCommand(encodeCommand(command)));
   return state;
 }

@@ -102,7 +102,7 @@ describe('the changes of a transaction', () => {
 
   it('are classified or cleanly refused if they are damaged', async () => {
     await holds(damaged(records), (bytes) => {
-      refusedProperly(() => isUngroupable(bytes, 14));
+      refusedProperly(() => isUngroupable(bytes));
       refusedProperly(() => sessionsOf(bytes));
     });
   });

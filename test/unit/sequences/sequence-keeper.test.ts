@@ -22,7 +22,6 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     databases: () => [],
     nodes: () => [],
     reportUnordered: () => Promise.resolve(undefined),
-    supportsBlocks: () => true,
     safety: () => undefined,
     carry: unused,
     commits: { lease: {} as never, refusal: () => undefined, allocate: unused, begin: unused },

@@ -121,7 +121,7 @@ const CASES: Record<WaitReason, Case> = {
     arrange: ({ options }) => {
       vi.spyOn(RetryState.prototype, 'isOptimistic', 'get').mockReturnValue(true);
       vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(false);
-      Object.assign(options.commits.lease, { claims: { checksRemovals: true, schema: never } });
+      Object.assign(options.commits.lease, { claims: { schema: never } });
     },
   },
   'table users': {
@@ -208,7 +208,7 @@ const CASES: Record<WaitReason, Case> = {
     queries: ['BEGIN', INSERT, "PREPARE TRANSACTION 'a'"],
     arrange: ({ options, server }) => {
       server.rows.set('ready_to_park', ['61', '61', 't', '16384']);
-      Object.assign(options.commits, { twoPhase: { refusal: nothing, known: () => [] } });
+      Object.assign(options.commits, { twoPhase: { known: () => [] } });
       Object.assign(options.ddl, { sequences: { allocateUsed: never } });
     },
   },

@@ -8,8 +8,6 @@ import type { LeaseNodeSettings } from './settings.ts';
 
 export interface ArbiterView {
   readonly members: () => Members;
-  /** Whether the cluster's protocol version lets blocked statements step back. */
-  readonly hasStepBacks?: () => boolean;
   readonly waits: () => readonly Wait[];
   readonly send: (to: NodeId, message: RulingsMessage) => void;
   /** Called when a claim is dropped because its node does not answer. */
@@ -60,11 +58,7 @@ export class Arbiter {
     this.term = term;
     this.#settings = settings;
     this.#view = view;
-    this.#table = new ClaimTable(
-      settings,
-      (node, ruling) => this.#messageFor(node).rulings.push(ruling),
-      view.hasStepBacks,
-    );
+    this.#table = new ClaimTable(settings, (node, ruling) => this.#messageFor(node).rulings.push(ruling));
   }
 
   get needsTimer(): boolean {

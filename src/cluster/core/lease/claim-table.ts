@@ -76,17 +76,11 @@ export class ClaimTable {
   /** The requests that have arrived since the last call of `decide`. */
   readonly #arrivals: Request[] = [];
   readonly #stepBacks: StepBacks<Entry>;
-  readonly #hasStepBacks: () => boolean;
   #nextRoundAt = -Infinity;
   #needsTimer = false;
 
-  constructor(
-    settings: LeaseNodeSettings,
-    onRuling: (node: NodeId, ruling: Ruling) => void,
-    hasStepBacks = (): boolean => false,
-  ) {
+  constructor(settings: LeaseNodeSettings, onRuling: (node: NodeId, ruling: Ruling) => void) {
     this.#stepBacks = new StepBacks(settings, this.#entries);
-    this.#hasStepBacks = hasStepBacks;
     this.#settings = settings;
     this.#onRuling = onRuling;
   }
@@ -342,7 +336,7 @@ export class ClaimTable {
   }
 
   #grant(entry: Entry, now: number): void {
-    const contention = this.#hasStepBacks() ? this.#stepBacks.contentionOf(entry, now) : undefined;
+    const contention = this.#stepBacks.contentionOf(entry, now);
     grant(entry.claim);
     entry.granted = entry.claim.request;
     entry.times.active = now;

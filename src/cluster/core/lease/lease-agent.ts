@@ -12,7 +12,7 @@
  *   How do stand-ins and deadlocks end?          long-transactions.ts
  *   When does the lease move, and where?         whole-lease.ts, tickets.ts, lease-requests.ts
  *   When do reads need the lease?                migrations.ts
- *   What serves only protocols before 11?        old-proxies/
+ *   What if a ticket has no claim?               unscoped.ts
  *
  * A request for scopes takes one round trip to the arbiter. It takes longer if:
  *
@@ -111,7 +111,7 @@ export class LeaseAgent {
     return this.#claims;
   }
 
-  get long(): Pick<LongTransactions, 'own' | 'isAwaited' | 'backendOf' | 'waits'> {
+  get long(): Pick<LongTransactions, 'own' | 'backendOf' | 'waits'> {
     return this.#long;
   }
 

@@ -152,11 +152,6 @@ export class LongTransactions {
     return this.#shared;
   }
 
-  /** Whether a transaction on another node waits for a stand-in of `gid`. */
-  isAwaited(gid: Gid): boolean {
-    return [...this.#origins.values()].some(({ waits }) => waits.some(([, holder]) => holder === gid));
-  }
-
   verify(): void {
     for (const gid of this.#confirmed) invariant(this.#shared.has(gid), 'a confirmed transaction has stand-ins');
     for (const [gid, sharing] of this.#sharing) {

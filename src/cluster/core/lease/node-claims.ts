@@ -1,7 +1,6 @@
 import type { LeaseHolder } from '../../../commit/core/lease-holder.ts';
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
-import { STEP_BACK_SINCE } from '../../../commit/core/protocol-version.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Epoch, Gid, NodeId } from '../../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
@@ -49,7 +48,6 @@ export class NodeClaims {
       shareLocks: view.shareLocks,
       emit: view.emit,
       changed: (gid) => this.#changed.add(gid),
-      hasStepBacks: () => view.logState().version >= STEP_BACK_SINCE,
     };
   }
 
@@ -140,7 +138,6 @@ export class NodeClaims {
     return (this.#arbiter = new Arbiter(term, this.#settings, {
       members: () => this.#view.logState().members,
       waits: this.#view.waits,
-      hasStepBacks: this.#claimView.hasStepBacks,
       send: (to, message) => this.#send(to, message),
       expired: (gid) => this.#view.emit({ type: 'claim-expired', gid, silent: 'proxy' }),
     }));

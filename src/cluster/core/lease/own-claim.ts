@@ -17,8 +17,6 @@ export interface OwnClaimView {
   readonly shareLocks: (gid: Gid) => void;
   /** Marks the claim for the next report to the arbiter. */
   readonly changed: (gid: Gid) => void;
-  /** Whether the cluster's protocol version lets blocked statements step back. */
-  readonly hasStepBacks: () => boolean;
   readonly emit: (effect: ClaimEffect) => void;
 }
 
@@ -150,7 +148,7 @@ export class OwnClaim {
       case 'withdraw':
         return this.#endRequest();
       case 'can-step-back':
-        if (!this.#view.hasStepBacks() || this.claim.wanted === undefined) return;
+        if (this.claim.wanted === undefined) return;
         this.claim.canStepBack = true;
         // A report costs a message and a round, and most requests are granted before the arbiter lists any blocker.
         if (this.blockers.length > 0) this.#view.changed(this.claim.gid);
@@ -281,7 +279,7 @@ export class OwnClaim {
     const lasts = ({ table, mode }: Scope): boolean =>
       (mode === 'key' ? unlisted.written : unlisted.whole).includes(table);
     const { released = [] } = this.claim;
-    if (this.#view.hasStepBacks()) this.claim.released = withScopes(released, missingScopes(released, this.claim.held));
+    this.claim.released = withScopes(released, missingScopes(released, this.claim.held));
     const held = withScopes(this.claim.held.filter(lasts), sharing.kept);
     this.#change({ held, standIns: sharing.name === 'current' ? 'current' : 'none', isLong: true });
   }

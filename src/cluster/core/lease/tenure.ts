@@ -1,7 +1,6 @@
 import type { LeaseHolder } from '../../../commit/core/lease-holder.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
-import { immovableLease } from './old-proxies/direct-requests.ts';
 
 /**
  * Whether this node can use the lease. Each lease term begins as `elsewhere` or `catching-up`. The only transition
@@ -57,10 +56,9 @@ export class Tenure {
    * Decides whether a SERIALIZABLE write transaction may commit. Returns the lease term if it may, and otherwise the
    * error for the client.
    */
-  admit(beganAfter: number, canLeaseMove: boolean): LogIndex | PgError {
-    const { node = this.#self, term } = this.#leaseHolder ?? {};
+  admit(beganAfter: number): LogIndex | PgError {
+    const term = this.#leaseHolder?.term;
     if (term !== undefined && this.#state.name === 'held' && beganAfter >= this.#state.since) return term;
-    if (!canLeaseMove && node !== this.#self) return immovableLease(node);
     return new PgError(
       '40001',
       'could not serialize access because another node held the write lease when the transaction began',

@@ -1,17 +1,16 @@
 import { leaseMove } from '../../../commit/core/lease-holder.ts';
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
-import { LEASE_MOVES_SINCE, LEASE_SINCE } from '../../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { PeerMessage } from '../../messages.ts';
 import { invariant } from './invariant.ts';
 import { OwnRequest, PeerRequests } from './lease-requests.ts';
 import { cycleOfOlder, type Wait } from './long-transactions.ts';
-import { UnscopedTransactions } from './old-proxies/unscoped.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 import { Tenure, type TenureState } from './tenure.ts';
 import { Tickets } from './tickets.ts';
+import { UnscopedTransactions } from './unscoped.ts';
 
 export type LeaseEvent =
   /**
@@ -99,9 +98,8 @@ type Phase =
 
 /**
  * Moves the lease between nodes for the transactions that need the _whole lease_, which means that their own node must
- * be the lease holder. SERIALIZABLE transactions need it. Before protocol version 11, so does every transaction that
- * uses the lease. The lease holder proposes its successor once all such transactions on its own node have finished or
- * stalled.
+ * be the lease holder. SERIALIZABLE transactions need it. The lease holder proposes its successor once all such
+ * transactions on its own node have finished or stalled.
  */
 export class WholeLease {
   readonly #settings: LeaseNodeSettings;
@@ -154,7 +152,6 @@ export class WholeLease {
   /** Takes the lease from a running transaction, which becomes a long transaction. */
   revoke(gid: Gid): void {
     if (!this.#tickets.isRunning(gid)) return;
-    if (this.#view.logState().version < LEASE_SINCE) return this.#tickets.end(gid);
     this.#unscoped.leaveLockQueue(gid);
     this.#tickets.revoke(gid);
     this.#view.emit({ type: 'lease-revoked', gid });
@@ -204,8 +201,8 @@ export class WholeLease {
 
   /** Starts to give up the lease, as if every other member had asked for it. */
   yield(now: number): void {
-    const { members, version } = this.#view.logState();
-    if (this.#tenure.state.name === 'elsewhere' || version < LEASE_SINCE) return;
+    const { members } = this.#view.logState();
+    if (this.#tenure.state.name === 'elsewhere') return;
     for (const node of members.keys()) if (node !== this.#settings.self) this.#requestFor(node, now);
   }
 
@@ -310,10 +307,8 @@ export class WholeLease {
     this.#ownRequest.onSent(now);
     const { self } = this.#settings;
     const { leaseHolder } = this.#tenure;
-    const { members, version } = this.#view.logState();
+    const { members } = this.#view.logState();
     if (leaseHolder === undefined || leaseHolder.node === self) return;
-    // Older protocol versions request the lease from the leader (old-proxies/direct-requests.ts).
-    if (version < LEASE_SINCE) return this.#view.propose(leaseMove(self, this.#view.epoch()));
     const message = { t: 'want-lease', term: leaseHolder.term, isUrgent: this.#ownRequest.isUrgent } as const;
     for (const to of members.keys()) if (to !== self) this.#view.emit({ type: 'send', to, message });
   }
@@ -324,9 +319,8 @@ export class WholeLease {
    */
   #timeOutTickets(now: number): void {
     if (!this.#tickets.any('waiting')) return;
-    const { version, clientPrepared } = this.#view.logState();
-    const canAcquire =
-      this.#view.acceptsWrites() && version >= LEASE_MOVES_SINCE && clientPrepared.areReadsKnownTo(this.#settings.self);
+    const { clientPrepared } = this.#view.logState();
+    const canAcquire = this.#view.acceptsWrites() && clientPrepared.areReadsKnownTo(this.#settings.self);
     this.#tickets.timeOut(canAcquire ? LEASE_TIMES.ticketTimeout(this.#settings) : 0, now);
   }
 }

@@ -26,8 +26,7 @@ export function mayHaveBecomeWrite(context: Context, claims: Claims, text: Buffe
  * the schema to load. It uses the transaction's own analysis, but creates none, which the migration would outdate.
  */
 export function scopeOfRead(context: Context, claims: Claims, { source, readText }: Demand): Scope {
-  const { classifier, commits, database, hooks, link, transaction } = context;
-  if (commits.lease.hasViewScopes !== true) return TABLE_USE;
+  const { classifier, database, hooks, link, transaction } = context;
   const text = source?.text ?? readText;
   if (text === undefined || transaction.schema.any) return VIEW_READ;
   const analysis = transaction.lease.analysis ?? Analysis.of(classifier, claims, database, hooks.log);

@@ -101,7 +101,7 @@ export function* checkOptimistic(context: Context, { source }: Demand): Coroutin
 export function* mayMeetRemoval(context: Context, source: StatementSource): Coroutine<boolean | PgError> {
   const { commits, classifier, database, link } = context;
   const { claims } = commits.lease;
-  if (claims?.checksRemovals !== true || !context.usesLease) return false;
+  if (claims === undefined || !context.usesLease) return false;
   const analysis = Analysis.of(classifier, claims, database, context.hooks.log);
   const cancelled = yield* waitFor(context, 'removal check', { isOver: () => analysis.isReady(context.wake) });
   if (cancelled !== undefined) return cancelled;

@@ -43,8 +43,7 @@ function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Sc
       return undefined;
     if (locksOnlyTemporary(context, kind)) return [TABLE_USE];
   }
-  const isAnalyzed = kind.fills === true && context.commits.lease.hasViewScopes === true;
-  if (!isAnalyzed && (kind.tables !== undefined || locksTables(kind))) return [WHOLE_DATABASE];
+  if (kind.fills !== true && (kind.tables !== undefined || locksTables(kind))) return [WHOLE_DATABASE];
   if (kind.type === 'read' && !locks && (source === undefined || !mayHaveBecomeWrite(context, claims, source.text)))
     return readsBeforeMigration(context, kind) ? [scopeOfRead(context, claims, demand)] : [];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];

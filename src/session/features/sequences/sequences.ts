@@ -112,7 +112,7 @@ const UNIQUE_VIOLATION = '23505';
 
 /** If an error is a unique violation, remembers its table, because a sequence may have produced the duplicate. */
 export function recordDuplicate(context: Context, sqlstate: string, message: Buffer): void {
-  if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences?.inBlocks() !== true) return;
+  if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences === undefined) return;
   const { s: schema, t: table } = readErrorFields(message);
   if (schema !== undefined && table !== undefined) context.sequenceFailures.duplicateFound({ schema, table });
 }

@@ -31,7 +31,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const { commits, transaction } = context;
   const { twoPhase } = commits;
   if (twoPhase === undefined) return yield* abortWith(context, style, errorResponse(NO_CLUSTER));
-  const refusal = refuseWrite(context) ?? twoPhase.refusal() ?? (yield* leaseForDeferred(context, style));
+  const refusal = refuseWrite(context) ?? (yield* leaseForDeferred(context, style));
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
   const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.isMarked('listens')})`);

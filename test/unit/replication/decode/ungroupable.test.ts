@@ -17,16 +17,12 @@ const rows = [table, m.insert(1, ['1']), m.update(1, ['2']), m.remove(1, 'K', ['
 
 it.each([
   ['changes rows', rows, false],
+  ['notifies', [m.logical('pgmm:notify', 'c\0x'), ...rows], false],
   ['truncates', [...rows, m.truncate([1], 0)], true],
   ['changes the schema', [m.logical('pgmm:ddl', 'x'), ...rows], true],
   ['says something of sequences', [...rows, m.logical('pgmm:sequences', 'x')], true],
 ])('a transaction that %s is sent ungrouped: %s', (_what, messages, expected) => {
-  expect(isUngroupable(records(...messages), 14)).toBe(expected);
-});
-
-it('a transaction that notifies is sent ungrouped until the cluster has protocol version 14', () => {
-  const notifying = records(m.logical('pgmm:notify', 'c\0x'), ...rows);
-  expect([13, 14].map((version) => isUngroupable(notifying, version))).toEqual([true, false]);
+  expect(isUngroupable(records(...messages))).toBe(expected);
 });
 
 const locked: RowLocks = { schema: 's', table: 't', columns: ['id'], byKey: true, mode: 'UPDATE', rows: [[null]] };
@@ -36,5 +32,5 @@ it.each<[string, Locks, boolean]>([
   ['rows without a key', { tables: [], rows: [{ ...locked, byKey: false }] }, true],
   ['a table', { tables: [{ schema: 's', table: 't', mode: 'SHARE' }], rows: [] }, true],
 ])('decides whether a transaction that locks %s is sent ungrouped', (_what, locks, expected) => {
-  expect(isUngroupable(Buffer.concat([records(...rows), encodeLocks(locks)]), 13)).toBe(expected);
+  expect(isUngroupable(Buffer.concat([records(...rows), encodeLocks(locks)]))).toBe(expected);
 });

@@ -1,7 +1,7 @@
-import { LEASE_TIMES } from '../../../../commit/core/lease-times.ts';
-import type { Gid } from '../../../../runtime/ids.ts';
-import { invariant } from '../invariant.ts';
-import type { Tickets } from '../tickets.ts';
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
+import type { Gid } from '../../../runtime/ids.ts';
+import { invariant } from './invariant.ts';
+import type { Tickets } from './tickets.ts';
 
 interface UnscopedView {
   readonly shareLocks: (gid: Gid) => void;
@@ -9,17 +9,13 @@ interface UnscopedView {
 }
 
 /**
- * Supports protocol versions before 11, which have no scopes: a transaction waits until its node holds the lease. For
- * such transactions, this class does the work of `OwnClaim`. It requests their stand-ins, and makes a migration stop
- * waiting for a table lock when another node needs the lease.
+ * Does the work of `OwnClaim` for the transactions that have the whole lease and no claim. It requests their stand-ins,
+ * and makes a migration stop waiting for a table lock when another node needs the lease.
  */
 export class UnscopedTransactions {
   readonly #tickets: Tickets;
   readonly #view: UnscopedView;
-  /**
-   * The transactions that use scopes. `OwnClaim` requests their stand-ins, so this class must not. Just after an
-   * upgrade, transactions with and without scopes are open together.
-   */
+  /** The transactions that use scopes. `OwnClaim` requests their stand-ins, so this class must not. */
   readonly #exempt = new Set<Gid>();
   /** The migrations that wait for a table lock in the local PostgreSQL. All of them have the lease. */
   readonly #queued = new Set<Gid>();
