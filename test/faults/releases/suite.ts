@@ -2,11 +2,12 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import type { StatusAnswer } from '../../../src/admin/status.ts';
+import { PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import { errorCode } from '../../../src/postgres/errors.ts';
 import { Inserters } from '../../support/inserters.ts';
 import { Machine, startAll } from '../../support/machine.ts';
 import { queryOnce } from '../../support/query-once.ts';
-import type { Release } from '../../support/releases.ts';
+import { RELEASES, type Release } from '../../support/releases.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { buildCommit } from '../../support/builds.ts';
@@ -112,7 +113,8 @@ class Installation {
       this.acknowledged.toSorted((a, b) => a - b),
     );
     expect(await this.all[0].pgmm('verify')).toContain('the same on node 1, node 2, node 3');
-    for (const machine of this.all) expect((await statusOf(machine)).bypasses.last).toBeNull();
+    const upgraded = { bypasses: { last: null }, clusterProtocolVersion: PROTOCOL_VERSION };
+    for (const machine of this.all) expect(await statusOf(machine)).toMatchObject(upgraded);
   }
 
   /** Stops all proxies, and installs the current program. */
@@ -161,17 +163,8 @@ async function opensData(main: string, { lacks = [] }: Release): Promise<void> {
   await cluster.expectIntact();
 }
 
-async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promise<void> {
-  const cluster = await Installation.start(main);
-  const { all, archive, acknowledged } = cluster;
-  const backup = lacks.includes('backups') ? undefined : join(all[0].dir, 'backup');
-  if (backup !== undefined) {
-    await cluster.underWrites(all, () => all[0].pgmm('backup', '--to', backup));
-    await cluster.expectRows('SELECT count(*)::int FROM t', [acknowledged.length]);
-    await all[0].pgmm('backup', '--point', 'released');
-  }
-  const backedUp = acknowledged.length;
-
+async function upgradeOneByOne(cluster: Installation): Promise<void> {
+  const { all } = cluster;
   for (const machine of all) {
     const others = all.filter((other) => other !== machine);
     await cluster.underWrites(others, async () => {
@@ -186,11 +179,27 @@ async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promi
     const links = others.map((other) => ({ id: all.indexOf(other) + 1, encrypted: other.main === undefined }));
     await expect.poll(async () => (await statusOf(machine)).links).toMatchObject(links);
   }
+}
+
+async function upgradeTogether(cluster: Installation): Promise<void> {
+  await cluster.replacePrograms();
+  await startAll(cluster.all);
+}
+
+async function upgradesAndRestores(main: string, upgrade: (cluster: Installation) => Promise<void>): Promise<void> {
+  const cluster = await Installation.start(main);
+  const { all, archive, acknowledged } = cluster;
+  const backup = join(all[0].dir, 'backup');
+  await cluster.underWrites(all, () => all[0].pgmm('backup', '--to', backup));
+  await cluster.expectRows('SELECT count(*)::int FROM t', [acknowledged.length]);
+  await all[0].pgmm('backup', '--point', 'released');
+  const backedUp = acknowledged.length;
+
+  await upgrade(cluster);
   await cluster.expectIntact();
   for (const machine of all)
     expect((await statusOf(machine)).links).toMatchObject([{ encrypted: true }, { encrypted: true }]);
 
-  if (backup === undefined) return;
   // The manual's first step. Without it, the archive grows when the first restore stops the archiving server.
   await all[0].pgmm('backup', '--point', 'now');
   await cluster.replacePrograms();
@@ -200,7 +209,24 @@ async function upgradesAndRestores(main: string, { lacks = [] }: Release): Promi
   await cluster.expectIntact();
 }
 
-/** Tests the current program with what a release has stored, and beside that release's proxies. */
+async function isRefused(main: string): Promise<void> {
+  const cluster = await Installation.start(main);
+  const [one, two, three] = cluster.all;
+  const reason = 'node 1 runs a release before 0.10: upgrade all proxies to 0.10 first, or stop them all and upgrade';
+  await cluster.underWrites([one, two], async () => {
+    await three.stopProxy();
+    three.main = undefined;
+    await three.startProxy();
+    await waitFor('node 3 refuses node 1', () => three.log.includes(`peer link: ${reason}`));
+    await waitFor('node 1 learns why', () => one.log.includes(`refused by node 3: ${reason}`));
+    await expect.poll(() => statusOf(three)).toMatchObject({ writable: false, links: [] });
+    await expect.poll(async () => (await statusOf(three)).findings.map(({ code }) => code)).toContain('peer-refuses');
+  });
+  await upgradeTogether(cluster);
+  await cluster.expectIntact();
+}
+
+/** Tests the current program with what a release has stored, and beside the last release's proxies. */
 export function describeRelease(release: Release): void {
   describe(`release ${release.commit.slice(0, 7)}`, { timeout: 800_000 }, () => {
     let dir: string;
@@ -213,6 +239,12 @@ export function describeRelease(release: Release): void {
     afterAll(() => removeTempDir(dir));
 
     it('leaves readable data, also with a prepared transaction and an added database', () => opensData(main, release));
-    it('is upgraded node by node under writes, and its backup is restored', () => upgradesAndRestores(main, release));
+    if (release === RELEASES.at(-1))
+      it('is upgraded node by node under writes, and its backup is restored', () =>
+        upgradesAndRestores(main, upgradeOneByOne));
+    else if (release.lacks?.includes('backups') !== true)
+      it('is upgraded after a stop of all proxies, and its backup is restored', () =>
+        upgradesAndRestores(main, upgradeTogether));
+    if (release === RELEASES.at(-2)) it('is refused as a peer, with the way to upgrade it', () => isRefused(main));
   });
 }
