@@ -142,12 +142,11 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     await locally('DROP VIEW emits');
   });
 
-  it('are all accepted again after the installation of an older proxy', async () => {
+  it('with a reserved prefix are refused whatever the privileges on schema multimaster', async () => {
     await locally('REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC');
-    await app.query(`SELECT pg_logical_emit_message(true, 'pgmm:gid', 'a')`);
+    await expect(app.query(`SELECT pg_logical_emit_message(true, 'pgmm:gid', 'a')`)).rejects.toMatchObject(DENIED);
     await locally(`UPDATE multimaster.installation SET fingerprint = ''`);
     await installCatalog(admin, OPTIONS);
-    await expect(app.query(`SELECT pg_logical_emit_message(true, 'pgmm:gid', 'a')`)).rejects.toMatchObject(DENIED);
   });
 
   it('need the privilege that they needed before the installation, and after it', async () => {

@@ -59,16 +59,9 @@ BEGIN
           RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
         END IF;
         IF starts_with($2 COLLATE "C", '{{RESERVED_PREFIX}}') THEN
-          -- Refuse a reserved prefix, unless the proxy was downgraded. An older proxy emits its own messages through
-          -- this function, under the role of the client. The test below detects a downgrade, because installing the
-          -- older version revokes public access to emit_message().
-          IF has_function_privilege(
-            'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
-          ) THEN
-            RAISE insufficient_privilege USING
-              MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
-              DETAIL = 'Prefixes that begin with "{{RESERVED_PREFIX}}" are reserved for the proxy.';
-          END IF;
+          RAISE insufficient_privilege USING
+            MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
+            DETAIL = 'Prefixes that begin with "{{RESERVED_PREFIX}}" are reserved for the proxy.';
         END IF;
         RETURN pg_logical_emit_message_here(%2$s);
       END
