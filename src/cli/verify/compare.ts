@@ -3,7 +3,7 @@ import { errorCode } from '../../postgres/errors.ts';
 import type { Print } from '../progress.ts';
 import { compareDatabases, withConfiguredDatabases } from './databases.ts';
 import { fixesFor } from './fixes.ts';
-import { findRoute, NodeError, unlessOlder, withReader, type NodeReader } from './node-reader.ts';
+import { findRoute, NodeError, withReader, type NodeReader } from './node-reader.ts';
 import { compareOrder } from './order.ts';
 import { comparePasswords, PASSWORD_FIX } from './passwords.ts';
 import type { Difference, PasswordWarning, VerifyReport, Warning } from './report.ts';
@@ -125,9 +125,7 @@ async function findRoutes(all: Targets): Promise<{ targets: Target[]; difference
 }
 
 async function throttle(nodes: readonly NodeReader[], rate: number): Promise<void> {
-  for (const { name, ask } of nodes)
-    if ((await unlessOlder(ask('throttle', rate))) === undefined)
-      throw new Error(`--max-rate: ${name} runs an earlier version, which cannot limit its reads`);
+  for (const { ask } of nodes) await ask('throttle', rate);
 }
 
 interface Catalogs {

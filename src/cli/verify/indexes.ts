@@ -2,7 +2,7 @@ import { INTERRUPTED } from '../../features/comparison/verify/snapshot.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { Print } from '../progress.ts';
-import { findRoute, NodeError, unlessOlder, withReader, type NodeReader } from './node-reader.ts';
+import { findRoute, NodeError, withReader, type NodeReader } from './node-reader.ts';
 import type { Difference, VerifyReport } from './report.ts';
 import type { Target, Targets } from './targets.ts';
 
@@ -42,8 +42,7 @@ class IndexCheck {
   async #continue({ name: node, ask }: NodeReader): Promise<string> {
     const database = this.#database;
     for (;;) {
-      const page = await unlessOlder(ask('indexes', this.#lastOid));
-      if (page === undefined) return 'indexes were not checked, because its proxy runs an earlier version';
+      const page = await ask('indexes', this.#lastOid);
       if (page === null) return 'indexes were not checked, because the extension amcheck is not installed';
       if (page.length === 0) return `checked ${plural(this.#checked, 'B-tree')} with amcheck`;
       for (const { oid, name } of page) {

@@ -64,13 +64,6 @@ export async function withReader<T>(
   return await work(reader).finally(reader.close);
 }
 
-/** Resolves to undefined if the node's proxy is too old for the operation. */
-export const unlessOlder = <T>(answer: Promise<T>): Promise<T | undefined> =>
-  answer.catch((error: unknown) => {
-    if (error instanceof NodeError && error.reason.startsWith('unknown operation')) return undefined;
-    throw error;
-  });
-
 /** Returns all items of a list in the reader's snapshot. */
 export async function readList<Name extends keyof Lists>({ ask }: NodeReader, list: Name): Promise<Lists[Name][]> {
   const items: unknown[] = [];

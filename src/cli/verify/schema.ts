@@ -1,6 +1,5 @@
 import { DESCRIPTION_FORMAT } from '../../catalog/descriptions/catalogs.ts';
-import type { SchemaObject } from '../../features/comparison/verify/catalogs.ts';
-import { byNode, readList, unlessOlder } from './node-reader.ts';
+import { byNode, readList } from './node-reader.ts';
 import type { Difference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';
 import { notCompared, type SchemaReading, type SchemaReadings } from './confirmation.ts';
@@ -11,9 +10,12 @@ export async function compareSchemas(
 ): Promise<SchemaReading & { objects: number; notes: string[] }> {
   const majors = new Set(snapshots.map(({ major }) => major));
   const mixed = majors.size > 1;
-  const formats = await Promise.all(snapshots.map(({ ask }) => unlessOlder(ask('descriptionFormat', null))));
-  const isComplete = formats.every((format) => format === DESCRIPTION_FORMAT);
-  const schemas = await Promise.all(snapshots.map((snapshot) => readSchema(snapshot, mixed, isComplete)));
+  for (const { name, ask } of snapshots)
+    if ((await ask('descriptionFormat', null)) !== DESCRIPTION_FORMAT)
+      throw new Error(
+        `${name} describes objects in another format: finish the upgrade, and use the command of that release`,
+      );
+  const schemas = await Promise.all(snapshots.map((snapshot) => readSchema(snapshot, mixed)));
   const objects = [...new Set(schemas.flatMap((schema) => [...schema.keys()]))].sort();
   const isEqual = (object: string): boolean => schemas.every((one) => one.get(object) === schemas[0].get(object));
   const differences = objects
@@ -32,7 +34,6 @@ export async function compareSchemas(
         'the versions and objects of extensions are not compared between major versions',
       ]
     : [];
-  if (!isComplete) notes.push('the proxies have different versions: only the main properties of objects are compared');
   return { objects: objects.length, differences, equal: objects.filter(isEqual), notes };
 }
 
@@ -44,7 +45,7 @@ export async function confirmSchema(
 ): Promise<readonly Difference[] | undefined> {
   if (reading.differences.length === 0) return [];
   // Each node runs a job, such as CREATE INDEX CONCURRENTLY, at its own pace.
-  const jobs = await Promise.all(snapshots.map(({ ask }) => unlessOlder(ask('hasJob', null))));
+  const jobs = await Promise.all(snapshots.map(({ ask }) => ask('hasJob', null)));
   if (jobs.includes(true)) return reading.differences.map(notCompared);
   const now = await Promise.all(snapshots.map(({ ask }) => ask('committed', null)));
   return readings.add(
@@ -54,32 +55,17 @@ export async function confirmSchema(
 }
 
 /** Returns a map from each object, such as `table public.t`, to the text of its definition. */
-async function readSchema(snapshot: Snapshot, mixed: boolean, isComplete: boolean): Promise<Map<string, string>> {
+async function readSchema(snapshot: Snapshot, mixed: boolean): Promise<Map<string, string>> {
   const lines = new Map<string, string[]>();
   const isOfExtension = mixed ? await extensionMembers(snapshot) : (): boolean => false;
-  for (const { object, definition } of await (isComplete ? described : listed)(snapshot, mixed)) {
+  for (const { object, always, deparsed, sameMajor } of await readList(snapshot, 'descriptions')) {
     if (isOfExtension(object)) continue;
+    const parts = mixed ? [always, normalizeAcrossVersions(deparsed)] : [always, deparsed, sameMajor];
     // An object has a line for each of its rows in the catalogs.
     if (!lines.has(object)) lines.set(object, []);
-    lines.get(object)?.push(definition ?? '');
+    lines.get(object)?.push(parts.filter((part) => part !== '').join(' '));
   }
   return new Map([...lines].map(([object, texts]) => [object, texts.sort().join('\n')]));
-}
-
-async function described(snapshot: Snapshot, mixed: boolean): Promise<SchemaObject[]> {
-  return (await readList(snapshot, 'descriptions')).map(({ object, always, deparsed, sameMajor }) => {
-    const parts = mixed ? [always, normalizeAcrossVersions(deparsed)] : [always, deparsed, sameMajor];
-    return { object, definition: parts.filter((part) => part !== '').join(' ') };
-  });
-}
-
-async function listed(snapshot: Snapshot, mixed: boolean): Promise<SchemaObject[]> {
-  const objects = await readList(snapshot, 'schema');
-  if (!mixed) return objects;
-  return objects.map(({ object, definition }) => ({
-    object,
-    definition: object.startsWith('extension ') ? 'installed' : normalizeAcrossVersions(definition ?? ''),
-  }));
 }
 
 /**

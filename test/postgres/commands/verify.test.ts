@@ -118,21 +118,18 @@ describe('pgmm verify', () => {
     expect(JSON.stringify(differences)).not.toContain('hidden');
   });
 
-  it('compares the main properties if a proxy is older', async () => {
+  it('refuses to compare descriptions in different formats', async () => {
     const call = VerifyService.prototype.call; // eslint-disable-line @typescript-eslint/unbound-method
     let asked = 0;
-    const older = vi.spyOn(VerifyService.prototype, 'call').mockImplementation(function (
+    const other = vi.spyOn(VerifyService.prototype, 'call').mockImplementation(function (
       this: VerifyService,
       name,
       input,
     ) {
-      return call.call(this, name === 'descriptionFormat' && asked++ % 2 === 0 ? 'absent' : name, input);
+      return name === 'descriptionFormat' && asked++ % 2 === 0 ? Promise.resolve(0) : call.call(this, name, input);
     });
-    onTestFinished(() => older.mockRestore());
-    await a.query('DROP INDEX t_f; ALTER PUBLICATION pub ADD TABLE part');
-    const { differences, notes } = await run();
-    expect(differences.map(({ object }) => object)).toEqual(['index public.t_f']);
-    expect(notes).toContainEqual(expect.stringContaining('only the main properties'));
+    onTestFinished(() => other.mockRestore());
+    await expect(run()).rejects.toThrow('describes objects in another format');
   });
 
   it('compares databases without schema multimaster', async () => {

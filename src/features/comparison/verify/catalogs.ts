@@ -1,26 +1,13 @@
 import type pg from 'pg';
 import { descriptionQueries, type Description } from '../../../catalog/descriptions/catalogs.ts';
 import { OWN_TABLE } from './read-table.ts';
-import { SCHEMA_QUERIES, sequences } from './schema-queries.ts';
 import { pagesOf } from './snapshot.ts';
-
-/** An object, such as `table public.t`, and its definition as PostgreSQL prints it. */
-export interface SchemaObject {
-  readonly object: string;
-  readonly definition: string | null;
-}
 
 const hasSequenceTable = async (client: pg.Client): Promise<boolean> =>
   (await client.query(OWN_TABLE, ['sequence', 'SELECT'])).rowCount === 1;
 
 export async function* readDescriptions(client: pg.Client): AsyncGenerator<Description[]> {
   for (const query of descriptionQueries(await hasSequenceTable(client))) yield* pagesOf<Description>(client, query);
-}
-
-/** Reads the schema as proxies up to 0.9.0 do. It is needed while a cluster has such a proxy or command. */
-export async function* readSchema(client: pg.Client): AsyncGenerator<SchemaObject[]> {
-  for (const query of [...SCHEMA_QUERIES, sequences(await hasSequenceTable(client))])
-    yield* pagesOf<SchemaObject>(client, query);
 }
 
 /** The names of the objects of extensions, in each form that a description can give them. */

@@ -9,15 +9,7 @@ import { beginOwnSession } from '../../../postgres/own-session.ts';
 import type { PausePoint } from '../../../replication/commit/commit-pauses.ts';
 import { APPLICATION_NAME } from '../../../replication/commit/origins.ts';
 import { chooseDatabases, findDatabases } from '../../../replication/databases/known-databases.ts';
-import {
-  EXTENSION_MEMBERS,
-  majorOf,
-  PASSWORD_DIGESTS,
-  readDescriptions,
-  readPending,
-  readSchema,
-  type SchemaObject,
-} from './catalogs.ts';
+import { EXTENSION_MEMBERS, majorOf, PASSWORD_DIGESTS, readDescriptions, readPending } from './catalogs.ts';
 import { CommitPages } from './commits.ts';
 import { checkIndex, listIndexes } from './indexes.ts';
 import { INTERRUPTED, pagesOf, readCommitted, takeSnapshot, type Pauses, type SnapshotPosition } from './snapshot.ts';
@@ -35,7 +27,6 @@ export const MIN_RATE = 32 * 1024;
 /** The type of the items of each list that the operation `page` returns. */
 export interface Lists {
   readonly descriptions: Description;
-  readonly schema: SchemaObject;
   readonly tables: Table;
   readonly extensionMembers: { readonly name: string | null };
 }
@@ -121,7 +112,7 @@ export class VerifyService implements CommandService {
     /** Returns the format of the list `descriptions`. */
     descriptionFormat: operation(nothing, () => Promise.resolve(DESCRIPTION_FORMAT)),
     /** Returns the next items of a list, or null at its end. */
-    page: operation(z.enum(['descriptions', 'schema', 'tables', 'extensionMembers']), async (list) => {
+    page: operation(z.enum(['descriptions', 'tables', 'extensionMembers']), async (list) => {
       const page = await required(this.#lists.get(list), 'snapshot').next();
       return page.done === true ? null : page.value;
     }),
@@ -196,7 +187,6 @@ export class VerifyService implements CommandService {
     const { position, beginCopy } = await takeSnapshot(client, point, this.#pauses);
     this.#reader = new TableReader({ client, second: this.#second, beginCopy });
     this.#lists.set('descriptions', readDescriptions(client));
-    this.#lists.set('schema', readSchema(client));
     this.#lists.set('tables', this.#reader.list());
     this.#lists.set('extensionMembers', pagesOf(client, EXTENSION_MEMBERS));
     return position;
