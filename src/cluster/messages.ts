@@ -55,7 +55,7 @@ export type PeerMessage =
       readonly version?: number;
       /**
        * Set if an ADMIT must be ignored in case the log has a COMMIT after `asOf`, because all commits would wait while
-       * the sender fetches it. Older versions omit and ignore this field.
+       * the sender fetches it.
        */
       readonly mustBeCurrent?: boolean;
     }
@@ -101,10 +101,7 @@ export type PeerMessage =
       readonly limit: number;
       /** Whether to list the transactions without their changes. */
       readonly headersOnly: boolean;
-      /**
-       * Whether the donor must send its history again from `after`, because its earlier replies may have been lost. Not
-       * sent by older versions.
-       */
+      /** Whether the donor must send its history again from `after`, because its earlier replies may have been lost. */
       readonly fresh?: boolean;
     }
   /**
@@ -118,12 +115,9 @@ export type PeerMessage =
       readonly limit: number;
     } & Partial<CopyRequest>);
 
-/**
- * The messages of the write lease (core/lease/lease-agent.ts). Sent from protocol version 7 on; the optional fields
- * were added in version 11.
- */
+/** The messages of the write lease (core/lease/lease-agent.ts). */
 export type LeaseMessage =
-  /** A node's claims, and the arbiter's answers to them. Both are sent from protocol version 11 on. */
+  /** A node's claims, and the arbiter's answers to them. */
   | ClaimsMessage
   | RulingsMessage
   /**
@@ -142,7 +136,7 @@ export type LeaseMessage =
       readonly backend?: number;
     }
   | { readonly t: 'stand-in-ready'; readonly gid: Gid; readonly isHeld?: boolean }
-  /** The databases in which the sender has pending migrations. Sent from protocol version 10 on. */
+  /** The databases in which the sender has pending migrations. */
   | { readonly t: 'migrations'; readonly databases: readonly string[] }
   /** The sender's transactions that still need their stand-ins, and the sender's edges of the wait-for graph. */
   | {
@@ -153,7 +147,7 @@ export type LeaseMessage =
 
 /**
  * The request and reply by which a node learns which of a peer's transactions hold table locks that conflict with a
- * migration (lease/table-users.ts). Sent from protocol version 10 on.
+ * migration (lease/table-users.ts).
  */
 export type TableUsersMessage =
   | {
@@ -164,17 +158,17 @@ export type TableUsersMessage =
     }
   | { readonly t: 'table-users'; readonly id: number; readonly users: readonly TableUser[] };
 
-/** The reports of open schema changes (lease/schema-waits.ts). Sent from protocol version 17 on. */
+/** The reports of open schema changes (lease/schema-waits.ts). */
 export type OpenSchemaMessage =
   ({ readonly t: 'schema-statement' } & SchemaStatement) | { readonly t: 'schema-end'; readonly gid: Gid };
 
-/** The messages that hand over a sequence block (features/sequences/handovers.ts). Sent from protocol version 8 on. */
+/** The messages that hand over a sequence block (features/sequences/handovers.ts). */
 export type HandoverMessage =
   /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
   | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
 
-/** A client's cancel request, and whether the receiver had its session. Sent from protocol version 17 on. */
+/** A client's cancel request, and whether the receiver had its session. */
 export type CancelMessage =
   | { readonly t: 'cancel'; readonly id: number; readonly pid: number; readonly key: Uint8Array }
   | { readonly t: 'cancel-answer'; readonly id: number; readonly isFound: boolean };
@@ -197,12 +191,12 @@ export interface ActivityAnswer {
   readonly error?: ErrorReport;
 }
 
-/** Lists or signals the receiver's sessions (features/activity/local-activity.ts). Sent from protocol version 17 on. */
+/** Lists or signals the receiver's sessions (features/activity/local-activity.ts). */
 export type ActivityMessage =
   | ({ readonly t: 'want-activity'; readonly id: number } & ActivityRequest)
   | ({ readonly t: 'activity'; readonly id: number } & ActivityAnswer);
 
-/** A node's details, for its peers to show in their status (node-reports.ts). Sent from protocol version 9 on. */
+/** A node's details, for its peers to show in their status (node-reports.ts). */
 export interface NodeReport {
   readonly t: 'report';
   readonly version: string;
@@ -213,9 +207,9 @@ export interface NodeReport {
   /** The size of the retained WAL, in bytes. */
   readonly retainedWal: number;
   readonly profile: readonly (readonly [name: string, value: string])[];
-  /** The sender's findings about itself, causes first. Not sent by older versions. */
+  /** The sender's findings about itself, causes first. */
   readonly problems?: readonly ReportedProblem[];
-  /** The log index after which the sender has history; 0 if unknown. Not sent by older versions. */
+  /** The log index after which the sender has history; 0 if unknown. */
   readonly historyFrom?: number;
 }
 
@@ -226,7 +220,7 @@ export interface ReportedProblem {
 
 /**
  * The request for digests of a range of rows, and its reply, with which nodes compare their data
- * (features/comparison/peer-digests.ts). Sent from protocol version 9 on.
+ * (features/comparison/peer-digests.ts).
  */
 export type ComparisonMessage =
   | {
@@ -244,16 +238,13 @@ export type ComparisonMessage =
       readonly error?: string;
     };
 
-/**
- * The sender's report (secrets/report.ts), encrypted with each secret that it accepts, the configured one first. Sent
- * from protocol version 15 on.
- */
+/** The sender's report (secrets/report.ts), encrypted with each secret that it accepts, the configured one first. */
 export interface SecretsMessage {
   readonly t: 'secrets';
   readonly reports: readonly string[];
 }
 
-/** The kind of copy that a node requests. Older versions omit these fields, and expect a physical copy. */
+/** The kind of copy that a node requests. The default is a physical one. */
 export interface CopyRequest {
   readonly method: 'physical' | 'logical';
   /** The major version of the receiving PostgreSQL server. */
@@ -261,7 +252,7 @@ export interface CopyRequest {
   readonly architecture: string;
   /** The databases that the copy must include. */
   readonly databases: readonly string[];
-  /** Whether to include the donor's other coordinated databases as well. Not sent by older versions. */
+  /** Whether to include the donor's other coordinated databases as well. */
   readonly all?: boolean;
 }
 
@@ -308,7 +299,7 @@ export interface HistoryMessage {
   readonly gone?: boolean;
   /** Set if the database was dropped. Its transactions up to this log index are not needed. */
   readonly dropped?: LogIndex;
-  /** The keys of all the donor's databases, if the request had `headersOnly`. Not sent by older versions. */
+  /** The keys of all the donor's databases, if the request had `headersOnly`. */
   readonly databases?: readonly string[];
 }
 
@@ -319,15 +310,15 @@ export interface Chunk {
   readonly bytes: Uint8Array;
   readonly last: boolean;
   readonly error?: string;
-  /** The SQLSTATE of the error, for the client. Not sent by older versions. */
+  /** The SQLSTATE of the error, for the client. */
   readonly sqlstate?: string | undefined;
 }
 
 export interface Heartbeat {
   /** The sender's hybrid logical clock, which supplies the time in its gids. */
   readonly clock: number;
-  /** The sender's wall clock in milliseconds, used only to report skew. Not sent by older versions. */
-  readonly wall?: number;
+  /** The sender's wall clock in milliseconds, used only to report skew. */
+  readonly wall: number;
   readonly committed: LogIndex;
   /** The sender's epoch, or 0 if the sender is not a member. */
   readonly epoch: Epoch;
@@ -335,40 +326,33 @@ export interface Heartbeat {
   readonly postgres: boolean;
   /** Whether the sender's data has writes that bypassed its proxy, and that no other node has. */
   readonly bypassed: boolean;
-  /** The age of the copy from which the sender's data comes (early-writes.ts). Older versions omit and ignore it. */
+  /** The age of the copy from which the sender's data comes (early-writes.ts). */
   readonly copyMark?: number | undefined;
-  /** Sent while the lineage of any node's server is not settled. Older versions omit and ignore it. */
+  /** Sent while the lineage of any node's server is not settled. Proxies before SINCE_0_11 omit and ignore it. */
   readonly lineage?: LineageReport | undefined;
-  /** Whether the sender has its voting right. Not sent by older versions, which can always vote. */
-  readonly votes?: boolean;
+  /** Whether the sender has its voting right. */
+  readonly votes: boolean;
   /**
    * Set during a reclone: the log index after which the sender will need history to catch up from its copy. It can be
-   * below `committed`. Not sent by older versions.
+   * below `committed`.
    */
   readonly needed?: LogIndex | undefined;
-  /** The last log index that the sender has on disk and knows to be decided. Not sent by older versions. */
-  readonly decided?: LogIndex;
-  /**
-   * The highest protocol version that the sender can read (commit/core/protocol-version.ts). Not sent by the first
-   * version.
-   */
-  readonly version?: number;
-  /**
-   * The IDs of all nodes in the sender's configuration, in the format of `formatNodeIds`. Not sent by older versions.
-   */
+  /** The last log index that the sender has on disk and knows to be decided. */
+  readonly decided: LogIndex;
+  /** The highest protocol version that the sender can read (commit/core/protocol-version.ts). */
+  readonly version: number;
+  /** The IDs of all nodes in the sender's configuration, in the format of `formatNodeIds`. */
   readonly nodes?: string;
-  /** The nodes that the sender counts as voters, without a referee. Not sent by versions that cannot remove a node. */
+  /** The nodes that the sender counts as voters, without a referee. */
   readonly voters?: string;
   /** The voter that a reload has removed from the sender's configuration. The leader removes it from the log. */
   readonly removes?: NodeId | undefined;
   /** Whether the sender's configuration has a referee. */
   readonly hasReferee?: boolean;
-  /** The sender's SECURITY_LEVEL. Not sent by older versions, which count as level 0. */
-  readonly security?: number;
-  /** Older versions omit and ignore this field. */
+  /** The sender's SECURITY_LEVEL. */
+  readonly security: number;
   readonly health?: HealthReport | undefined;
-  /** Older versions omit and ignore this field, and are sent no `ProofMessage`. */
-  readonly proof?: ProofRequest | undefined;
+  readonly proof: ProofRequest;
 }
 
 /**

@@ -353,7 +353,7 @@ export class ClusterNode implements LocalNode {
 
   /** The peers whose heartbeats report that they have no voting right. */
   get withoutVotingRight(): readonly NodeId[] {
-    return [...this.#lastHeartbeats].filter(([, { votes }]) => votes === false).map(([node]) => node);
+    return [...this.#lastHeartbeats].filter(([, { votes }]) => !votes).map(([node]) => node);
   }
 
   /** While there is no leader, describes any missing voting right that may be the cause. */
@@ -410,7 +410,7 @@ export class ClusterNode implements LocalNode {
       case 'beat':
         this.clock.receive(message.clock);
         this.#lastHeartbeats.set(from, message);
-        this.heartbeatTimes.record(from, performance.now(), message.wall === undefined ? 0 : message.wall - Date.now());
+        this.heartbeatTimes.record(from, performance.now(), message.wall - Date.now());
         break;
       case 'let-in':
         if (this.#options.nodeList?.().mayGrantVotingRight(from) === false) return;
@@ -453,7 +453,7 @@ export class ClusterNode implements LocalNode {
   /** True if the peer's last heartbeat came from an older proxy, with security gaps that this one has closed. */
   isInsecure(node: NodeId): boolean {
     const beat = this.#lastHeartbeats.get(node);
-    return beat !== undefined && (beat.security ?? 0) < SECURITY_LEVEL;
+    return beat !== undefined && beat.security < SECURITY_LEVEL;
   }
 
   lastHeartbeatOf(node: NodeId): Heartbeat | undefined {

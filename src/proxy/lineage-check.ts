@@ -10,7 +10,7 @@ import {
 } from '../cluster/core/lineage.ts';
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
 import type { Heartbeat } from '../cluster/messages.ts';
-import { FIRST_VERSION, SINCE_0_11 } from '../commit/core/protocol-version.ts';
+import { SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import type { Config } from '../config/schema.ts';
 import { RESTORE_FILE, RESTORE_SCHEMA } from '../features/backup/restore-file.ts';
 import { areEmpty, digestData } from '../features/comparison/server-digest.ts';
@@ -194,6 +194,6 @@ function restoredData({ dataDir, cluster }: Config, systemIdentifier: string): D
 
 function reportIn(beat: Heartbeat | undefined): LineageReport {
   if (beat === undefined) return { state: 'unknown' };
-  const isOld = (beat.version ?? FIRST_VERSION) < SINCE_0_11;
+  const isOld = beat.version < SINCE_0_11;
   return beat.lineage ?? { state: isOld && beat.postgres ? 'settled' : 'unknown' };
 }

@@ -178,8 +178,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
       if (message.t === 'raft' && !links.isUp(from)) return;
       if (message.t === 'secrets') return secrets.receive(from, message);
       if (message.t === 'beat') secrets.publish();
-      if (message.t === 'beat' && message.decided !== undefined)
-        peerLogs.onHeartbeat(from, message.decided, message.votes === true);
+      if (message.t === 'beat') peerLogs.onHeartbeat(from, message.decided, message.votes);
       node().onMessage(from, message);
     },
     onBulk: (from, message) => node().onBulk(from, message),

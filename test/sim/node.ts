@@ -1,7 +1,7 @@
 import { NodeCore } from '../../src/cluster/core/node-core.ts';
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { NodeList } from '../../src/cluster/core/node-list.ts';
-import type { Heartbeat, PeerMessage } from '../../src/cluster/messages.ts';
+import { SECURITY_LEVEL, type Heartbeat, type PeerMessage } from '../../src/cluster/messages.ts';
 import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { OLDEST_VERSION, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
@@ -269,7 +269,9 @@ export class SimNode implements Endpoint {
       const { core } = this;
       const beat = {
         clock: this.clock.next(),
+        wall: this.wall,
         committed: core.committed,
+        decided: core.committed,
         epoch: core.epoch,
         votes: core.votingRightProblem === undefined,
         postgres: this.replica.isUp,
@@ -278,6 +280,7 @@ export class SimNode implements Endpoint {
         proof: core.proof.request(this.now),
         ...this.nodeList.report,
         version: this.version,
+        security: SECURITY_LEVEL,
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
       this.feed({ type: 'tick', now: this.now, wall: this.wall });

@@ -213,10 +213,7 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    const { hasLeader, proof } = this.#node.core;
-    // An older leader grants no proofs, so its loss is the only sign that this node may have been cut off.
-    const mayBeCutOff = !hasLeader && proof.validUntil === Infinity;
-    const reason = this.unwritable ?? (mayBeCutOff ? reports.NO_LEADER : undefined);
+    const reason = this.unwritable;
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
 

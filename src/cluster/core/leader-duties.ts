@@ -1,6 +1,6 @@
 import type { LogState, Votes } from '../../commit/core/log-state.ts';
 import { hasHolderAmong, holdersAway } from '../../commit/core/client-prepared.ts';
-import { OLDEST_VERSION, PROTOCOL_VERSION, SINCE_0_11 } from '../../commit/core/protocol-version.ts';
+import { PROTOCOL_VERSION, SINCE_0_11 } from '../../commit/core/protocol-version.ts';
 import type { LogCommand, Rejection, SettingValues } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -136,7 +136,7 @@ export class LeaderDuties {
     return isKnown && version > this.#overlay.recordedVersion ? version : undefined;
   }
 
-  onVersion(from: NodeId, version: number = OLDEST_VERSION): void {
+  onVersion(from: NodeId, version: number): void {
     this.#versions.set(from, version);
   }
 

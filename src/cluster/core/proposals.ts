@@ -65,7 +65,7 @@ export class Proposals {
   }
 
   onBeat(from: NodeId, beat: Heartbeat, now: number): void {
-    if ((beat.version ?? OLDEST_VERSION) < SINCE_0_11) this.#earlierPeers.add(from);
+    if (beat.version < SINCE_0_11) this.#earlierPeers.add(from);
     else this.#earlierPeers.delete(from);
     this.#duties?.onBeat(from, beat, now);
   }

@@ -3,6 +3,7 @@ import { LeaderDuties } from '../../../src/cluster/core/leader-duties.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import type { Epoch, LogIndex, NodeId } from '../../../src/runtime/ids.ts';
+import { HEARTBEAT } from '../../support/heartbeat.ts';
 
 const [LEADER, MEMBER] = [1, 2] as NodeId[];
 const TIMEOUT = 3000;
@@ -43,7 +44,7 @@ it('a client-prepared transaction is not committed before a holder has confirmed
   duties.onOwnTick(admit(LEADER, 0), 0);
   const commit = { type: 'commit', ...transaction, dependsOn: index, notify: false, finishedBy: LEADER } as const;
   const refusalAfterBeat = (epoch: Epoch) => {
-    duties.onBeat(MEMBER, { clock: 1, committed: index, epoch, postgres: true, bypassed: false }, 0);
+    duties.onBeat(MEMBER, { ...HEARTBEAT, committed: index, epoch }, 0);
     return duties.check(commit, new Map(), index)?.type;
   };
   expect(refusalAfterBeat(first)).toBeUndefined();

@@ -8,6 +8,7 @@ import { NO_LEADER } from '../../../src/commit/core/reports.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import { STEPS } from '../../../src/runtime/hybrid-clock.ts';
 import { epoch, logIndex, nodeId, type Gid } from '../../../src/runtime/ids.ts';
+import { HEARTBEAT } from '../../support/heartbeat.ts';
 
 const [one, two, three] = [1, 2, 3].map(nodeId);
 
@@ -167,8 +168,8 @@ test("a member's silence begins when its heartbeat arrives, not at the leader's 
   const story = new Story().join();
   story.admit(2);
   story.step({ type: 'leadership', leader: one, term: 2, ready: true });
-  const beat = { t: 'beat', clock: 1, committed: logIndex(0), epoch: epoch(2), postgres: true } as const;
-  story.core.step({ type: 'message', from: two, message: { ...beat, bypassed: false } }, 400);
+  const beat = { t: 'beat', ...HEARTBEAT, epoch: epoch(2) } as const;
+  story.core.step({ type: 'message', from: two, message: beat }, 400);
   const excludes = (after: number) =>
     story.tick(after).some((effect) => effect.type === 'append' && effect.command.type === 'exclude');
   expect([300, 300, 300, 300, 100].map(excludes)).toEqual([false, false, false, false, true]);

@@ -9,6 +9,7 @@ import { assertReadable } from '../../../src/cluster/links/readable.ts';
 import type { BulkMessage, PeerMessage } from '../../../src/cluster/messages.ts';
 import { epoch, logIndex, nodeId, type Gid } from '../../../src/runtime/ids.ts';
 import { cut, cuts, damaged, expectOwnWords, holds, refusedProperly } from '../../support/fuzz.ts';
+import { HEARTBEAT } from '../../support/heartbeat.ts';
 
 const gid = 'pgmm:test:1:2:3:4' as Gid;
 const [index, one, two] = [logIndex(7), nodeId(1), nodeId(2)];
@@ -22,7 +23,7 @@ const CONTROL: readonly PeerMessage[] = [
   { t: 'raft', m: { type: 'snapshot', term: 3, snapshot: { index, term: 3, state: new Uint8Array(2) } } },
   { t: 'raft', m: { type: 'vote', term: 3, lastIndex: 6, lastTerm: 3, transfer: false } },
   { t: 'raft', m: { type: 'learner', term: 3, memory: 'm', reply: { type: 'appendAccepted', term: 3, match: 6 } } },
-  { t: 'beat', clock: 1.5, committed: index, epoch: epoch(2), postgres: true, bypassed: false, needed: undefined },
+  { t: 'beat', ...HEARTBEAT, clock: 1.5, committed: index, epoch: epoch(2), needed: undefined },
   { t: 'announce', gid, members: undefined, database: 'postgres', dependsOn: index, data: new Uint8Array(3) },
   { t: 'fetch', gid, offset: 0, limit: 1000 },
   { t: 'vote', gid, epoch: epoch(2), error: undefined },

@@ -56,7 +56,7 @@ function run({
           isLost?.(self, peer.self, now) !== true &&
           !cuts.includes([self, peer.self].sort().join('-'))
         )
-          peer.health.onBeat(self, { epoch: 1, health: health.report(now) } as never);
+          peer.health.onBeat(self, { epoch: 1, votes: true, health: health.report(now) } as never);
     }
     effects.push(...emitted.flat());
   }

@@ -1,8 +1,10 @@
 import { expect, it } from 'vitest';
 import { HeartbeatPace, type HeartbeatState } from '../../../src/cluster/heartbeat-pace.ts';
 import type { Epoch, LogIndex } from '../../../src/runtime/ids.ts';
+import { HEARTBEAT } from '../../support/heartbeat.ts';
 
 const state = (change: Partial<HeartbeatState> = {}): HeartbeatState => ({
+  ...HEARTBEAT,
   committed: 5 as LogIndex,
   epoch: 2 as Epoch,
   postgres: true,

@@ -41,18 +41,3 @@ it('a leader grants nothing before a majority has confirmed it in its term', () 
   proofs.onConfirmed({ type: 'leadership-confirmed', term: 1, requests });
   expect(effects[1]).toMatchObject({ to: PEER, message: { t: 'proof', askedAt: 5 } });
 });
-
-it('no proof is needed under an older leader', () => {
-  const { proofs } = start(2);
-  proofs.onBeat(PEER, { epoch: EPOCH });
-  expect(proofs.own.validUntil).toBe(Infinity);
-});
-
-it('an older follower is sent nothing, and can be excluded at once', () => {
-  const { proofs, at } = start(1);
-  expect(proofs.granted?.hasEnded(PEER)).toBe(false);
-  proofs.onBeat(PEER, { epoch: EPOCH });
-  const effects = at(1);
-  proofs.granted?.revoke(PEER);
-  expect([effects, proofs.granted?.hasEnded(PEER)]).toEqual([[], true]);
-});

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
 import { Proposals } from '../../../src/cluster/core/proposals.ts';
 import type { NodeSettings } from '../../../src/cluster/core/types.ts';
-import type { Heartbeat } from '../../../src/cluster/messages.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { OLDEST_VERSION, PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
+import { HEARTBEAT } from '../../support/heartbeat.ts';
 
 const voters = [1, 2, 3].map(nodeId);
 
@@ -54,7 +54,7 @@ it('a new log records the oldest version before a node of that version is admitt
 
 it('a node asks a leader of the oldest version for admission only when the log records that version', () => {
   const { all, appended, askForAdmission } = newCluster(OLDEST_VERSION, PROTOCOL_VERSION, PROTOCOL_VERSION);
-  all[1].onBeat(voters[0], { version: OLDEST_VERSION } as Heartbeat, 0);
+  all[1].onBeat(voters[0], { ...HEARTBEAT, version: OLDEST_VERSION }, 0);
   askForAdmission(1);
   expect(appended).toEqual([]);
   all[0].tick(0);

@@ -2,9 +2,10 @@ import { describe, expect, it } from 'vitest';
 import type { Heartbeat } from '../../../src/cluster/messages.ts';
 import { donorsAmong, type Cluster } from '../../../src/features/reclone/donors.ts';
 import { nodeId, type Epoch, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
+import { HEARTBEAT } from '../../support/heartbeat.ts';
 
 const [TWO, THREE, FOUR] = [2, 3, 4].map(nodeId);
-const AT_WORK: Heartbeat = { clock: 0, committed: 9 as LogIndex, epoch: 7 as Epoch, postgres: true, bypassed: false };
+const AT_WORK: Heartbeat = { ...HEARTBEAT, committed: 9 as LogIndex, epoch: 7 as Epoch };
 
 function cluster(more: Partial<Cluster> = {}): Cluster {
   return { leader: TWO, isMember: () => true, isUp: () => true, lastHeartbeatOf: () => AT_WORK, ...more };

@@ -102,7 +102,7 @@ export class Health {
     const leader = this.#parts.proposals.leader?.node;
     if (health === undefined || leader === self) return true;
     const beat = leader === undefined ? undefined : this.#links.beatOf(leader);
-    return beat !== undefined && this.#node.log.state.index >= (beat.decided ?? beat.committed);
+    return beat !== undefined && this.#node.log.state.index >= beat.decided;
   }
 
   /** Whether a request to the peer is likely to get a prompt answer. */
@@ -270,7 +270,7 @@ export class Health {
       isMember: epoch !== undefined,
       isActive: epoch !== undefined && epoch === (isSelf ? membership.activeEpoch : beat?.epoch),
       isAvailable: isSelf ? membership.isAvailable : (beat?.health?.isAvailable ?? beat?.postgres ?? false),
-      canLead: beat?.health?.canLead === true && beat.votes !== false,
+      canLead: beat?.health?.canLead === true && beat.votes,
       latencies: this.latenciesOf(node),
       slowness: speed?.slowness,
       probation: speed?.probation,

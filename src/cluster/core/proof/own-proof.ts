@@ -8,8 +8,6 @@ const USABLE = 0.7;
 interface View {
   readonly activeEpoch: () => Epoch;
   readonly hasLeader: () => boolean;
-  /** Whether the last known leader is an older proxy, which grants no proofs. */
-  readonly hasOldLeader: () => boolean;
 }
 
 /** The time until which the log cannot have this node's exclusion, so that commits still wait for this node. */
@@ -36,7 +34,6 @@ export class OwnProof {
   }
 
   get validUntil(): number {
-    if (this.#view.hasOldLeader()) return Infinity;
     return this.#epoch === this.#view.activeEpoch() ? this.#until : -Infinity;
   }
 

@@ -14,7 +14,6 @@ export class Proofs {
   readonly #activeEpoch: () => Epoch;
   readonly #beats = new Map<NodeId, Pick<Heartbeat, 'epoch' | 'proof'>>();
   #granted: GrantedProofs | undefined;
-  #lastLeader: NodeId | undefined;
 
   constructor(node: NodeContext, proposals: Pick<Proposals, 'leader' | 'duties'>, activeEpoch: () => Epoch) {
     this.#node = node;
@@ -23,7 +22,6 @@ export class Proofs {
     this.own = new OwnProof(node, {
       activeEpoch,
       hasLeader: () => proposals.leader !== undefined,
-      hasOldLeader: () => this.#lastLeader !== undefined && this.#isOld(this.#lastLeader),
     });
   }
 
@@ -34,7 +32,6 @@ export class Proofs {
 
   onLeaderChanged(): void {
     const { leader } = this.#proposals;
-    this.#lastLeader = leader?.node ?? this.#lastLeader;
     if (leader?.node !== this.#node.settings.self) this.#granted = undefined;
     else if (this.#granted?.term !== leader.term)
       this.#granted = new GrantedProofs(this.#node, leader.term, {
@@ -46,7 +43,7 @@ export class Proofs {
 
   onBeat(from: NodeId, beat: Pick<Heartbeat, 'epoch' | 'proof'>): void {
     this.#beats.set(from, beat);
-    if (beat.proof !== undefined) this.#granted?.onRequest(from, beat.epoch, beat.proof);
+    this.#granted?.onRequest(from, beat.epoch, beat.proof);
   }
 
   onConfirmed({ term, requests }: LeadershipConfirmed): void {
@@ -68,24 +65,18 @@ export class Proofs {
     this.#granted?.tick();
   }
 
-  #isOld(node: NodeId): boolean {
-    return this.#beats.has(node) && this.#beats.get(node)?.proof === undefined;
-  }
-
-  /** A heartbeat of another epoch may come from a process with other settings, or of another release. */
+  /** A heartbeat of another epoch may come from a process with other settings. */
   #durationOf(node: NodeId): number {
     const beat = this.#beats.get(node);
-    const reported = beat?.proof?.duration ?? 0;
+    const reported = beat?.proof.duration ?? 0;
     const { heartbeatTimeout, health } = this.#node.settings;
     const isCurrent = beat !== undefined && beat.epoch === this.#proposals.duties?.epochOf(node);
-    // An older proxy has no proofs. Any other may have lengthened them since, up to the cluster's timeout.
-    if (isCurrent && reported === 0) return 0;
+    // The node may have lengthened its proofs since, up to the cluster's timeout.
     return Math.max(reported, proofDuration(heartbeatTimeout, isCurrent ? health : undefined));
   }
 
-  /** An older proxy cannot read these messages. */
   #send(to: NodeId, message: ProofMessage): void {
     if (to === this.#node.settings.self) this.onMessage(to, message);
-    else if (this.#beats.get(to)?.proof !== undefined) this.#node.send(to, message);
+    else this.#node.send(to, message);
   }
 }
