@@ -2,7 +2,7 @@ import type { LogCommand } from './types.ts';
 
 /**
  * The highest version of log entries and peer messages that this program can read. All additions of one release share
- * one version. docs/how-to/upgrade.md lists the first Git commit of each version.
+ * one version. docs/internals/versions.md lists the first Git commit of each version.
  */
 export const PROTOCOL_VERSION = 18;
 
