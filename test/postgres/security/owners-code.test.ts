@@ -137,15 +137,6 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
       await ddl(statement);
       expect(await replaySent()).toBe(1);
     });
-
-    it('which a node with an older proxy runs too', async () => {
-      await ddl(`ALTER TABLE t ALTER b SET DEFAULT 'now'::timestamptz`);
-      await proxy.query(`BEGIN; ALTER TABLE t ALTER b DROP DEFAULT;
-        ALTER FUNCTION multimaster.execute_quietly_as RENAME TO absent;
-        SELECT multimaster.execute_quietly(statement) FROM kept.sent`);
-      const hasDefault = `SELECT atthasdef FROM pg_attribute WHERE attrelid = 't'::regclass AND attname = 'b'`;
-      expect(await value(proxy, hasDefault)).toBe(true);
-    });
   });
 
   describe.each(['', `; ${CLOSE}`])('at COMMIT%s', (restriction) => {

@@ -31,14 +31,13 @@ BEGIN
 END
 $function$;
 
--- Returns SQL for another node that calls `function` in schema multimaster. If that node has an older proxy and lacks
--- the function, the SQL runs `fallback`.
-CREATE OR REPLACE FUNCTION multimaster.call_or_run(function name, arguments text[], fallback text) RETURNS text
+DROP FUNCTION IF EXISTS multimaster.call_or_run(name, text[], text);
+
+-- Returns SQL for another node that calls `function` in schema multimaster.
+CREATE OR REPLACE FUNCTION multimaster.call_statement(function name, arguments text[]) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT format('DO %L', format(
-    'BEGIN IF pg_catalog.to_regproc(%L) IS NULL THEN EXECUTE %L; ELSE PERFORM %1$s(%3$s); END IF; END',
-    format('multimaster.%I', function), fallback,
-    array_to_string(ARRAY(SELECT quote_nullable(a) FROM unnest(arguments) a), ', ')))
+  SELECT format('DO %L', format('BEGIN PERFORM multimaster.%I(%s); END',
+    function, array_to_string(ARRAY(SELECT quote_nullable(a) FROM unnest(arguments) a), ', ')))
 $function$;
 
 -- Like run_on_others(), but the statement runs as `role`, or as the proxy if `role` is null. Use this for a statement
@@ -46,7 +45,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.run_on_others_as(role name, statement text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.run_on_others(CASE WHEN role IS NULL THEN statement
-    ELSE multimaster.call_or_run('execute_quietly_as', ARRAY[role::text, statement, role::text], statement) END)
+    ELSE multimaster.call_statement('execute_quietly_as', ARRAY[role::text, statement, role::text]) END)
 $function$;
 
 -- Replays a statement that the origin sent with run_on_others(). The statement is also written to this node's WAL, for

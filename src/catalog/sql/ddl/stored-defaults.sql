@@ -44,8 +44,8 @@ BEGIN
     PERFORM multimaster.run_on_others(format('DO %L', CASE WHEN a.atthasmissing
       THEN format($replace${{replace_stored_default}}$replace$, leaf, a.attname,
         CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain
-          ELSE multimaster.call_or_run('set_stored_default',
-            ARRAY[leaf::text, a.attname::text, array_to_string(a.attmissingval, '')], s.plain) END,
+          ELSE multimaster.call_statement('set_stored_default',
+            ARRAY[leaf::text, a.attname::text, array_to_string(a.attmissingval, '')]) END,
         multimaster.role_to_read(leaf))
       ELSE format($require${{require_null_default}}$require$, leaf, a.attname) END))
     FROM multimaster.unpredictable_columns(leaf, true) a, format(
@@ -83,7 +83,7 @@ BEGIN
       AND i.indrelid = a.attrelid AND i.indisvalid AND a.attmissingval::text IS DISTINCT FROM own
       AND (a.attnum = ANY (i.indkey) OR concat(i.indexprs, i.indpred) ~ concat(':varattno (0|', a.attnum, ') ')))
   LOOP
-    IF %4$L::name IS NULL OR to_regproc('multimaster.execute_quietly_as') IS NULL THEN
+    IF %4$L::name IS NULL THEN
       EXECUTE 'REINDEX INDEX ' || index;
     ELSE
       PERFORM multimaster.execute_quietly_as(%4$L, 'REINDEX INDEX ' || index, %4$L);

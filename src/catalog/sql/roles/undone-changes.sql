@@ -25,8 +25,8 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.send_remaining_rows() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT multimaster.run_on_others(multimaster.call_or_run('remove_undone_rows',
-    ARRAY[coalesce(jsonb_agg(w.key), '[]')::text], 'SELECT'))
+  SELECT multimaster.run_on_others(multimaster.call_statement('remove_undone_rows',
+    ARRAY[coalesce(jsonb_agg(w.key), '[]')::text]))
   FROM multimaster.written_shared_rows() w
 $function$;
 
