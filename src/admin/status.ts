@@ -50,25 +50,25 @@ export interface ClusterStatus extends Build {
   /** The other voters that report having no voting right. */
   readonly voicelessPeers: readonly number[];
   /**
-   * The data nodes that run an older proxy, through which a role can escalate its privileges. Witnesses and older
-   * proxies omit this field.
+   * The data nodes that run an older proxy, through which a role can escalate its privileges. Witnesses
+   * omit this field.
    */
   readonly insecurePeers?: readonly number[];
-  /** The nodes that are slow or lack a link, according to the leader. Witnesses and older proxies omit this field. */
+  /** The nodes that are slow or lack a link, according to the leader. Witnesses omit this field. */
   readonly impairments?: readonly ImpairmentStatus[];
   readonly inDoubt: readonly InDoubt[];
-  /** The progress of large transactions on this node. Witnesses and older proxies omit this field. */
+  /** The progress of large transactions on this node. Witnesses omit this field. */
   readonly largeTransactions?: readonly LargeTransaction[];
-  /** The state of the write lease. Witnesses and older proxies omit this field. */
+  /** The state of the write lease. Witnesses omit this field. */
   readonly lease?: LeaseStatus;
   /**
-   * The conflicts that this node's clients have lost since `startedAt`, by table, highest count first. Witnesses and
-   * older proxies omit this field.
+   * The conflicts that this node's clients have lost since `startedAt`, by table, highest count first. Witnesses omit
+   * this field.
    */
   readonly conflicts?: readonly TableConflicts[];
   /**
-   * The jobs that some node has yet to finish. A job is a statement that each node runs separately. Witnesses and older
-   * proxies omit this field.
+   * The jobs that some node has yet to finish. A job is a statement that each node runs separately. Witnesses
+   * omit this field.
    */
   readonly jobs?: readonly JobStatus[];
   /** The holders and waiters of the cluster's advisory locks. */
@@ -81,7 +81,7 @@ export interface ClusterStatus extends Build {
   readonly bypasses: Bypasses;
   /** The operator's next step in an unfinished change of `cluster.secret`. */
   readonly secretChange?: string | undefined;
-  /** The results of comparing this node's data with the other nodes. Witnesses and older proxies omit this field. */
+  /** The results of comparing this node's data with the other nodes. Witnesses omit this field. */
   readonly comparison?: ComparisonStatus;
   /** The progress of this node's catch-up; null if it is not catching up. */
   readonly catchUp: Progress | null;
@@ -89,13 +89,13 @@ export interface ClusterStatus extends Build {
   readonly reclone: RecloneStatus | null;
   readonly clients: number;
   /**
-   * The time at which an operator put this node into maintenance; null if it is not in maintenance. Witnesses and older
-   * proxies omit this field.
+   * The time at which an operator put this node into maintenance; null if it is not in maintenance. Witnesses
+   * omit this field.
    */
   readonly maintenance?: string | null;
-  /** Whether the maintenance keeps this node out of the membership. Witnesses and older proxies omit this field. */
+  /** Whether the maintenance keeps this node out of the membership. Witnesses omit this field. */
   readonly keptOut?: boolean;
-  /** Null unless the node is in maintenance or drains before a shutdown. Witnesses and older proxies omit it. */
+  /** Null unless the node is in maintenance or drains before a shutdown. Witnesses omit it. */
   readonly drain?: DrainStatus | null;
   readonly startedAt: string;
   /** The path of the configuration, for suggested commands. Older proxies omit this field. */
@@ -141,11 +141,11 @@ export interface NodeStatus {
   readonly lag: number | null;
   /** The address at which applications connect to the node; null if it is not configured. */
   readonly client: string | null;
-  /** The milliseconds that the node's last latency checks took. Witnesses and older proxies omit this field. */
+  /** The milliseconds that the node's last latency checks took. Witnesses omit this field. */
   readonly latencies?: Latencies;
   /** The highest protocol version that the node could read at its last heartbeat. */
   readonly protocolVersion?: number | undefined;
-  /** The details that the node reports about itself. Absent if the node is unreachable or runs an older proxy. */
+  /** The details that the node reports about itself. Absent if the node is unreachable. */
   readonly report?: NodeDetails | undefined;
 }
 

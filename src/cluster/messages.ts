@@ -132,10 +132,10 @@ export type LeaseMessage =
       readonly database: string;
       readonly dependsOn: LogIndex;
       readonly locks: Uint8Array;
-      readonly isComplete?: boolean;
-      readonly backend?: number;
+      readonly isComplete: boolean;
+      readonly backend: number;
     }
-  | { readonly t: 'stand-in-ready'; readonly gid: Gid; readonly isHeld?: boolean }
+  | { readonly t: 'stand-in-ready'; readonly gid: Gid; readonly isHeld: boolean }
   /** The databases in which the sender has pending migrations. */
   | { readonly t: 'migrations'; readonly databases: readonly string[] }
   /** The sender's transactions that still need their stand-ins, and the sender's edges of the wait-for graph. */

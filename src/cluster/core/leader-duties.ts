@@ -25,7 +25,7 @@ export interface LeaderSettings {
   readonly self: NodeId;
   /** Every node that reads the log: those with data, and witnesses. */
   readonly voters: readonly NodeId[];
-  /** Overrides this node's protocol version, so that tests can simulate older proxies. */
+  /** Overrides this node's protocol version, so that tests can simulate the last release. */
   readonly version?: number;
   readonly heartbeatTimeout: number;
   /** No EXCLUDE may leave fewer members than this. */

@@ -39,7 +39,7 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
   readonly followWriter?: number;
   /** Overrides the default limits of a group. */
   readonly groups?: GroupLimits;
-  /** Without these settings, the node behaves like an older proxy, which neither measures nor reports its health. */
+  /** Without these settings, the node neither measures nor reports its health. */
   readonly health?: HealthSettings | undefined;
   /** Without this, the node takes no part in the agreement on the cluster's settings. */
   readonly file?: FileSettings | undefined;

@@ -31,7 +31,7 @@ export interface Hello {
   /** For `command`, see command-links.ts. */
   readonly kind: LinkKind | 'command';
   readonly nonce: string;
-  /** The random ID of the sender's process. Older proxies send none. */
+  /** The random ID of the sender's process. A command sends none. */
   readonly run?: string;
   /** Whether the sender offers to switch to TLS with certificates. */
   readonly tls?: boolean;
@@ -260,7 +260,7 @@ export async function readObjection(
  *
  * - `secretsFor` is the secret, or returns the secrets of which the peer must know one.
  * - `check` returns the reason to refuse the peer, if there is one.
- * - `logCheckFor` returns a function that validates the peer's decision log. Older proxies describe no log.
+ * - `logCheckFor` returns a function that validates the peer's decision log. A command describes no log.
  * - If `hasTls` is set and the peer offers TLS, the result is undefined. The caller must start TLS and call again.
  */
 export async function receive(

@@ -257,10 +257,10 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     database: text,
     dependsOn: count,
     locks: bytes,
-    isComplete: flag.optional(),
-    backend: count.optional(),
+    isComplete: flag,
+    backend: count,
   },
-  'stand-in-ready': { gid: text, isHeld: flag.optional() },
+  'stand-in-ready': { gid: text, isHeld: flag },
   claims: {
     term: count,
     serial: count,

@@ -120,7 +120,7 @@ export interface InstallSnapshot {
 
 /**
  * Wraps a reply from a learner, a voter without a voting right. The leader uses the reply to choose what to send next,
- * and never counts it toward a majority. A leader of an older version drops this message type.
+ * and never counts it toward a majority.
  *
  * `memory` is the random name of the sender's log. If the name changes, the sender has lost the entries sent earlier.
  */

@@ -12,7 +12,7 @@ export interface Range {
 
 /**
  * Values of `Range.table` for the roles of the server, and for a database's own privileges and settings. No table has
- * these names, so an older proxy answers that it has nothing to compare.
+ * these names.
  */
 export const [ROLES, DATABASE_ROLES] = ['pg_catalog.roles_1', 'pg_catalog.database_roles_1'];
 

@@ -43,7 +43,7 @@ const message: fc.Arbitrary<LeaseMessage> = fc.oneof(
   fc.record({ t: among('claims'), term, serial: fc.nat(50), isComplete: flag, claims, ended: few(gid) }),
   fc.record({ t: among('rulings'), term, rulings, wantsAll: flag }),
   fc.record({ t: among('want-lease'), term, isUrgent: flag }),
-  fc.record({ t: among('stand-in'), gid, database, dependsOn: term, locks }),
+  fc.record({ t: among('stand-in'), gid, database, dependsOn: term, locks, isComplete: flag, backend: small }),
   fc.record({ t: among('stand-in-ready'), gid, isHeld: flag }),
   fc.record({ t: among('long-transactions'), gids: few(gid), waits: few(fc.tuple(gid, gid)) }),
 );

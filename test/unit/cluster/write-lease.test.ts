@@ -77,7 +77,11 @@ it('gives a stand-in every list of locks that has waited for a commit', () => {
   );
   const lists = [Uint8Array.of(1), Uint8Array.of(2)];
   for (const locks of lists)
-    long.onStandIn(two, { t: 'stand-in', gid, database: '', dependsOn: logIndex(1), locks }, 0);
+    long.onStandIn(
+      two,
+      { t: 'stand-in', gid, database: '', dependsOn: logIndex(1), locks, isComplete: true, backend: 1 },
+      0,
+    );
   committed = logIndex(1);
   long.onCommitted();
   expect(effects).toMatchObject(lists.map((locks) => ({ type: 'hold-locks', locks })));

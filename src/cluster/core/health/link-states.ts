@@ -79,7 +79,7 @@ export class LinkStates {
     return times.length === 0 ? undefined : Math.min(...times);
   }
 
-  /** Whether neither end is known to doubt the link. An older proxy reports nothing. */
+  /** Whether neither end is known to doubt the link. */
   isUp(a: NodeId, b: NodeId): boolean {
     return this.#silenceBetween(a, b) < this.#timeout / 2;
   }
@@ -101,7 +101,7 @@ export class LinkStates {
 
   /**
    * Whether a peer has been silent toward all `listeners` for much longer than load explains: twice the longest recent
-   * pause of any node, plus the allowance for its own work. An older proxy reports no allowance, and is never gone.
+   * pause of any node, plus the allowance for its own work. A peer that has reported none is never gone.
    */
   isGone(peer: NodeId, listeners: readonly NodeId[]): boolean {
     const allowance = this.#contacts.get(peer)?.beat.health?.allowance ?? Infinity;

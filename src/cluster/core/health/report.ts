@@ -60,7 +60,7 @@ export interface HealthReport {
   readonly isAvailable: boolean;
   /** Whether the sender reaches enough nodes that also reach each other. */
   readonly canLead: boolean;
-  /** What the sender's server was found to lack or to have. Older versions omit and ignore this field. */
+  /** What the sender's server was found to lack or to have. Proxies before SINCE_0_11 omit and ignore it. */
   readonly needs?: NeedsReport | undefined;
   /** The sender's conclusions if it is the leader, and otherwise empty. */
   readonly impairments: readonly Impairment[];

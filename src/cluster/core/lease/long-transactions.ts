@@ -182,7 +182,7 @@ export class LongTransactions {
     this.#broadcast({ t: 'stand-in', gid, database, backend, dependsOn, locks: list.records, isComplete });
   }
 
-  onReady(from: NodeId, { gid, isHeld = true }: Of<'stand-in-ready'>): void {
+  onReady(from: NodeId, { gid, isHeld }: Of<'stand-in-ready'>): void {
     const sent = this.#sharing.get(gid);
     if (sent?.name !== 'sent' || !sent.missing.delete(from)) return;
     sent.isHeld &&= isHeld;
@@ -252,7 +252,7 @@ export class LongTransactions {
     for (const { standIns } of this.#origins.values()) {
       for (const [gid, requests] of standIns) {
         while (requests.length > 0 && requests[0].dependsOn <= this.#view.committed()) {
-          const { database, locks, isComplete = true } = requests.shift()!;
+          const { database, locks, isComplete } = requests.shift()!;
           if (!this.#view.isCommitting(gid)) this.#view.emit({ type: 'hold-locks', gid, database, locks, isComplete });
         }
       }
