@@ -92,7 +92,8 @@ describe.each([
   });
 
   it('are named by a reload, which does not change them by itself', async () => {
-    writeFileSync(fileOf(1), stringify({ ...read(1), member: { slow_threshold: '7s' } }));
+    const member = { ...(read(1)['member'] as object), slow_threshold: '7s' };
+    writeFileSync(fileOf(1), stringify({ ...read(1), member }));
     const lines: string[] = [];
     await reloadCommand((line) => lines.push(line)).parseAsync(['--config', fileOf(1)], { from: 'user' });
     expect(lines).toContain('the cluster takes the new value only when all data nodes have it: member.slow_threshold');
