@@ -15,6 +15,7 @@ import type { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Commits, LockCarrier, PossibleLocks } from '../ports/commits.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { Backend } from './backend/backend.ts';
+import { MembershipState } from './features/membership/membership-state.ts';
 import { ReadState } from './features/reads/read-state.ts';
 import { ClientSegment, InjectedSegment } from './backend/segments.ts';
 import type { Skip } from './backend/segments.ts';
@@ -87,7 +88,7 @@ export interface ContextParts {
   readonly statementRetries: number;
   /** The maximum bytes of a statement, and of its reply, that are buffered so that the statement can be retried. */
   readonly retryBytes: number;
-  /** The value of `session.readmission_timeout`; see session/features/reads/readmission.ts. */
+  /** The value of `session.readmission_timeout`; see session/features/membership/readmission.ts. */
   readonly readmissionTimeout?: number | undefined;
   readonly walAudit?: WalAudit | undefined;
   readonly storedXids?: XidPolicy | undefined;
@@ -121,14 +122,13 @@ export class Context implements ContextParts {
   readonly activity = new Activity();
   readonly phase = new TransactionPhase();
   readonly reads: ReadState;
+  readonly membership = new MembershipState();
   readonly modes = new SessionModes();
   readonly retries = new RetryState();
   readonly sequenceFailures = new SequenceFailures();
   readonly call = new CallState();
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
-  /** True once the session has tried to commit a write. */
-  hasWritten = false;
   /** The session's last warning about state of which each server has its own. */
   lastWarning: { readonly notice: PgError; isSent: boolean } | undefined;
   /** Set if the client is a router. */
@@ -288,7 +288,7 @@ export class Context implements ContextParts {
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     this.transaction.searchPath.willRun();
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
-    if (!isSet && this.reads.isOutside) this.transaction.mark('ran outside');
+    if (!isSet && this.membership.isOutside) this.transaction.mark('ran outside');
     this.#recordLocks(mayLock);
   }
 

@@ -146,10 +146,7 @@ export class Engine implements ConflictVictim {
       defersReady: () => this.#routed?.defersReady(!this.#isBusy) === true,
       changedNoRow: () => this.#context.transaction.mark('changed no row'),
       activityRequest: (notice) => options.onActivityRequest?.(notice),
-      temporaryMayLock: () => {
-        backend.temporary.names.disable();
-        backend.temporary.hidesLocks = true;
-      },
+      temporaryMayLock: () => backend.temporary.mayLockUnseen(),
     });
     this.#context = new Context({
       ...options,

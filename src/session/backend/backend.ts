@@ -1,44 +1,13 @@
+import { TemporaryState } from '../features/temporary/temporary-state.ts';
 import { AttemptTraces } from './attempt-traces.ts';
 import type { BackendSocket, CancelKey } from './backend-socket.ts';
-import type { InjectedSegment } from './segments.ts';
 import { Statements } from './statements.ts';
-import { TemporaryNames } from './temporary-names.ts';
 
 /** The socket methods that coroutines may call. Only `Session` reads from the socket and writes to it. */
 export type BackendControl = Pick<BackendSocket, 'destroy' | 'cancelWhile'>;
 
 /** The kind of a backend's cursors WITH HOLD: 'writing' if the query of any of them may write. */
 export type HoldableCursors = 'reading' | 'writing';
-
-/** The temporary tables of a backend; see session/features/temporary/temporary-tables.ts. */
-class TemporaryState {
-  /** The statement that the proxy sent to set up the backend's temporary schema. */
-  opened: InjectedSegment | undefined;
-  any = false;
-  readonly names = new TemporaryNames();
-  /**
-   * True if the session has created a temporary view. The statement classifier, which all sessions share, does not know
-   * which functions such a view calls.
-   */
-  hasViews = false;
-  /** True if the session has created a temporary object that may take advisory locks. */
-  definesLocks = false;
-  /** True if the use of a temporary object may lock rows or tables. The schema model omits the object. */
-  hidesLocks = false;
-  /** True if some temporary table has ON COMMIT DROP or ON COMMIT DELETE ROWS. */
-  actsAtCommit = false;
-  /** True if the schema statement in progress changes a temporary object. */
-  isChanged = false;
-  /**
-   * True while the temporary schema is renamed, because the current statement may create a sequence in it. The proxy
-   * emulates temporary relations with unlogged ones, which PostgreSQL refuses to create in a schema named pg_temp_N.
-   */
-  isSchemaRenamed = false;
-
-  get isOpen(): boolean {
-    return this.opened !== undefined && this.opened.failed === undefined;
-  }
-}
 
 /**
  * One connection to the local PostgreSQL server, and the state that ends with that connection. The client's state is in

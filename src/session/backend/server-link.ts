@@ -87,8 +87,7 @@ export class ServerLink implements ServerSink {
   user = '';
   /** The number of unanswered requests that may begin or end a transaction. */
   controlInFlight = 0;
-  /** The last time at which no transaction was open, in monotonic milliseconds. The current transaction began later. */
-  idleAt = performance.now();
+  #idleAt = performance.now();
   /** When the last request was queued, in monotonic milliseconds. */
   requestedAt = 0;
   /** True while the server waits for the client's CopyData. */
@@ -109,6 +108,16 @@ export class ServerLink implements ServerSink {
     this.clientReadOnly = readOnly;
     this.defaultReadOnly = readOnly;
     this.#events = events;
+  }
+
+  /** The last time at which the backend had no snapshot, in monotonic milliseconds. */
+  get idleAt(): number {
+    return this.#idleAt;
+  }
+
+  /** Records that no transaction is open, or that the open one has not taken its snapshot yet. */
+  markIdle(): void {
+    this.#idleAt = performance.now();
   }
 
   push(chunk: Buffer): void {
@@ -272,7 +281,7 @@ export class ServerLink implements ServerSink {
     this.copying = false;
     for (let i = segment.parsed; i < segment.parses.length; i++) this.#statements.withdraw(segment.parses[i]);
     if (this.status === 'I') {
-      this.idleAt = performance.now();
+      this.markIdle();
       // Forget the portals of the finished transaction. Skip this if the completed request was the proxy's own and more
       // requests are queued. The recorded portals then belong to the queued requests, which have yet to run.
       if (segment.isFromClient || this.queue.length === 0) this.#statements.endTransaction();

@@ -28,11 +28,11 @@ import type { CommitError } from './rollback.ts';
 import { redactDetail, showsRow } from './violation.ts';
 import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
 import {
-  awaitReadmission,
-  awaitsReadmission,
+  needsReadmission,
+  refuseUntilReadmitted,
   refuseWrite,
   WAS_OUTSIDE_CLUSTER,
-} from '../features/reads/readmission.ts';
+} from '../features/membership/readmission.ts';
 import { hasUsedSequence, mayHaveStaleValues } from '../features/sequences/outside-cluster.ts';
 
 /**
@@ -49,14 +49,14 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   if (cursorError !== undefined) return yield* refuse(context, style, cursorError);
   if (result.type === 'written') context.modes.writeProbed(result);
   if (result.type !== 'read-only' && result.type !== 'inconclusive') {
-    context.hasWritten = true;
-    if (awaitsReadmission(context)) return yield* abortUntilReadmitted(context, style);
+    context.membership.willCommitWrite();
+    if (needsReadmission(context)) return yield* abortUntilReadmitted(context, style);
   }
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
   const hasStaleValues = mayHaveStaleValues(context) && (yield* hasUsedSequence(context, style));
   if (hasStaleValues !== false) {
     if (hasStaleValues !== true) return yield* abortWith(context, style, failureOf(context, hasStaleValues));
-    if (awaitsReadmission(context)) return yield* abortUntilReadmitted(context, style);
+    if (needsReadmission(context)) return yield* abortUntilReadmitted(context, style);
     return yield* refuse(context, style, refuseWrite(context) ?? WAS_OUTSIDE_CLUSTER);
   }
   if (result.type === 'written') {
@@ -79,8 +79,7 @@ function refuse(context: Context, style: Style, refusal: PgError): Coroutine<Com
 function* abortUntilReadmitted(context: Context, style: Style): Coroutine<CommitError> {
   context.hooks.count('refused');
   yield* rollBack(context, style);
-  context.retries.wasExcluded = true;
-  return errorResponse((yield* awaitReadmission(context)) ?? WAS_OUTSIDE_CLUSTER);
+  return errorResponse(yield* refuseUntilReadmitted(context));
 }
 
 /**

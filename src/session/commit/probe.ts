@@ -266,7 +266,7 @@ function readShort(context: Context, commit: string | null): ProbeResult {
 
 function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
   const { finding } = row;
-  if (row.createdTemporaryView === 't') context.backend.temporary.hasViews = true;
+  if (row.createdTemporaryView === 't') context.backend.temporary.createdView();
   const allocations = readAllocations(finding);
   if (allocations !== undefined) return { type: 'sequences', allocations };
   if (finding === SHARED_OBJECTS) return { type: 'shared-objects' };

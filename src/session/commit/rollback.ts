@@ -32,7 +32,7 @@ export function* rollBack(context: Context, style: Style): Coroutine {
   // conflict, so in any other phase the proxy would abort the transaction a second time.
   if (lost) context.phase.abortEnded();
   // A function may have taken or released session-level advisory locks, which a rollback does not undo.
-  if (context.advisoryIfUsed?.isTracking === true && !context.backend.isLost) context.advisory.dirty = true;
+  if (context.advisoryIfUsed?.isTracking === true && !context.backend.isLost) context.advisory.markDirty();
   context.resetTransaction();
 }
 

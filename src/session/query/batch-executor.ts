@@ -43,8 +43,8 @@ import { checkOptimistic } from '../features/lease/removed-keys.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
 import { sequencesFor } from '../features/sequences/sequence-order.ts';
 import { continuesPipeline, executesOnce, repliesBeforeSync } from './look-ahead.ts';
-import { refuseWrite } from '../features/reads/readmission.ts';
-import { awaitProof, refuseOrWarn } from '../features/reads/membership.ts';
+import { refuseWrite } from '../features/membership/readmission.ts';
+import { awaitProof, refuseOrWarn } from '../features/membership/proof.ts';
 
 /**
  * Runs the statements of a batch (the extended-protocol messages up to a Sync), each according to its kind. First opens

@@ -19,7 +19,7 @@ import { RecordedBatch } from './recorded-batch.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
-import { isMembershipInDoubt, needsMembershipCheck } from '../features/reads/membership.ts';
+import { isMembershipInDoubt, needsMembershipCheck } from '../features/membership/proof.ts';
 import { endBatchWithQuery } from './query-in-batch.ts';
 
 /**

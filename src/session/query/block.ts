@@ -267,9 +267,11 @@ export class Block {
       protocol.release();
       return yield* this.#fail(taken.error);
     }
-    advisory.dirty = true;
+    advisory.markDirty();
     yield* steps.runWithout(taken.denied);
-    if (yield* protocol.awaitReplies()) advisory.dirty = wasDirty || !statement.onlyTakes;
+    if (!(yield* protocol.awaitReplies())) return;
+    if (wasDirty || !statement.onlyTakes) advisory.markDirty();
+    else advisory.markClean();
   }
 
   /**
@@ -283,7 +285,7 @@ export class Block {
     if (context.link.status !== 'E') yield* beginUnforeseen(context);
     yield* run;
     if (!(yield* protocol.awaitReplies()) || context.link.status === 'E') {
-      context.advisory.dirty = true;
+      context.advisory.markDirty();
       return;
     }
     const error = yield* confirmUnforeseen(context, protocol.style, byOid);

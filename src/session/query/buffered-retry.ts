@@ -4,7 +4,7 @@ import { ProgressNotices } from '../frontend/progress-notices.ts';
 import { mayMeetRemoval } from '../features/lease/removed-keys.ts';
 import { valuesMoved } from '../features/sequences/sequences.ts';
 import { retry, type Retryable } from './retry.ts';
-import { awaitsReadmission } from '../features/reads/readmission.ts';
+import { needsReadmission } from '../features/membership/readmission.ts';
 
 /**
  * The errors after which a retry may succeed, whether another node's transaction or PostgreSQL caused the rollback.
@@ -72,12 +72,12 @@ class BufferedStatement implements Retryable {
   }
 
   *attempt(isRetry: boolean): Coroutine<boolean> {
-    const { client, retries, retryBytes } = this.#context;
+    const { client, membership, retries, retryBytes } = this.#context;
     if (isRetry) client.discard();
     client.startBuffering(retryBytes);
     this.#notices.beginAttempt();
     if (this.#conflictRetries > 0 && !this.#hasLost) retries.runOptimistically();
-    retries.wasExcluded = false;
+    membership.beginAttempt();
     yield* this.#run(isRetry);
     const { optimisticStatement } = retries;
     retries.requireLease();
@@ -97,7 +97,7 @@ class BufferedStatement implements Retryable {
 
   #failedOutsideCluster(sqlstate: string): boolean {
     if (sqlstate !== '40001' && sqlstate !== '57P03') return false;
-    return this.#context.retries.wasExcluded || awaitsReadmission(this.#context);
+    return this.#context.membership.wasExcluded || needsReadmission(this.#context);
   }
 
   sendReply(): void {

@@ -42,11 +42,11 @@ import { awaitSequences, lacksSequences } from '../features/sequences/sequence-o
 import type { PgError } from '../../runtime/errors.ts';
 import {
   awaitReadmission,
-  awaitsReadmission,
+  needsReadmission,
   countsAsWrite,
   WAS_OUTSIDE_CLUSTER,
-} from '../features/reads/readmission.ts';
-import { awaitProof, isMembershipInDoubt, needsMembershipCheck, refuseOrWarn } from '../features/reads/membership.ts';
+} from '../features/membership/readmission.ts';
+import { awaitProof, isMembershipInDoubt, needsMembershipCheck, refuseOrWarn } from '../features/membership/proof.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
@@ -99,8 +99,8 @@ export class Dispatcher {
       // name keeps its old meaning, and this request still runs because it comes after the Sync. Wait for the result,
       // to know which statement the request would execute.
       if (link.queue.length > 0 && this.#context.backend.statements.isAmbiguous) return 'wait';
-      const isOutside = awaitsReadmission(this.#context);
-      this.#context.retries.beganAsMember = !isOutside;
+      const isOutside = needsReadmission(this.#context);
+      this.#context.membership.requestArrived({ isMember: !isOutside });
       if (isOutside && this.#isWrite()) return this.#awaitReadmission();
       if (this.#mustConfirmMembership) return this.#confirmMembership();
       this.#isConfirmed = false;
@@ -145,7 +145,7 @@ export class Dispatcher {
     const context = this.#context;
     const cancelled = yield* awaitProof(context);
     if (context.phase.isAborted() || context.link.status === 'E') return;
-    if (cancelled === undefined && awaitsReadmission(context) && this.#isWrite()) return;
+    if (cancelled === undefined && needsReadmission(context) && this.#isWrite()) return;
     const error = cancelled ?? refuseOrWarn(context);
     if (error === undefined) this.#isConfirmed = true;
     else yield* this.refuse(error);

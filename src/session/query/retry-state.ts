@@ -7,10 +7,6 @@ import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 export class RetryState {
   /** The statement that the current attempt runs without the write lease. */
   optimisticStatement: StatementSource | undefined;
-  /** Whether the node accepted writes when the current request arrived. */
-  beganAsMember = false;
-  /** Whether the current attempt has failed because the node was outside the cluster. */
-  wasExcluded = false;
   #firstLost: Gid | undefined;
   #slot: RetrySlot | undefined;
   #isOptimistic = false;

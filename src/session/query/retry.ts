@@ -2,7 +2,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { awaitOwnCancel } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { waitFor } from '../wait.ts';
-import { awaitReadmission, awaitsReadmission } from '../features/reads/readmission.ts';
+import { awaitReadmission, needsReadmission } from '../features/membership/readmission.ts';
 
 /**
  * A statement that the proxy can retry without the client seeing the failed attempts. It must be the only statement of
@@ -24,14 +24,14 @@ export function* retry(context: Context, statement: Retryable): Coroutine<'ended
   const cancelsSince = context.activity.cancelRequests;
   for (let isRetry = false; yield* statement.attempt(isRetry); isRetry = true) {
     yield* awaitOwnCancel(context);
-    if (canContinue(context) && awaitsReadmission(context) && (yield* awaitReadmission(context, true)) !== undefined)
+    if (canContinue(context) && needsReadmission(context) && (yield* awaitReadmission(context, true)) !== undefined)
       return 'cancelled';
     const slot = statement.queues ? context.joinRetryQueue() : undefined;
     const isOver = (): boolean => slot?.granted !== false || !mayRetry(context);
     // Call waitFor even if the session does not queue: it also reports any cancel request that has arrived since the
     // first attempt began.
     const cancelled = yield* waitFor(context, 'retry queue', { isOver, cancelsSince });
-    context.link.idleAt = performance.now();
+    context.link.markIdle();
     // No transaction is open between attempts, so an abort that arrived meanwhile was meant for the failed attempt.
     context.phase.abortEnded();
     if (cancelled !== undefined) return 'cancelled';

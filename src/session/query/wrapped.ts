@@ -21,7 +21,7 @@ import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease/lease.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
 import { sequencesFor } from '../features/sequences/sequence-order.ts';
-import { refuseWrite } from '../features/reads/readmission.ts';
+import { refuseWrite } from '../features/membership/readmission.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
@@ -115,7 +115,7 @@ export function* lockingCall(context: Context, message: Buffer): Coroutine {
     yield* abortBlock(context, error);
     context.sendError(error);
   }
-  context.advisory.dirty = true;
+  context.advisory.markDirty();
   yield* reconcileLocks(context, 'extended');
   context.sendReady();
 }

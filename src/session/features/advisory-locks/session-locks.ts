@@ -28,11 +28,7 @@ export const LOCKS_LOST = new PgError(
  * takes no advisory locks, all flags stay false and no such query runs.
  */
 export class SessionLocks {
-  /**
-   * Whether the backend's locks may differ from those that the cluster has granted. `reconcileLocks` then compares
-   * them.
-   */
-  dirty = false;
+  #dirty = false;
   /** Whether some of the locks may be released when the current transaction ends. */
   #untilEnd = false;
   #postponed = false;
@@ -59,6 +55,22 @@ export class SessionLocks {
     this.#open = () => cluster?.open(database, lost);
   }
 
+  /**
+   * Whether the backend's locks may differ from those that the cluster has granted. `reconcileLocks` then compares
+   * them.
+   */
+  get dirty(): boolean {
+    return this.#dirty;
+  }
+
+  markDirty(): void {
+    this.#dirty = true;
+  }
+
+  markClean(): void {
+    this.#dirty = false;
+  }
+
   get held(): readonly HeldLock[] {
     return [...this.#held.values()];
   }
@@ -73,7 +85,7 @@ export class SessionLocks {
 
   /** Whether the end of the transaction certainly releases all locks, provided that no function has taken any. */
   get allEndWithTransaction(): boolean {
-    return this.any && !this.dirty && this.#transactional.size === this.#held.size;
+    return this.any && !this.#dirty && this.#transactional.size === this.#held.size;
   }
 
   /** False if the cluster may have granted this session's locks to other sessions. */
@@ -117,7 +129,7 @@ export class SessionLocks {
         this.endWithTransaction();
         // The cluster has granted the lock, but the backend may not hold it when the statement ends. Check the
         // backend's locks then, so that an unused grant is released.
-        this.dirty = true;
+        this.#dirty = true;
       },
     });
   }
@@ -159,7 +171,7 @@ export class SessionLocks {
   disown(locks: readonly HeldLock[]): void {
     this.#disowned = [...this.#disowned, ...locks];
     this.#undone = true;
-    this.dirty = true;
+    this.#dirty = true;
   }
 
   takeDisowned(): readonly HeldLock[] {
@@ -211,7 +223,7 @@ export class SessionLocks {
   resume(): void {
     if (!this.#postponed) return;
     this.#postponed = false;
-    this.dirty = true;
+    this.#dirty = true;
   }
 
   /**
@@ -226,16 +238,16 @@ export class SessionLocks {
     if (!this.#untilEnd) return;
     this.#untilEnd = false;
     this.#transactional.clear();
-    this.dirty = true;
+    this.#dirty = true;
   }
 
   rolledBackToSavepoint(): void {
-    if (this.#untilEnd) this.dirty = true;
+    if (this.#untilEnd) this.#dirty = true;
   }
 
   /** Called before a statement that may release locks, such as DISCARD ALL. */
   expectRelease(): void {
-    if (this.#held.size > 0) this.dirty = true;
+    if (this.#held.size > 0) this.#dirty = true;
   }
 
   close(): void {

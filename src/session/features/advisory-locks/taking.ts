@@ -15,7 +15,7 @@ import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, unlockDisowned } from './unforeseen.ts';
 import { toMilliseconds, waitFor } from '../../wait.ts';
-import { refuseWrite } from '../reads/readmission.ts';
+import { refuseWrite } from '../membership/readmission.ts';
 
 /** The indexes of the statement's pg_try_advisory_* calls that the cluster has denied, or an ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };
@@ -100,13 +100,13 @@ function* take(
   if (conflict !== undefined) {
     wait.cancel(conflict);
     if (wait.result === 'granted') advisory.granted(lock);
-    advisory.dirty = true;
+    advisory.markDirty();
     return conflict;
   }
   if (wait.result === 'granted') {
     advisory.granted(lock, transaction);
     // The statement may fail before it takes the lock in PostgreSQL, so check pg_locks afterwards.
-    advisory.dirty = true;
+    advisory.markDirty();
     return undefined;
   }
   return wait.result === 'denied' || wait.result instanceof PgError ? wait.result : undefined;
@@ -147,7 +147,7 @@ export function* reconcileLocks(context: Context, style: Style): Coroutine {
   if (context.link.status === 'E') return;
   yield* unlockDisowned(context, style);
   const held = yield* backendLocks(context, style);
-  advisory.dirty = false;
+  advisory.markClean();
   if (held === undefined) {
     advisory.postpone();
     return;

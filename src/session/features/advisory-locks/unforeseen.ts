@@ -8,7 +8,7 @@ import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
-import { refuseWrite } from '../reads/readmission.ts';
+import { refuseWrite } from '../membership/readmission.ts';
 
 /**
  * Prepares for a statement that may take "unforeseen" advisory locks. These are locks whose keys cannot be read from
@@ -54,7 +54,7 @@ export function* recordDefinition(context: Context, sql: Buffer, scope: 'transac
   const isAnalysisBehind = classifier.changingSince !== undefined || transaction.advisory.definesLocks;
   const mayTake = isAnalysisBehind && scope === 'session' && DEFINES_ROUTINE.test(source);
   if (!mayRelease && !mayTake && !mayCallLockFunction(source, classifier.lockingFunctions)) return;
-  if (scope === 'session') context.backend.temporary.definesLocks = true;
+  if (scope === 'session') context.backend.temporary.definedLockingObject();
   else transaction.advisory.definedLockingObject();
   if (!context.advisory.isTracking) yield* beginUnforeseen(context);
 }
@@ -89,7 +89,7 @@ export function* confirmLocks(
   const { advisory } = context;
   const newLocks = held.filter((lock) => !advisory.has(lock));
   const hasReleased = held.length - newLocks.length < advisory.held.length;
-  if (hasReleased) advisory.dirty = true;
+  if (hasReleased) advisory.markDirty();
   let error = byOid && newLocks.length > 0 ? yield* namedByOid(context, style, newLocks) : undefined;
   for (const lock of newLocks) {
     if (error !== undefined) break;
@@ -97,7 +97,7 @@ export function* confirmLocks(
   }
   if (newLocks.length > 0) {
     advisory.endWithTransaction();
-    advisory.dirty = true;
+    advisory.markDirty();
   }
   if (error === undefined) advisory.markConfirmed();
   else advisory.disown(newLocks);

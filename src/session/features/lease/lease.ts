@@ -74,7 +74,7 @@ function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefi
     isOver: () => ticket?.state !== 'waiting',
     timed: { style, mayQuery: false, hurry: () => ticket?.hurry() },
   });
-  if (!context.transaction.mayHaveSnapshot) context.link.idleAt = performance.now();
+  if (!context.transaction.mayHaveSnapshot) context.link.markIdle();
   return error;
 }
 
@@ -103,6 +103,6 @@ export function* leaseForSerializable(context: Context): Coroutine<PgError | und
   context.modes.serializableRequested();
   context.transaction.lease.beginSerializable();
   const error = takeWhole(context) ? undefined : yield* awaitWhole(context, 'extended');
-  context.link.idleAt = performance.now();
+  context.link.markIdle();
   return error;
 }

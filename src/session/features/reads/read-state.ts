@@ -22,10 +22,6 @@ type SettingValues = readonly [level: string, after: string, lease: string];
  * - if that statement is in a transaction block, before each later read of the block, and once after its end.
  */
 export class ReadState {
-  /** Whether the client has been warned that this node is not a member of the cluster. */
-  isWarned = false;
-  /** Whether the node refused writes when the current statement arrived. */
-  isOutside = false;
   /** Whether the next read must first query the settings, or wait for commits. */
   active = true;
   /** Whether a statement may have changed the settings since they were last queried. */

@@ -27,7 +27,7 @@ import {
   leaveUnannounced,
   temporarySchemaUse,
 } from '../temporary/temporary-tables.ts';
-import { refuseWrite } from '../reads/readmission.ts';
+import { refuseWrite } from '../membership/readmission.ts';
 
 /** Wraps an SQL text expression so that it yields hex-encoded UTF-8, which is independent of client_encoding. */
 export const inUtf8 = (text: string): string => `pg_catalog.encode(multimaster.to_utf8(${text}), 'hex')`;
@@ -152,7 +152,7 @@ const WITHOUT_EVENT_TRIGGERS = refused(
 
 function* announce(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.transaction.schema.running = undefined;
-  context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
+  context.backend.temporary.beginSchemaStatement({ isChanged: yield* concernsTemporary(context, style, text) });
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const { standardStrings } = context.link;
   const redacted = withoutPassword(text.bytes, { encoding: text.encoding, standardStrings });

@@ -15,7 +15,7 @@ import { leaseFor } from '../lease/lease.ts';
 import { awaitTables } from './migrations.ts';
 import { retry } from '../../query/retry.ts';
 import { readLockTimeout } from '../../wait.ts';
-import { refuseWrite } from '../reads/readmission.ts';
+import { refuseWrite } from '../membership/readmission.ts';
 
 /** A statement that locks whole tables, and is the only statement of its Query message. */
 export interface ExclusiveStatement {

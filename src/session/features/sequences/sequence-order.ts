@@ -126,7 +126,7 @@ export function* awaitSequences(
   let error = yield* waitFor(context, 'sequence handover', wait);
   if (error === undefined && searchPath.isWanted && (awaitReplies === undefined || (yield* awaitReplies())))
     error = (yield* readSearchPath(context, style)) ?? (yield* waitFor(context, 'sequence handover', wait));
-  if (!mayHaveSnapshot) context.link.idleAt = performance.now();
+  if (!mayHaveSnapshot) context.link.markIdle();
   if (sequenceTurn.refused !== undefined) error ??= notObtained(sequenceTurn.refused);
   if (error !== undefined || sequenceTurn.state !== 'answered') sequenceTurn.end();
   return error;

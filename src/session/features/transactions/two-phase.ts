@@ -15,7 +15,7 @@ import { fromHex, inUtf8 } from '../schema/ddl.ts';
 import { leaseForDeferred } from '../lease/lease.ts';
 import { reportToken } from '../reads/reads.ts';
 import { waitForResult } from '../../wait.ts';
-import { refuseWrite } from '../reads/readmission.ts';
+import { refuseWrite } from '../membership/readmission.ts';
 
 const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
 

@@ -20,7 +20,7 @@ export const WAS_OUTSIDE_CLUSTER = new PgError(
 );
 
 /** Whether the node refuses writes, and this session's writes wait for its readmission. */
-export const awaitsReadmission = ({ readmissionTimeout, commits, database, gate }: Context): boolean =>
+export const needsReadmission = ({ readmissionTimeout, commits, database, gate }: Context): boolean =>
   readmissionTimeout !== undefined && gate === undefined && commits.refusal(database) !== undefined;
 
 /**
@@ -28,11 +28,11 @@ export const awaitsReadmission = ({ readmissionTimeout, commits, database, gate 
  * before it reaches a statement that is known to write, so every request that may lead to a write counts.
  */
 export function countsAsWrite(context: Context, { statements, showsData }: NextRequest): boolean {
-  const { commits, reads, link, transaction } = context;
+  const { commits, membership, reads, link, transaction } = context;
   if (statements.some(needsMembership)) return true;
   const canRead = commits.readRefusal() === undefined && !(showsData && reads.level === 'strict');
   if (canRead) return false;
-  if (context.hasWritten) return true;
+  if (membership.hasWritten) return true;
   if (link.clientReadOnly) return false;
   if (link.status === 'T') return transaction.accessMode !== 'read only';
   const begin = statements.find((kind) => kind.type === 'begin');
@@ -53,9 +53,9 @@ function needsMembership(kind: StatementKind): boolean {
  * statement in either case.
  */
 export function refuseWrite(context: Context): PgError | undefined {
-  const { retries } = context;
-  if (!retries.beganAsMember || !awaitsReadmission(context)) return refuseForGood(context);
-  retries.wasExcluded = true;
+  const { membership } = context;
+  if (!membership.beganAsMember || !needsReadmission(context)) return refuseForGood(context);
+  membership.wasExcluded = true;
   return WAS_OUTSIDE_CLUSTER;
 }
 
@@ -66,6 +66,12 @@ function refuseForGood({ commits, database, readmissionTimeout, client }: Contex
     client.endWith(new PgError(sqlstate, message, { severity: 'FATAL', detail, hint }));
   }
   return refusal;
+}
+
+/** Returns the error for a write that was rolled back outside the cluster, but only when a retry can succeed. */
+export function* refuseUntilReadmitted(context: Context): Coroutine<PgError> {
+  context.membership.wasExcluded = true;
+  return (yield* awaitReadmission(context)) ?? WAS_OUTSIDE_CLUSTER;
 }
 
 /**
@@ -98,7 +104,7 @@ export function* awaitReadmission(context: Context, isRetry = false): Coroutine<
     onClose: stop,
   });
   stop();
-  context.reads.isOutside = commits.refusal() !== undefined;
+  context.membership.isOutside = commits.refusal() !== undefined;
   if (isRetry) phase.abortEnded();
   const isLost = context.advisoryIfUsed?.areLocksValid === false;
   // The failed attempt's reply ends with ReadyForQuery, which would make a pool keep the connection.

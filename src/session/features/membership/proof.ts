@@ -9,11 +9,11 @@ import { Frontend } from '../../../wire/codes.ts';
  * Whether `awaitProof` and `refuseOrWarn` must run before the next statement. Also records whether
  * the statement runs outside the cluster.
  */
-export function isMembershipInDoubt({ commits, reads }: Context): boolean {
-  reads.isOutside = commits.refusal() !== undefined;
+export function isMembershipInDoubt({ commits, membership }: Context): boolean {
+  membership.isOutside = commits.refusal() !== undefined;
   if (commits.readRefusal() !== undefined) return true;
-  if (reads.isOutside) return !reads.isWarned;
-  reads.isWarned = false;
+  if (membership.isOutside) return !membership.isWarned;
+  membership.isWarned = false;
   return commits.reads.provenUntil <= performance.now();
 }
 
@@ -40,11 +40,11 @@ export function* awaitProof(context: Context): Coroutine<PgError | undefined> {
  * Applies `reads.outside_cluster` after `awaitProof`: returns the error for a read, or warns the client once for each
  * outage.
  */
-export function refuseOrWarn({ commits, reads, client }: Context): PgError | undefined {
+export function refuseOrWarn({ commits, membership, client }: Context): PgError | undefined {
   const [error, cause] = [commits.readRefusal(), commits.refusal()];
-  reads.isOutside = cause !== undefined;
-  if (error !== undefined || cause === undefined || reads.isWarned) return error;
-  reads.isWarned = true;
+  membership.isOutside = cause !== undefined;
+  if (error !== undefined || cause === undefined || membership.isWarned) return error;
+  membership.isWarned = true;
   const warning = new PgError('01000', 'data may be out of date: this node is not a member of the cluster now', {
     severity: 'WARNING',
     detail: cause.detail,
