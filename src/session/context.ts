@@ -401,6 +401,20 @@ export class Context implements ContextParts {
   }
 }
 
+/** What any feature may use: the two connections, the ports, the current transaction, and the means to wait. */
+export type BaseContext = Pick<
+  Context,
+  | ('client' | 'backend' | 'link' | 'gate' | 'isSettled' | 'inject' | 'injectFixed' | 'encode' | 'decode')
+  | ('database' | 'classifier' | 'commits' | 'ddl' | 'hooks')
+  | ('transaction' | 'phase' | 'activity' | 'wake')
+>;
+
+/**
+ * The part of `Context` that a feature uses, directly or through the functions that it calls. Only code that runs whole
+ * statements or commits takes `Context` itself.
+ */
+export type ContextWith<Member extends keyof Context> = BaseContext & Pick<Context, Member>;
+
 /** Waits until the server has sent ReadyForQuery for each of these requests. */
 export function* answered(...segments: readonly { readonly done: boolean }[]): Coroutine {
   while (segments.some((segment) => !segment.done)) yield;
@@ -409,18 +423,18 @@ export function* answered(...segments: readonly { readonly done: boolean }[]): C
 /**
  * Like `answered`, but also returns if the server connection is lost. Use it when the client must still get an outcome.
  */
-export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Coroutine {
+export function* answeredOrLost(context: BaseContext, ...segments: readonly { readonly done: boolean }[]): Coroutine {
   while (segments.some((segment) => !segment.done) && !context.backend.isLost) yield;
 }
 
 /** Waits until the proxy's own cancel requests are complete, so that they cannot cancel the next statement. */
-export function* awaitOwnCancel(context: Context): Coroutine {
+export function* awaitOwnCancel(context: BaseContext): Coroutine {
   while (context.backend.ownCancel?.done === false) yield;
   context.backend.ownCancel = undefined;
 }
 
 /** Waits until the server has answered everything that was sent. */
-export function* settled(context: Context): Coroutine {
+export function* settled(context: BaseContext): Coroutine {
   while (!context.isSettled) yield;
 }
 

@@ -9,7 +9,7 @@ import type { WaitCallbacks } from './activity.ts';
 import type { Style } from './backend/injected.ts';
 import type { InjectedSegment } from './backend/segments.ts';
 import { answeredOrLost, CANCELLED } from './context.ts';
-import type { Context, Coroutine } from './context.ts';
+import type { BaseContext, Context, Coroutine } from './context.ts';
 import { WAIT_REASONS, type ReasonWith, type WaitReason } from './wait-reasons.ts';
 
 /**
@@ -86,11 +86,11 @@ type WaitOf<Reason> = Wait &
  * The caller must then fail the statement with that error.
  */
 export function waitFor<Reason extends WaitReason>(
-  context: Context,
+  context: BaseContext,
   reason: Reason,
   wait: WaitOf<Reason>,
 ): Coroutine<PgError | undefined>;
-export function* waitFor(context: Context, reason: WaitReason, wait: Wait): Coroutine<PgError | undefined> {
+export function* waitFor(context: BaseContext, reason: WaitReason, wait: Wait): Coroutine<PgError | undefined> {
   const { activity, phase } = context;
   const { cancel, conflict } = WAIT_REASONS[reason];
   const { timed, cancelsSince = activity.cancelRequests } = wait;
@@ -116,7 +116,7 @@ export function* waitFor(context: Context, reason: WaitReason, wait: Wait): Coro
 
 /** Waits for the value of a promise, which must never reject. Only reasons whose waits cannot end early are allowed. */
 export function* waitForResult<T>(
-  context: Context,
+  context: BaseContext,
   reason: ReasonWith<{ cancel: 'ignored' | 'coordinator'; timeout: 'ignored'; conflict: 'ignored' | 'refused' }>,
   promise: Promise<T>,
 ): Coroutine<T> {
@@ -133,7 +133,7 @@ interface Watched<T> {
 }
 
 /** Makes a promise pollable, and wakes the session when it resolves. The promise must never reject. */
-export function watch<T>(context: Context, promise: Promise<T>): Watched<T> {
+export function watch<T>(context: BaseContext, promise: Promise<T>): Watched<T> {
   let result: { readonly value: T } | undefined;
   void promise.then((value) => {
     result = { value };
@@ -194,7 +194,7 @@ const TIMEOUTS = [
 const MILLISECONDS: Readonly<Partial<Record<string, number>>> = { s: 1e3, min: 6e4, h: 36e5, d: 864e5 };
 
 /** True if the backend is in a transaction block that has not failed, and is not inside a procedure that commits. */
-export const isInUsableBlock = ({ link, gate }: Context): boolean => link.status === 'T' && gate === undefined;
+export const isInUsableBlock = ({ link, gate }: BaseContext): boolean => link.status === 'T' && gate === undefined;
 
 /**
  * Waits until `isOver`, or until lock_timeout or statement_timeout expires. Most waits are brief, so the costly steps
@@ -204,7 +204,7 @@ export const isInUsableBlock = ({ link, gate }: Context): boolean => link.status
  * - They are read only after about 100 ms (`briefWait` plus `readTimeoutsAfter`), so a smaller value expires late.
  * - They start again from zero when the statement reaches PostgreSQL, which does not count the time spent here.
  */
-function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean): Coroutine<PgError | undefined> {
+function* untilTimeout(context: BaseContext, wait: TimedWait, isOver: () => boolean): Coroutine<PgError | undefined> {
   const { style } = wait;
   const began = performance.now();
   yield* within(context, LEASE_TIMES.briefWait, isOver);
@@ -240,7 +240,7 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
  * Runs statements that may block in PostgreSQL. The session leaves the state `waiting` meanwhile, so that a client's
  * cancel request is forwarded to the server.
  */
-function* onServer<T>({ activity }: Context, statements: Coroutine<T>): Coroutine<T> {
+function* onServer<T>({ activity }: BaseContext, statements: Coroutine<T>): Coroutine<T> {
   const { wait } = activity;
   activity.endWait();
   const result = yield* statements;
@@ -249,7 +249,7 @@ function* onServer<T>({ activity }: Context, statements: Coroutine<T>): Coroutin
 }
 
 /** Waits for a condition, or until the milliseconds have passed. */
-export function* within(context: Context, milliseconds: number, isOver: () => boolean): Coroutine {
+export function* within(context: BaseContext, milliseconds: number, isOver: () => boolean): Coroutine {
   const end = performance.now() + milliseconds;
   for (let left = milliseconds; left > 0 && !isOver(); left = end - performance.now()) {
     const timer = setTimeout(context.wake, Math.min(Math.ceil(left), MAX_TIMER_DELAY)).unref();
@@ -262,7 +262,7 @@ export function* within(context: Context, milliseconds: number, isOver: () => bo
 export const endsWait = ({ sqlstate }: PgError): boolean => ['55P03', '57014', '40P01'].includes(sqlstate);
 
 /** Returns the shorter of lock_timeout and statement_timeout, if either is set. Uses SHOW, which takes no snapshot. */
-export function* readTimeout(context: Context, style: Style, spent?: TimeSpent): Coroutine<Timeout | undefined> {
+export function* readTimeout(context: BaseContext, style: Style, spent?: TimeSpent): Coroutine<Timeout | undefined> {
   const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));
   yield* answeredOrLost(context, ...shown);
   const timeouts = TIMEOUTS.flatMap(([name, error], i) => {
@@ -296,7 +296,7 @@ const MAY_SLEEP = `SELECT pg_catalog.has_function_privilege('pg_catalog.pg_sleep
  * would be ended by the idle timeouts. Returns the error that has ended the wait, if any.
  */
 function* keepActive(
-  context: Context,
+  context: BaseContext,
   options: KeepActiveOptions,
   isWaitOver: () => boolean,
 ): Coroutine<PgError | undefined> {

@@ -2,19 +2,26 @@ import { PgError } from '../../runtime/errors.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
 import { answered, settled, awaitOwnCancel } from '../context.ts';
-import type { Context, Coroutine } from '../context.ts';
+import type { BaseContext, Context, ContextWith, Coroutine } from '../context.ts';
 
 /** The result of a commit: undefined on success, and otherwise the ErrorResponse for the client. */
 export type CommitError = Buffer | undefined;
 
 /** Rolls back the open transaction and returns the error. */
-export function* abortWith(context: Context, style: Style, error: CommitError): Coroutine<CommitError> {
+export function* abortWith(
+  context: ContextWith<'advisory' | 'advisoryIfUsed' | 'recordLoss' | 'resetTransaction'>,
+  style: Style,
+  error: CommitError,
+): Coroutine<CommitError> {
   yield* rollBack(context, style);
   return error ?? errorResponse(new PgError('XX000', 'could not determine whether the transaction wrote'));
 }
 
 /** Waits for all outstanding replies and cancel requests, and then rolls back the open transaction, if any. */
-export function* rollBack(context: Context, style: Style): Coroutine {
+export function* rollBack(
+  context: ContextWith<'advisory' | 'advisoryIfUsed' | 'recordLoss' | 'resetTransaction'>,
+  style: Style,
+): Coroutine {
   const lost = context.phase.aborted?.isReported === true;
   if (lost) {
     context.recordLoss();
@@ -37,7 +44,7 @@ export function* rollBack(context: Context, style: Style): Coroutine {
 }
 
 /** Returns the error of a lost conflict, if any, and marks it as reported. Call this before the rollback. */
-export function takeAbort(context: Context): Buffer | undefined {
+export function takeAbort(context: BaseContext): Buffer | undefined {
   const error = context.phase.reportAbort();
   return error && errorResponse(error);
 }
@@ -46,7 +53,7 @@ export function takeAbort(context: Context): Buffer | undefined {
  * Returns the error to report when one of the proxy's own statements has failed with `failed`. If the transaction has
  * lost a conflict, that is the likely cause, so the conflict's error takes precedence.
  */
-export function failureOf(context: Context, failed: Buffer): Buffer {
+export function failureOf(context: BaseContext, failed: Buffer): Buffer {
   return takeAbort(context) ?? failed;
 }
 

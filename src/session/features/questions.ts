@@ -1,10 +1,12 @@
 import { PgError } from '../../runtime/errors.ts';
 import { answered, settled } from '../context.ts';
-import type { Context, Coroutine } from '../context.ts';
+import type { ContextWith, Coroutine } from '../context.ts';
 import { showPrepared } from './transactions/two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
 import { waitForResult } from '../wait.ts';
+
+type QuestionsContext = ContextWith<'ensureGid'>;
 
 /** The setting from which the SQL functions read their results; see catalog/sql/transactions/outcome.sql. */
 const SETTING = 'multimaster.answers';
@@ -25,7 +27,7 @@ interface Answers {
  * Returns the error with which the statement must be refused, if any.
  */
 export function* answerQuestions(
-  context: Context,
+  context: QuestionsContext,
   { names, extended, asksViews, prepared }: Questions,
 ): Coroutine<PgError | undefined> {
   const style = extended ? 'extended' : 'simple';
@@ -40,7 +42,7 @@ export function* answerQuestions(
   return context.link.status === 'E' ? undefined : set.error;
 }
 
-async function lookUp(context: Context, names: ReadonlySet<string>, asksViews: boolean): Promise<Answers> {
+async function lookUp(context: QuestionsContext, names: ReadonlySet<string>, asksViews: boolean): Promise<Answers> {
   const current = context.link.status === 'T' ? reveal(context) : null;
   const token = context.commits.reads.token();
   const outcomes: Record<string, string> = {};
@@ -56,7 +58,7 @@ async function lookUp(context: Context, names: ReadonlySet<string>, asksViews: b
   }
 }
 
-function reveal(context: Context): string {
+function reveal(context: QuestionsContext): string {
   const gid = context.ensureGid();
   context.commits.reveal(gid);
   context.transaction.mark('gid revealed');

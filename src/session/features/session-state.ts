@@ -1,7 +1,7 @@
 import { literal } from '../../runtime/sql-text.ts';
 import { type StatementKind } from '../../sql/kinds.ts';
 import { maySkipChecks, namesReplicationRole, resetsAll } from '../backend/replication-role.ts';
-import type { Context } from '../context.ts';
+import type { BaseContext } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Prepared } from '../backend/statements.ts';
 
@@ -20,7 +20,7 @@ const REPORT_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.
 const REPORT_SKIPPED = `CASE WHEN multimaster.emit_message('pgmm:may-skip', '') IS NULL THEN '' END`;
 
 /** Returns the probe's expressions that send the session's state to the other nodes. Each evaluates to NULL. */
-export function sessionExpression(context: Context): string {
+export function sessionExpression(context: BaseContext): string {
   const session = settingsExpression(context) ?? REPORT_FOR_CHECKSUMS;
   return context.transaction.isMarked('may skip checks') ? `${REPORT_SKIPPED}, ${session}` : session;
 }
@@ -30,7 +30,7 @@ export function sessionExpression(context: Context): string {
  * the rows written so far. Undefined if no value computed for a row depends on the session, so that ordinary writes
  * cost nothing extra.
  */
-function settingsExpression({ classifier }: Context): string | undefined {
+function settingsExpression({ classifier }: BaseContext): string | undefined {
   const depends = classifier.dependsOnSession;
   if (depends === undefined) return undefined;
   if (depends === 'unknown') return reportSessionSql();
@@ -52,7 +52,7 @@ const REPORT_CHECKS = `multimaster.emit_message(CASE
  * Records that a statement may skip foreign key checks. The other nodes are informed only at COMMIT. Informing them
  * takes a query, which at this point could make the transaction take its snapshot too early.
  */
-export function recordSkippedChecks({ transaction }: Context): void {
+export function recordSkippedChecks({ transaction }: BaseContext): void {
   transaction.mark('may skip checks');
 }
 
@@ -60,7 +60,7 @@ export function recordSkippedChecks({ transaction }: Context): void {
  * Sends the other nodes the session's settings before an Execute that may change them. The caller must first wait for
  * the replies to all earlier messages.
  */
-export function reportBeforeExecute(context: Context, { checks }: Prepared): void {
+export function reportBeforeExecute(context: BaseContext, { checks }: Prepared): void {
   if (checks === 'may skip') recordSkippedChecks(context);
   else reportSessionState(context, 'extended', checks === 'switches', true);
 }
@@ -69,7 +69,7 @@ export function reportBeforeExecute(context: Context, { checks }: Prepared): voi
  * Sends the other nodes the session's settings before a Parse that mentions set_config(). Applies only inside a
  * transaction block, to the first message of an extended-protocol batch.
  */
-export function reportBeforeParse(context: Context, message: Buffer): void {
+export function reportBeforeParse(context: BaseContext, message: Buffer): void {
   const { link, classifier, transaction } = context;
   if (link.status !== 'T' || link.open !== undefined || !transaction.hasRun) return;
   if (classifier.dependsOnSession !== undefined && /set_config/i.test(message.toString('latin1')))
@@ -83,7 +83,7 @@ export function reportBeforeParse(context: Context, message: Buffer): void {
  * Nothing is sent before the transaction's first statement: sending takes a snapshot, after which PostgreSQL refuses
  * SET TRANSACTION ISOLATION LEVEL.
  */
-export function reportBeforeChange(context: Context, message: Buffer): void {
+export function reportBeforeChange(context: BaseContext, message: Buffer): void {
   const { link } = context;
   if (link.status !== 'T' || link.open !== undefined) return;
   if (maySkipChecks(message)) recordSkippedChecks(context);
@@ -98,7 +98,7 @@ export function reportBeforeChange(context: Context, message: Buffer): void {
  * Sends the session's settings to the other nodes before a RESET ALL discards them. Called by `Script`, which runs the
  * statements of a Query one at a time.
  */
-export function reportBeforeReset(context: Context, kind: StatementKind): void {
+export function reportBeforeReset(context: BaseContext, kind: StatementKind): void {
   if (resetsAll(kind) && context.link.status === 'T' && context.transaction.hasRun)
     reportSessionState(context, 'simple', true, true);
 }
@@ -107,7 +107,7 @@ export function reportBeforeReset(context: Context, kind: StatementKind): void {
  * Reports the session's state to the other nodes, if the transaction has written. `ofChecks` includes whether foreign
  * keys were checked, and `ofSession` includes the session's settings.
  */
-function reportSessionState(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
+function reportSessionState(context: BaseContext, style: Style, ofChecks: boolean, ofSession: boolean): void {
   const session = ofSession ? settingsExpression(context) : undefined;
   const reports = [...(ofChecks ? [REPORT_CHECKS] : []), ...(session === undefined ? [] : [session])];
   if (reports.length === 0) return;

@@ -1,4 +1,4 @@
-import type { Context, Coroutine } from '../context.ts';
+import type { ContextWith, Coroutine } from '../context.ts';
 import { classifyStatements, classifyUnparsed } from './classify.ts';
 import type { Classified } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
@@ -14,7 +14,7 @@ import type { ClassifyState } from './classify-state.ts';
  * wait too, but earlier ones in the same pipeline may still be running. A cancel request ends the wait.
  */
 export function* classifyLater(
-  context: Context,
+  context: ContextWith<'lastWarning'>,
   bytes: Buffer,
   start: number,
   end: number,
@@ -44,7 +44,7 @@ export function* classifyLater(
 
 /** Classifies parsed statements. If they may name a new sequence or table, first waits until the proxy knows it. */
 function* afterCatalogs(
-  context: Context,
+  context: ContextWith<'lastWarning'>,
   state: ClassifyState,
   statements: readonly Statement[],
   text: Buffer,

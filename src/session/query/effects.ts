@@ -2,7 +2,7 @@ import { Needle } from '../../runtime/needle.ts';
 import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
-import type { Context } from '../context.ts';
+import type { Context, ContextWith } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { mayEndReadOnly, recordAccessMode } from '../features/lease/lease.ts';
 import { setsLocalTimeout } from '../features/lease/local-timeouts.ts';
@@ -27,7 +27,10 @@ export function recordText(context: Context, query: Classification, bytes: Buffe
 }
 
 /** Records a text's cursors WITH HOLD, and sends its warning unless that repeats the session's last one. */
-export function recordClassification(context: Context, { holdsCursor, warning }: Classification): void {
+export function recordClassification(
+  context: ContextWith<'lastWarning'>,
+  { holdsCursor, warning }: Classification,
+): void {
   context.backend.recordCursors(holdsCursor);
   if (warning !== undefined && warning.message !== context.lastWarning?.notice.message)
     context.lastWarning = { notice: warning, isSent: false };

@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { answered, settled, awaitOwnCancel } from '../context.ts';
-import type { Context, Coroutine } from '../context.ts';
+import type { BaseContext, Context, Coroutine } from '../context.ts';
 import { unlockDisowned } from '../features/advisory-locks/unforeseen.ts';
 import { FAIL } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
@@ -34,7 +34,7 @@ export function* refuseNext(context: Context, error: PgError): Coroutine {
 }
 
 /** Puts an open transaction into the failed state. */
-export function* failTransaction(context: Context, style: Style): Coroutine {
+export function* failTransaction(context: BaseContext, style: Style): Coroutine {
   yield* settled(context);
   if (context.link.status === 'T') yield* failBlock(context, style);
 }
@@ -43,7 +43,7 @@ export function* failTransaction(context: Context, style: Style): Coroutine {
  * Fails the transaction block by running an invalid statement. That statement's error is discarded, because the caller
  * reports the real cause to the client.
  */
-function* failBlock(context: Context, style: Style): Coroutine {
+function* failBlock(context: BaseContext, style: Style): Coroutine {
   yield* answered(context.injectFixed(style, FAIL));
   context.link.takeOwnFailure();
 }

@@ -3,8 +3,10 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import { split } from '../../sql/text/split.ts';
 import { UNREPEATABLE } from '../../sql/unrepeatable.ts';
 import type { Demand } from '../backend/statements.ts';
-import type { Context } from '../context.ts';
+import type { ContextWith } from '../context.ts';
 import { mayTakeHiddenLocks } from './route.ts';
+
+type RetryContext = ContextWith<'retryBytes' | 'statementRetries'>;
 
 /**
  * Matches functions whose effects survive the rollback of a prepared transaction: session-level advisory locks, session
@@ -18,7 +20,7 @@ const USES_SEQUENCE = /insert|merge|nextval/i;
  * Whether the session has any reason to retry statements. Either retries after conflicts are enabled, or sequences are
  * allocated in blocks, so that a statement can fail by using up this node's block.
  */
-export const mayRepeat = ({ statementRetries, ddl }: Context): boolean =>
+export const mayRepeat = ({ statementRetries, ddl }: RetryContext): boolean =>
   statementRetries > 0 || ddl.sequences !== undefined;
 
 const OTHER_CONNECTION = /dblink/i;
@@ -32,14 +34,14 @@ const OTHER_CONNECTION = /dblink/i;
 export const isAlwaysRetried = (kind: StatementKind): boolean => kind.type === 'locking' || locksTables(kind);
 
 /** Whether a statement's text meets the minimum conditions for a retry: it fits the buffer and does not use dblink. */
-export const textAllowsRetry = (context: Context, bytes: Buffer, start: number, end: number): boolean =>
+export const textAllowsRetry = (context: RetryContext, bytes: Buffer, start: number, end: number): boolean =>
   end - start <= context.retryBytes && !OTHER_CONNECTION.test(bytes.toString('latin1', start, end));
 
 /**
  * Whether a single query may be retried after a conflict. Only its text is checked for side effects that survive a
  * rollback. If a called function has such effects, they happen once per attempt, as they would if the client retried.
  */
-export function isRepeatable(context: Context, bytes: Buffer, start: number, end: number): boolean {
+export function isRepeatable(context: RetryContext, bytes: Buffer, start: number, end: number): boolean {
   if (!mayRepeat(context) || end - start > context.retryBytes) return false;
   if (context.statementRetries === 0 && !USES_SEQUENCE.test(bytes.toString('latin1', start, end))) return false;
   return !OUTLIVES_ROLLBACK.test(bytes.toString('latin1', start, end));
@@ -48,7 +50,10 @@ export function isRepeatable(context: Context, bytes: Buffer, start: number, end
 const QUERY_OR_CALL = /^(?:\(|(?:insert|update|delete|merge|select|with|call|do|execute)\b)/i;
 
 /** Whether a statement may be rolled back to a savepoint and run again (session/features/lease/step-back.ts). */
-export function canStepBack(context: Context, { kind, source }: Demand): boolean {
+export function canStepBack(
+  context: RetryContext & ContextWith<'advisoryIfUsed' | 'isSerializable'>,
+  { kind, source }: Demand,
+): boolean {
   const { lease, schema } = context.transaction;
   if (source === undefined || !isPlainWrite(kind) || context.statementRetries === 0) return false;
   if (lease.ticket !== undefined || schema.any || context.gate !== undefined) return false;

@@ -6,7 +6,7 @@ import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
 import type { Demand, Prepared } from '../backend/statements.ts';
 import { beginsSerializable, refused } from '../context.ts';
-import type { Context } from '../context.ts';
+import type { BaseContext, Context, ContextWith } from '../context.ts';
 import type { Classified, Plain } from './classify.ts';
 
 /** The session state that determines how a statement is run. `Context` provides it, and this file only reads it. */
@@ -171,7 +171,7 @@ export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
  * transaction.
  */
 export function routeLease(
-  context: Context,
+  context: ContextWith<'isSerializable' | 'usesLease'>,
   demand: Demand,
   isOptimistic = false,
   inBlock = context.link.status === 'T',
@@ -198,7 +198,7 @@ export function routeLease(
 }
 
 /** Whether a statement was classified as a read before the proxy knew of a schema change that may make it write. */
-export function mayBeOutdatedRead(context: Context, { kind, edition, words }: Demand): boolean {
+export function mayBeOutdatedRead(context: BaseContext, { kind, edition, words }: Demand): boolean {
   if (kind.type !== 'read' || isReadOnly(context)) return false;
   const { classifier } = context;
   if (classifier.changingSince !== undefined) return true;
@@ -206,10 +206,10 @@ export function mayBeOutdatedRead(context: Context, { kind, edition, words }: De
 }
 
 /** Whether the transaction is READ ONLY, by its own access mode or the session's default. */
-export const isReadOnly = ({ transaction: { accessMode }, link }: Context): boolean =>
+export const isReadOnly = ({ transaction: { accessMode }, link }: BaseContext): boolean =>
   accessMode === undefined ? link.clientReadOnly : accessMode === 'read only';
 
-function mayWrite(context: Context, { kind, locks }: Demand): boolean {
+function mayWrite(context: BaseContext, { kind, locks }: Demand): boolean {
   if (kind.type === 'write' && kind.certain) return kind.temporary === undefined;
   if (isReadOnly(context) || onlyReads(kind)) return false;
   if (kind.type === 'write') return kind.temporary === undefined && kind.listens === undefined;
@@ -221,13 +221,13 @@ function mayWrite(context: Context, { kind, locks }: Demand): boolean {
  * Without the wait, the transaction could read a table just before the migration locks it on another node. It would
  * then be unable to write to that table.
  */
-export function readsBeforeMigration(context: Context, kind: StatementKind): boolean {
+export function readsBeforeMigration(context: BaseContext, kind: StatementKind): boolean {
   if (context.commits.lease.migrations?.databases.includes(context.database) !== true) return false;
   return (kind.type === 'read' || onlyReads(kind)) && !isReadOnly(context);
 }
 
 /** Whether a statement, such as FETCH or SET CONSTRAINTS, may take locks that earlier statements have deferred. */
-const takesDeferredLocks = ({ transaction: { lease } }: Context, kind: StatementKind): boolean =>
+const takesDeferredLocks = ({ transaction: { lease } }: BaseContext, kind: StatementKind): boolean =>
   kind.type === 'local' && takesSnapshot(kind) && lease.claim !== undefined && lease.claim.deferred.length > 0;
 
 /** The way in which the dispatcher runs a FunctionCall. */

@@ -4,7 +4,7 @@ import { DENIED_SETTING, keysSql } from '../../../sql/advisory-locks/advisory.ts
 import { PgError } from '../../../runtime/errors.ts';
 import { errorResponse, noticeResponse } from '../../../wire/backend-messages.ts';
 import { answered, settled, CANCELLED } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { Coroutine } from '../../context.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { statementWith } from '../../backend/injected.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -13,7 +13,7 @@ import { InjectedSegment } from '../../backend/segments.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
-import { beginUnforeseen, unlockDisowned } from './unforeseen.ts';
+import { beginUnforeseen, unlockDisowned, type AdvisoryContext } from './unforeseen.ts';
 import { toMilliseconds, waitFor } from '../../wait.ts';
 import { refuseWrite } from '../membership/readmission.ts';
 
@@ -25,7 +25,7 @@ export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error:
  * `client` supplies the Bind message and the parameter types from the Parse message.
  */
 export function queryKeys(
-  context: Context,
+  context: AdvisoryContext,
   style: Style,
   locks: LockStatement,
   client?: { readonly bind: Buffer; readonly types: Buffer },
@@ -48,7 +48,7 @@ export function queryKeys(
  * Acquires a statement's advisory locks from the cluster, in the order of its calls, before the statement takes them in
  * PostgreSQL. If the result is an error, the statement must not run.
  */
-export function* takeLocks(context: Context, locks: LockStatement, query: InjectedSegment): Coroutine<Taken> {
+export function* takeLocks(context: AdvisoryContext, locks: LockStatement, query: InjectedSegment): Coroutine<Taken> {
   yield* answered(query);
   const row = query.rows.at(0);
   // The query for the keys has failed, usually because a key is out of range. The statement would fail likewise.
@@ -81,7 +81,7 @@ export function* takeLocks(context: Context, locks: LockStatement, query: Inject
 }
 
 function* take(
-  context: Context,
+  context: AdvisoryContext,
   lock: { readonly key: string; readonly shared: boolean },
   { effect, transaction }: LockCall,
   { idleTimeout, ...limits }: Omit<AcquireOptions, 'wait'> & { readonly idleTimeout: string },
@@ -113,7 +113,7 @@ function* take(
 }
 
 /** Sets idle_in_transaction_session_timeout for the rest of the transaction. */
-function setIdleTimeout(context: Context, value: string): void {
+function setIdleTimeout(context: AdvisoryContext, value: string): void {
   const name = 'idle_in_transaction_session_timeout';
   context.inject('extended', `SELECT pg_catalog.set_config('${name}', ${literal(value)}, true)`);
 }
@@ -129,7 +129,7 @@ function notMember({ detail, hint }: PgError): PgError {
  * Stores in a setting which pg_try_advisory_* calls of the next statement must return false. The caller clears the
  * setting afterwards, by passing an empty set.
  */
-export function* setDenied(context: Context, denied: ReadonlySet<number>): Coroutine {
+export function* setDenied(context: AdvisoryContext, denied: ReadonlySet<number>): Coroutine {
   const value = denied.size === 0 ? '' : `,${[...denied].join()},`;
   const sql = `SELECT pg_catalog.set_config('${DENIED_SETTING}', ${literal(value)}, false)`;
   yield* answered(context.inject('extended', sql));
@@ -140,7 +140,7 @@ export function* setDenied(context: Context, denied: ReadonlySet<number>): Corou
  * so that the lock is available on every node once the client has its reply. Does nothing yet in a failed transaction,
  * where no query can run.
  */
-export function* reconcileLocks(context: Context, style: Style): Coroutine {
+export function* reconcileLocks(context: AdvisoryContext, style: Style): Coroutine {
   const { advisory } = context;
   if (!advisory.dirty) return;
   yield* settled(context);
@@ -163,14 +163,14 @@ export function* reconcileLocks(context: Context, style: Style): Coroutine {
 }
 
 /** Releases locks in the cluster, and waits until the decision log has the release. */
-export function* releaseLocks(context: Context, locks: readonly HeldLock[]): Coroutine {
+export function* releaseLocks(context: AdvisoryContext, locks: readonly HeldLock[]): Coroutine {
   const release = context.advisory.release(locks, context.wake);
   if (release !== undefined)
     yield* waitFor(context, 'advisory settlement', { isOver: () => release.result !== undefined });
 }
 
 /** Returns the backend's locks, or undefined if their query fails, for example because of statement_timeout. */
-function* backendLocks(context: Context, style: Style): Coroutine<readonly HeldLock[] | undefined> {
+function* backendLocks(context: AdvisoryContext, style: Style): Coroutine<readonly HeldLock[] | undefined> {
   const { transaction } = context;
   // Avoid pg_locks if possible, because it copies the locks of all sessions.
   if (transaction.advisory.beganWithoutLocks && !transaction.hasRun && !context.advisory.isTracking) return [];
@@ -179,7 +179,7 @@ function* backendLocks(context: Context, style: Style): Coroutine<readonly HeldL
   return query.failed === undefined ? heldLocks(query.rows.at(0)?.[0] ?? null) : undefined;
 }
 
-function* confirmOrUnlock(context: Context, style: Style, lock: HeldLock): Coroutine {
+function* confirmOrUnlock(context: AdvisoryContext, style: Style, lock: HeldLock): Coroutine {
   if (!context.advisory.isTracking) yield* beginUnforeseen(context);
   const wait = context.advisory.confirm(lock, context.wake);
   if (wait !== undefined) yield* waitFor(context, 'advisory settlement', { isOver: () => wait.result !== undefined });

@@ -6,10 +6,14 @@
 import { textOf } from '../../../runtime/sql-text.ts';
 import { mayCall, type StatementKind } from '../../../sql/kinds.ts';
 import { calledNames } from '../../../sql/advisory-locks/releasing-routines.ts';
-import type { Context } from '../../context.ts';
+import type { BaseContext, ContextWith } from '../../context.ts';
 
 /** Records the functions that a statement is about to call, except those known to release no advisory locks. */
-export function recordCalls(context: Context, kind: StatementKind, sql: Buffer | undefined): void {
+export function recordCalls(
+  context: ContextWith<'queriesMayLock'>,
+  kind: StatementKind,
+  sql: Buffer | undefined,
+): void {
   const { classifier, queriesMayLock, link, transaction } = context;
   if (sql === undefined || !(queriesMayLock || classifier.hidesAdvisoryLocks) || link.status === 'E') return;
   const { changingSince, releasingFunctions } = classifier;
@@ -24,7 +28,7 @@ export function recordCalls(context: Context, kind: StatementKind, sql: Buffer |
  * Returns an SQL expression that fails if a function from `recordCalls` releases advisory locks, and is NULL otherwise.
  * Clears the list of those functions. Returns undefined if the list is empty.
  */
-export function takeCallCheck({ transaction }: Context): string | undefined {
+export function takeCallCheck({ transaction }: BaseContext): string | undefined {
   const calls = transaction.advisory.takeUncheckedCalls();
   if (calls === undefined) return undefined;
   const names = [...calls].map(textOf).join(', ');

@@ -2,13 +2,15 @@ import { PgError } from '../../../runtime/errors.ts';
 import { mayCallLockFunction } from '../../../sql/advisory-locks/advisory.ts';
 import { releasingRoutine } from '../../../sql/advisory-locks/releasing-routines.ts';
 import { answered, refused } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
-import { refuseWrite } from '../membership/readmission.ts';
+import { refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
+
+export type AdvisoryContext = ReadmissionContext & ContextWith<'advisory' | 'fail'>;
 
 /**
  * Prepares for a statement that may take "unforeseen" advisory locks. These are locks whose keys cannot be read from
@@ -18,7 +20,7 @@ import { refuseWrite } from '../membership/readmission.ts';
  * holds one of them, the transaction is rolled back as after any other conflict. That is rare, because the proxy takes
  * other nodes' locks on this server before the statement begins (cluster/advisory-locks/lock-stand-in.ts).
  */
-export function* beginUnforeseen(context: Context): Coroutine {
+export function* beginUnforeseen(context: AdvisoryContext): Coroutine {
   const { advisory, backend, wake } = context;
   advisory.track({
     backend: backend.pid,
@@ -37,7 +39,7 @@ const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
  * that until the end of the transaction or session, as `scope` says. Side-effect analysis would miss the object,
  * because it sees neither uncommitted nor temporary objects.
  */
-export function* recordDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Coroutine {
+export function* recordDefinition(context: AdvisoryContext, sql: Buffer, scope: 'transaction' | 'session'): Coroutine {
   const { advisoryIfUsed, classifier, transaction } = context;
   if (!classifier.followsLocks) return;
   const source = context.decode(sql, 0, sql.length);
@@ -63,7 +65,11 @@ export function* recordDefinition(context: Context, sql: Buffer, scope: 'transac
  * Queries the backend's locks after a statement, and has the cluster confirm the new ones. Returns an error if the
  * statement must be rolled back.
  */
-export function* confirmUnforeseen(context: Context, style: Style, byOid: boolean): Coroutine<PgError | undefined> {
+export function* confirmUnforeseen(
+  context: AdvisoryContext,
+  style: Style,
+  byOid: boolean,
+): Coroutine<PgError | undefined> {
   const check = takeCallCheck(context);
   const query =
     check === undefined ? context.injectFixed(style, HELD_SQL) : context.inject(style, `${HELD_SQL}, ${check}`);
@@ -81,7 +87,7 @@ export function* confirmUnforeseen(context: Context, style: Style, byOid: boolea
  * between nodes.
  */
 export function* confirmLocks(
-  context: Context,
+  context: AdvisoryContext,
   style: Style,
   held: readonly HeldLock[],
   byOid = context.classifier.hidesLocksByOid,
@@ -109,7 +115,11 @@ const BY_OID = refused(
   "Use the object's name: pg_advisory_xact_lock(hashtext('public.t')).",
 );
 
-function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[]): Coroutine<PgError | undefined> {
+function* namedByOid(
+  context: AdvisoryContext,
+  style: Style,
+  locks: readonly HeldLock[],
+): Coroutine<PgError | undefined> {
   const ids = locks
     .flatMap(({ key }) => (key.includes(',') ? key.split(',').map((half) => Number(half) >>> 0) : [Number(key)]))
     .filter((id) => id >= FIRST_OID && id < 2 ** 32);
@@ -124,7 +134,7 @@ function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[])
 const FIRST_OID = 16_384;
 const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
 
-function* confirmLock(context: Context, lock: HeldLock): Coroutine<PgError | undefined> {
+function* confirmLock(context: AdvisoryContext, lock: HeldLock): Coroutine<PgError | undefined> {
   const { advisory } = context;
   const refusal = refuseWrite(context);
   if (refusal !== undefined) return refusal;
@@ -147,7 +157,7 @@ function* confirmLock(context: Context, lock: HeldLock): Coroutine<PgError | und
  * have happened only because both nodes held the lock. That cannot be verified, because a failed statement's locks are
  * never checked with the cluster.
  */
-export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
+export function duplicateUnderLock(context: AdvisoryContext, sqlstate: string, message: Buffer): PgError | undefined {
   if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
   return context.advisory.mayHaveCaused(message.toString('latin1')) ? conflict() : undefined;
 }
@@ -170,7 +180,7 @@ const conflict = (lock?: HeldLock): PgError =>
  * often a lock was taken, so each is unlocked until pg_locks no longer shows it. Must not be called in a failed
  * transaction.
  */
-export function* unlockDisowned(context: Context, style: Style): Coroutine {
+export function* unlockDisowned(context: AdvisoryContext, style: Style): Coroutine {
   const { advisory } = context;
   for (const lock of advisory.takeDisowned()) {
     const call = `pg_catalog.pg_advisory_unlock${lock.shared ? '_shared' : ''}(${argumentsOf(lock)})`;
@@ -179,7 +189,7 @@ export function* unlockDisowned(context: Context, style: Style): Coroutine {
   }
 }
 
-function* holds(context: Context, style: Style, lock: HeldLock): Coroutine<boolean> {
+function* holds(context: AdvisoryContext, style: Style, lock: HeldLock): Coroutine<boolean> {
   const query = context.injectFixed(style, HELD_SQL);
   yield* answered(query);
   return heldLocks(query.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);

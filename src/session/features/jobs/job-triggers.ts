@@ -5,7 +5,7 @@ import { errorResponse, noticeResponse } from '../../../wire/backend-messages.ts
 import type { Style } from '../../backend/injected.ts';
 import { failureOf } from '../../commit/rollback.ts';
 import { answered } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Coroutine } from '../../context.ts';
 
 /** The table size, in bytes, up to which a plain CREATE INDEX blocks writers for no more than about a second. */
 const SMALL_TABLE = 16 * 1024 * 1024;
@@ -20,7 +20,7 @@ const TAGS = new Set(['CREATE INDEX', 'DROP INDEX', 'ALTER TABLE', 'REINDEX']);
  * CONCURRENTLY instead, so that the trigger fires. Returns an ErrorResponse if that would block writes for too long.
  */
 export function* checkEventTriggers(
-  context: Context,
+  context: BaseContext,
   style: Style,
   { tag, target }: JobStatement,
 ): Coroutine<'in transaction' | Buffer | undefined> {

@@ -4,7 +4,7 @@ import type { JobStatement } from '../../../sql/jobs/jobs.ts';
 import { noticeResponse } from '../../../wire/backend-messages.ts';
 import { Backend } from '../../../wire/codes.ts';
 import { answered, awaitOwnCancel } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Coroutine } from '../../context.ts';
 import { statement, type Style } from '../../backend/injected.ts';
 import type { JobWait } from '../../../ports/schema.ts';
 import { InjectedSegment } from '../../backend/segments.ts';
@@ -34,7 +34,7 @@ class AwaitJobSegment extends InjectedSegment {
 
 /** Waits until all nodes have run a job. Returns the job's error, if any. */
 export function* awaitJob(
-  context: Context,
+  context: BaseContext,
   style: Style,
   wait: JobWait,
   submitted: SubmittedJob,
@@ -49,7 +49,7 @@ export function* awaitJob(
 }
 
 /** Sends the job's new notices to the client. Returns true if the job has ended. */
-function poll(context: Context, wait: JobWait): boolean {
+function poll(context: BaseContext, wait: JobWait): boolean {
   context.client.push(...wait.takeNotices().map(noticeResponse));
   return wait.result !== undefined;
 }
@@ -60,7 +60,7 @@ function poll(context: Context, wait: JobWait): boolean {
  * pg_cancel_backend() cancels the job.
  */
 function* keepBackendActive(
-  context: Context,
+  context: BaseContext,
   style: Style,
   wait: JobWait,
   { job, text, statementTimeout }: SubmittedJob,

@@ -1,7 +1,7 @@
 import { concernedRelations } from '../../../sql/schema/concerned-relations.ts';
 import type { JobStatement } from '../../../sql/jobs/jobs.ts';
 import { answered } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import { failureOf } from '../../commit/rollback.ts';
 
@@ -11,7 +11,7 @@ import { failureOf } from '../../commit/rollback.ts';
  * Returns the error, if any.
  */
 export function* vacuumInParallel(
-  context: Context,
+  context: BaseContext,
   style: Style,
   { each = '', targets = [] }: JobStatement,
   sql: string,

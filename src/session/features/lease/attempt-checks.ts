@@ -6,7 +6,7 @@ import type { InjectedSegment } from '../../backend/segments.ts';
 import { SelectList, type NamedRow } from '../../backend/select-list.ts';
 import type { Demand } from '../../backend/statements.ts';
 import { failureOf } from '../../commit/rollback.ts';
-import { answered, type Context, type Coroutine } from '../../context.ts';
+import { answered, type BaseContext, type Coroutine } from '../../context.ts';
 
 /** Counts the client's named portals. A function may fetch from them, and no rollback restores their positions. */
 const CURSORS = `(SELECT pg_catalog.count(*) FROM pg_catalog.pg_cursor() c
@@ -30,7 +30,7 @@ type Column = 'cursors' | 'hasUnrepeatable' | 'lockTimeout' | 'preparedState';
 
 /** Checks the backend's state before and after an attempt that may step back (step-back.ts). */
 export class AttemptChecks {
-  readonly #context: Context;
+  readonly #context: BaseContext;
   readonly #style: Style;
   readonly #hasNamedPortal: boolean;
   readonly #columns: SelectList<Column>;
@@ -38,7 +38,7 @@ export class AttemptChecks {
 
   /** Sends the query that must precede the attempt. */
   constructor(
-    context: Context,
+    context: BaseContext,
     statement: { readonly style: Style; readonly demand: Demand; readonly portal?: string },
   ) {
     const { style, demand, portal = '' } = statement;

@@ -2,10 +2,10 @@ import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
 import type { PgError } from '../../../runtime/errors.ts';
 import { Words } from '../../../sql/text/words.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { Coroutine } from '../../context.ts';
 import { isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
 import { checkOptimistic } from './removed-keys.ts';
-import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
+import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
 import { waitFor, type TimeSpent } from '../../wait.ts';
 import { sequencesFor } from '../sequences/sequence-order.ts';
@@ -13,10 +13,10 @@ import { sequencesFor } from '../sequences/sequence-order.ts';
 const ACCESS_MODE = /only|write/i;
 
 /** Whether the next statement may be a SET TRANSACTION READ WRITE, which is not classified as a setting. */
-export const mayEndReadOnly = (context: Context): boolean => isReadOnly(context) && !context.transaction.hasRun;
+export const mayEndReadOnly = (context: LeaseContext): boolean => isReadOnly(context) && !context.transaction.hasRun;
 
 /** Records the access mode, if any, that a BEGIN or SET gives the transaction. */
-export function recordAccessMode({ transaction, link }: Context, sql: string): void {
+export function recordAccessMode({ transaction, link }: LeaseContext, sql: string): void {
   if (!ACCESS_MODE.test(sql)) return;
   // The match may be inside a string or a comment, or be overridden by a later READ WRITE.
   const words = new Words(Buffer.from(sql, 'latin1'), 0, sql.length, link.standardStrings);
@@ -33,12 +33,12 @@ export function recordAccessMode({ transaction, link }: Context, sql: string): v
  * Requests what a statement needs: its scopes, and possibly the "whole lease", which makes this node the lease holder.
  * Returns false if the statement has to wait.
  */
-export const takeLease = (context: Context, demand: Demand, need: LeaseNeed): boolean =>
+export const takeLease = (context: LeaseContext, demand: Demand, need: LeaseNeed): boolean =>
   need === 'nothing' || ((need === 'scopes' || takeWhole(context)) && takeScopes(context, demand));
 
 /** Waits until the request that `takeLease` has made is granted. Returns an error if the wait fails or is cancelled. */
 export function* awaitLease(
-  context: Context,
+  context: LeaseContext,
   style: Style,
   demand: Demand,
   awaitReplies?: () => Coroutine<boolean>,
@@ -59,7 +59,7 @@ export function* awaitLease(
   }
 }
 
-function takeWhole(context: Context): boolean {
+function takeWhole(context: LeaseContext): boolean {
   const { transaction, commits } = context;
   if (transaction.lease.ticket === undefined) {
     if (commits.refusal(context.database) !== undefined) return true;
@@ -68,7 +68,7 @@ function takeWhole(context: Context): boolean {
   return transaction.lease.ticket?.state !== 'waiting';
 }
 
-function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefined> {
+function* awaitWhole(context: LeaseContext, style: Style): Coroutine<PgError | undefined> {
   const { ticket } = context.transaction.lease;
   const error = yield* waitFor(context, 'whole lease', {
     isOver: () => ticket?.state !== 'waiting',
@@ -79,7 +79,7 @@ function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefi
 }
 
 /** Requests the lease or scopes that a statement needs, and waits for them. Returns the error, if any. */
-export function* leaseFor(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
+export function* leaseFor(context: LeaseContext, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   const cancelled = context.retries.isOptimistic ? yield* checkOptimistic(context, demand) : undefined;
   if (cancelled !== undefined) return cancelled;
   if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
@@ -89,7 +89,7 @@ export function* leaseFor(context: Context, style: Style, demand: Demand): Corou
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
 
 /** Waits for the scopes and sequences that deferred triggers and constraints need. Returns the error, if any. */
-export function* leaseForDeferred(context: Context, style: Style): Coroutine<PgError | undefined> {
+export function* leaseForDeferred(context: LeaseContext, style: Style): Coroutine<PgError | undefined> {
   const isGranted = context.transaction.lease.claim === undefined || takeScopes(context, COMMIT);
   const error = isGranted ? undefined : yield* awaitScopes(context, style, COMMIT);
   return error ?? (yield* sequencesFor(context, style, COMMIT));
@@ -99,7 +99,7 @@ export function* leaseForDeferred(context: Context, style: Style): Coroutine<PgE
  * Waits until this node is the lease holder. A SERIALIZABLE transaction that may write must do so before it takes its
  * snapshot. Returns the error, if any.
  */
-export function* leaseForSerializable(context: Context): Coroutine<PgError | undefined> {
+export function* leaseForSerializable(context: LeaseContext): Coroutine<PgError | undefined> {
   context.modes.serializableRequested();
   context.transaction.lease.beginSerializable();
   const error = takeWhole(context) ? undefined : yield* awaitWhole(context, 'extended');

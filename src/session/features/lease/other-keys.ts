@@ -2,7 +2,7 @@ import { PgError } from '../../../runtime/errors.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { InjectedSegment } from '../../backend/segments.ts';
 import { answered } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { endsWait } from '../../wait.ts';
 
 const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
@@ -14,7 +14,10 @@ const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
  * The lookup runs with the client's privileges, so that waits reveal nothing about rows that the client may not read.
  * Returns an error if the waiting statement must fail.
  */
-export function* findOtherKeys(context: Context, style: Style): Coroutine<PgError | undefined> {
+export function* findOtherKeys(
+  context: ContextWith<'isSerializable' | 'willRun'>,
+  style: Style,
+): Coroutine<PgError | undefined> {
   const { claim, analysis } = context.transaction.lease;
   if (claim === undefined || context.isSerializable || context.link.encoding !== 'UTF8') return undefined;
   const lookups = claim.scopesWithoutKeys.flatMap((scope) => {
@@ -37,7 +40,7 @@ export function* findOtherKeys(context: Context, style: Style): Coroutine<PgErro
  * fail. After any other error, that query and the later ones have no rows.
  */
 export function* queryAndRollBack(
-  context: Context,
+  context: ContextWith<'willRun'>,
   style: Style,
   texts: readonly string[],
 ): Coroutine<PgError | InjectedSegment['rows'][]> {

@@ -2,7 +2,7 @@ import type { Claims } from '../../../ports/lease.ts';
 import { TABLE_USE, VIEW_READ, type Scope } from '../../../sql/core/scopes.ts';
 import { Analysis } from '../../analysis.ts';
 import type { Demand } from '../../backend/statements.ts';
-import type { Context } from '../../context.ts';
+import type { BaseContext } from '../../context.ts';
 import { harmlessNames } from '../temporary/temporary-names.ts';
 
 /**
@@ -10,7 +10,7 @@ import { harmlessNames } from '../temporary/temporary-names.ts';
  * While the catalogs are being read, only a statement that may lock rows or use sequences according to the previous
  * schema has to wait for them. That includes every call of a new function.
  */
-export function mayHaveBecomeWrite(context: Context, claims: Claims, text: Buffer): boolean {
+export function mayHaveBecomeWrite(context: BaseContext, claims: Claims, text: Buffer): boolean {
   const { classifier, database, hooks, link, transaction } = context;
   const verdict = classifier.examine(text, 0, text.length);
   if (verdict !== 'read') return verdict !== 'parse';
@@ -25,7 +25,7 @@ export function mayHaveBecomeWrite(context: Context, claims: Claims, text: Buffe
  * Returns the scope that a read in a transaction block needs while a migration is pending. The read does not wait for
  * the schema to load. It uses the transaction's own analysis, but creates none, which the migration would outdate.
  */
-export function scopeOfRead(context: Context, claims: Claims, { source, readText }: Demand): Scope {
+export function scopeOfRead(context: BaseContext, claims: Claims, { source, readText }: Demand): Scope {
   const { classifier, database, hooks, link, transaction } = context;
   const text = source?.text ?? readText;
   if (text === undefined || transaction.schema.any) return VIEW_READ;

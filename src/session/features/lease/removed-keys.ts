@@ -9,16 +9,18 @@ import { Analysis } from '../../analysis.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
 import type { SessionClaim } from '../../claim.ts';
-import { CANCELLED, settled, type Context, type Coroutine } from '../../context.ts';
+import { CANCELLED, settled, type ContextWith, type Coroutine } from '../../context.ts';
 import { isInUsableBlock, waitFor, watch } from '../../wait.ts';
 import { queryAndRollBack } from './other-keys.ts';
+
+type RemovedKeysContext = ContextWith<'isSerializable' | 'retries' | 'usesLease' | 'willRun'>;
 
 /**
  * Called when the arbiter has refused a statement's new keys because of their `removalCheck`. Waits for the
  * transactions that are removing rows with these keys. Returns an error if the statement must fail.
  */
 export function* awaitRemovals(
-  context: Context,
+  context: RemovedKeysContext,
   style: Style,
   claim: SessionClaim,
   awaitReplies: (() => Coroutine<boolean>) | undefined,
@@ -38,7 +40,7 @@ export function* awaitRemovals(
 }
 
 function* awaitExistingRows(
-  context: Context,
+  context: RemovedKeysContext,
   style: Style,
   claim: SessionClaim,
   isInterrupted: () => boolean,
@@ -82,7 +84,7 @@ const DO_NOTHING = /\bdo\s+nothing\b/i;
  * meet a removed key, and are checked only then. ON CONFLICT DO NOTHING would skip the row instead, so it is checked
  * now. Returns an error if the statement must fail.
  */
-export function* checkOptimistic(context: Context, { source }: Demand): Coroutine<PgError | undefined> {
+export function* checkOptimistic(context: RemovedKeysContext, { source }: Demand): Coroutine<PgError | undefined> {
   const { retries } = context;
   const isParse = source?.parameterTypes !== undefined && source.bind === undefined;
   if (source === undefined || isParse) return undefined;
@@ -98,7 +100,7 @@ export function* checkOptimistic(context: Context, { source }: Demand): Coroutin
  * Asks the arbiter whether another node's open transaction may have removed a key that the statement inserts. Takes no
  * scope, and waits for no transaction. Returns an error after a cancel request.
  */
-export function* mayMeetRemoval(context: Context, source: StatementSource): Coroutine<boolean | PgError> {
+export function* mayMeetRemoval(context: RemovedKeysContext, source: StatementSource): Coroutine<boolean | PgError> {
   const { commits, classifier, database, link } = context;
   const { claims } = commits.lease;
   if (claims === undefined || !context.usesLease) return false;

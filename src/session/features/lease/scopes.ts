@@ -6,7 +6,7 @@ import { locksTables } from '../../../sql/kinds.ts';
 import { withoutExecute } from '../../../sql/scopes/execute.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, ContextWith, Coroutine } from '../../context.ts';
 import { canStepBack } from '../../query/repeatable.ts';
 import { readsBeforeMigration } from '../../query/route.ts';
 import { findOtherKeys } from './other-keys.ts';
@@ -16,17 +16,29 @@ import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from '../tempor
 import { reportIfWide } from './wide-scopes.ts';
 import { isInUsableBlock, waitFor, type TimeSpent } from '../../wait.ts';
 
+export type LeaseContext = ContextWith<
+  | 'usesLease'
+  | 'ensureGid'
+  | 'willRun'
+  | 'modes'
+  | 'isSerializable'
+  | 'advisoryIfUsed'
+  | 'retries'
+  | 'retryBytes'
+  | 'statementRetries'
+>;
+
 /**
  * Builds a request for the lease, and assigns the gid if there is none yet. Unless the session has turned the lease
  * off, the gid's clock is backdated, so that it wins conflicts against transactions without the lease.
  */
-export function leaseRequest(context: Context): LeaseRequest {
+export function leaseRequest(context: LeaseContext): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
   return { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
 }
 
 /** Returns a demand in whose text each EXECUTE is replaced by its prepared statement, if those are known. */
-export function expandExecute({ backend, link }: Context, demand: Demand): Demand {
+export function expandExecute({ backend, link }: BaseContext, demand: Demand): Demand {
   const { source, locks } = demand;
   if (!locks || source === undefined || !link.standardStrings || !isAsciiSafe(link.encoding)) return demand;
   const text = withoutExecute(source.text, (name) => backend.statements.definitionOf(name));
@@ -34,7 +46,7 @@ export function expandExecute({ backend, link }: Context, demand: Demand): Deman
 }
 
 /** Returns the scopes that a statement needs, or undefined while the schema or search path has yet to be read. */
-function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Scope[] | undefined {
+function scopesOf(context: LeaseContext, claims: Claims, demand: Demand): readonly Scope[] | undefined {
   const { kind, locks, readText } = demand;
   const source = demand.source ?? (readText && { text: readText });
   const { transaction, classifier, database, link } = context;
@@ -77,7 +89,7 @@ function scopesOf(context: Context, claims: Claims, demand: Demand): readonly Sc
  * A grant does not mean that the rows are free. If a long transaction of another node has locked them, the statement
  * then waits in PostgreSQL, for that transaction's stand-in.
  */
-export function takeScopes(context: Context, demand: Demand): boolean {
+export function takeScopes(context: LeaseContext, demand: Demand): boolean {
   const { transaction, commits } = context;
   const { claims } = commits.lease;
   if (claims === undefined || !context.usesLease) return true;
@@ -102,7 +114,7 @@ export function takeScopes(context: Context, demand: Demand): boolean {
  * queries meanwhile.
  */
 export function* awaitScopes(
-  context: Context,
+  context: LeaseContext,
   style: Style,
   demand: Demand,
   awaitReplies?: () => Coroutine<boolean>,
@@ -141,7 +153,7 @@ export function* awaitScopes(
  * Called while a statement waits for its scopes. Reports to the arbiter that the transaction's earlier statements have
  * ended. Also looks up the other unique keys of the wanted rows, so that the arbiter can compare scopes more precisely.
  */
-function* refineClaim(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
+function* refineClaim(context: LeaseContext, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   context.transaction.lease.claim?.statementsEnded();
   const error = isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
   if (canStepBack(context, demand)) context.transaction.lease.claim?.offerStepBack();

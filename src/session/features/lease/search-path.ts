@@ -2,7 +2,7 @@ import type { PgError } from '../../../runtime/errors.ts';
 import { isAscii } from '../../../sql/scopes/spellings.ts';
 import type { Style } from '../../backend/injected.ts';
 import { answered, CANCELLED, settled } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Coroutine } from '../../context.ts';
 import { isInUsableBlock } from '../../wait.ts';
 
 /** A longer search_path counts as unknown, because the value is part of the key of each cached scope plan. */
@@ -12,7 +12,7 @@ const LONGEST_PATH = 1024;
  * Reads the backend's search path into the transaction's cache. Returns an error if the statement must fail. Uses SHOW,
  * because a query would take the transaction's snapshot before the wait for the lease.
  */
-export function* readSearchPath(context: Context, style: Style): Coroutine<PgError | undefined> {
+export function* readSearchPath(context: BaseContext, style: Style): Coroutine<PgError | undefined> {
   const { link, phase, activity } = context;
   const { searchPath } = context.transaction;
   searchPath.set({});

@@ -8,11 +8,14 @@ import { InjectedSegment, type ClientSegment } from '../../backend/segments.ts';
 import type { Demand } from '../../backend/statements.ts';
 import type { SessionClaim, StepBack } from '../../claim.ts';
 import { takeAbort } from '../../commit/rollback.ts';
-import { answered, awaitOwnCancel, CANCELLED, settled, type Context, type Coroutine } from '../../context.ts';
+import { answered, awaitOwnCancel, CANCELLED, settled, type ContextWith, type Coroutine } from '../../context.ts';
 import { failTransaction } from '../../query/fail.ts';
 import { canStepBack } from '../../query/repeatable.ts';
 import { AttemptChecks } from './attempt-checks.ts';
 import { awaitLease } from './lease.ts';
+import type { LeaseContext } from './scopes.ts';
+
+type StepBackContext = LeaseContext & ContextWith<'sendReady'>;
 
 const SAVEPOINT = 'SAVEPOINT "multimaster statement"';
 const RELEASE = `RELEASE ${SAVEPOINT}`;
@@ -30,31 +33,31 @@ interface ContendedStatement {
 }
 
 /** Whether the statement that has just got its scopes must be run by `runContended`. */
-export const isContended = (context: Context, demand: Demand): boolean =>
+export const isContended = (context: StepBackContext, demand: Demand): boolean =>
   context.transaction.lease.claim?.isContended === true && canStepBack(context, demand);
 
 /**
  * Runs a statement in the open transaction block, and again each time that it steps back. Returns the last attempt,
  * whose CommandComplete is still buffered. If the attempt has failed, so has the block, and the client has the error.
  */
-export function runContended(context: Context, statement: ContendedStatement): Coroutine<ClientSegment> {
+export function runContended(context: StepBackContext, statement: ContendedStatement): Coroutine<ClientSegment> {
   return new Attempts(context, context.transaction.lease.claim!, statement).run();
 }
 
 /** Answers a Query in a client's transaction block by `runContended`. */
-export function* contendedQuery(context: Context, demand: Demand, message: Buffer): Coroutine {
+export function* contendedQuery(context: StepBackContext, demand: Demand, message: Buffer): Coroutine {
   (yield* runContended(context, { style: 'simple', demand, messages: [message] })).release();
   context.sendReady();
 }
 
 class Attempts {
-  readonly #context: Context;
+  readonly #context: StepBackContext;
   readonly #claim: SessionClaim;
   readonly #statement: ContendedStatement;
   #cancelsSince = 0;
   #segment: AttemptSegment;
 
-  constructor(context: Context, claim: SessionClaim, statement: ContendedStatement) {
+  constructor(context: StepBackContext, claim: SessionClaim, statement: ContendedStatement) {
     this.#context = context;
     this.#claim = claim;
     this.#statement = statement;

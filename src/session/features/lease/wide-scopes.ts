@@ -3,7 +3,7 @@ import { locksTables } from '../../../sql/kinds.ts';
 import { SCHEMA_COLUMN } from '../../../sql/scopes/effects.ts';
 import { withoutConstants, type WideReason } from '../../../sql/scopes/wide.ts';
 import type { Demand } from '../../backend/statements.ts';
-import type { Context } from '../../context.ts';
+import type { BaseContext } from '../../context.ts';
 
 const isWide = ({ table, mode, equalities }: Scope): boolean =>
   table === '' ? mode === 'any' : equalities.every(([column]) => column === SCHEMA_COLUMN);
@@ -13,7 +13,7 @@ const isWide = ({ table, mode, equalities }: Scope): boolean =>
  * scopes. `asked` are those that the transaction lacks, which are widened if it has too many.
  */
 export function reportIfWide(
-  context: Context,
+  context: BaseContext,
   demand: Demand,
   needed: readonly Scope[],
   asked: readonly Scope[],
@@ -27,7 +27,7 @@ export function reportIfWide(
   context.commits.lease.claims?.reportWide?.({ database: context.database, table: scope.table, reason, statement });
 }
 
-function reasonOf({ transaction, link }: Context, { kind, source }: Demand, { mode, isWeak }: Scope): WideReason {
+function reasonOf({ transaction, link }: BaseContext, { kind, source }: Demand, { mode, isWeak }: Scope): WideReason {
   if (mode !== 'any') return isWeak === true ? 'no_privilege' : mode === 'key' ? 'unknown_keys' : 'unknown_rows';
   if (kind.tables !== undefined || locksTables(kind) || transaction.schema.any) return 'schema_change';
   if (source === undefined) return 'unknown_object';

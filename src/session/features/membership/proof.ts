@@ -1,15 +1,17 @@
 // Keeps a session from reading stale data in silence on a node that is, or may have been, excluded.
 import { PgError } from '../../../runtime/errors.ts';
 import { noticeResponse } from '../../../wire/backend-messages.ts';
-import { settled, type Context, type Coroutine } from '../../context.ts';
+import { settled, type ContextWith, type Coroutine } from '../../context.ts';
 import { waitFor } from '../../wait.ts';
 import { Frontend } from '../../../wire/codes.ts';
+
+type ProofContext = ContextWith<'membership'>;
 
 /**
  * Whether `awaitProof` and `refuseOrWarn` must run before the next statement. Also records whether
  * the statement runs outside the cluster.
  */
-export function isMembershipInDoubt({ commits, membership }: Context): boolean {
+export function isMembershipInDoubt({ commits, membership }: ProofContext): boolean {
   membership.isOutside = commits.refusal() !== undefined;
   if (commits.readRefusal() !== undefined) return true;
   if (membership.isOutside) return !membership.isWarned;
@@ -18,11 +20,11 @@ export function isMembershipInDoubt({ commits, membership }: Context): boolean {
 }
 
 /** The same for a later message of a batch, which can stay open for any length of time. */
-export const needsMembershipCheck = (context: Context, type: number): boolean =>
+export const needsMembershipCheck = (context: ProofContext, type: number): boolean =>
   (type === Frontend.parse || type === Frontend.bind) && context.link.status !== 'E' && isMembershipInDoubt(context);
 
 /** Waits until this node either has proved that it is still a member, or knows that it cannot. */
-export function* awaitProof(context: Context): Coroutine<PgError | undefined> {
+export function* awaitProof(context: ProofContext): Coroutine<PgError | undefined> {
   const { commits, phase } = context;
   const arrivedAt = performance.now();
   yield* settled(context);
@@ -40,7 +42,7 @@ export function* awaitProof(context: Context): Coroutine<PgError | undefined> {
  * Applies `reads.outside_cluster` after `awaitProof`: returns the error for a read, or warns the client once for each
  * outage.
  */
-export function refuseOrWarn({ commits, membership, client }: Context): PgError | undefined {
+export function refuseOrWarn({ commits, membership, client }: ProofContext): PgError | undefined {
   const [error, cause] = [commits.readRefusal(), commits.refusal()];
   membership.isOutside = cause !== undefined;
   if (error !== undefined || cause === undefined || membership.isWarned) return error;

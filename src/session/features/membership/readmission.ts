@@ -4,10 +4,12 @@
 import type { ReadWait } from '../../../ports/reads.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { isTaking, type StatementKind } from '../../../sql/kinds.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import type { NextRequest } from '../../query/look-ahead.ts';
 import { waitFor } from '../../wait.ts';
 import { LOCKS_LOST } from '../advisory-locks/session-locks.ts';
+
+export type ReadmissionContext = ContextWith<'advisoryIfUsed' | 'membership' | 'readmissionTimeout' | 'reads'>;
 
 /** The interval at which a waiting session checks whether the node accepts writes, in milliseconds. */
 const POLL_INTERVAL = 100;
@@ -20,14 +22,14 @@ export const WAS_OUTSIDE_CLUSTER = new PgError(
 );
 
 /** Whether the node refuses writes, and this session's writes wait for its readmission. */
-export const needsReadmission = ({ readmissionTimeout, commits, database, gate }: Context): boolean =>
+export const needsReadmission = ({ readmissionTimeout, commits, database, gate }: ReadmissionContext): boolean =>
   readmissionTimeout !== undefined && gate === undefined && commits.refusal(database) !== undefined;
 
 /**
  * Whether a request counts as a write on a node outside the cluster. If the session cannot read there either, it fails
  * before it reaches a statement that is known to write, so every request that may lead to a write counts.
  */
-export function countsAsWrite(context: Context, { statements, showsData }: NextRequest): boolean {
+export function countsAsWrite(context: ReadmissionContext, { statements, showsData }: NextRequest): boolean {
   const { commits, membership, reads, link, transaction } = context;
   if (statements.some(needsMembership)) return true;
   const canRead = commits.readRefusal() === undefined && !(showsData && reads.level === 'strict');
@@ -52,14 +54,14 @@ function needsMembership(kind: StatementKind): boolean {
  * no chance to wait gets an error that asks for a retry, and any other ends the session. The caller must fail the
  * statement in either case.
  */
-export function refuseWrite(context: Context): PgError | undefined {
+export function refuseWrite(context: ReadmissionContext): PgError | undefined {
   const { membership } = context;
   if (!membership.beganAsMember || !needsReadmission(context)) return refuseForGood(context);
   membership.wasExcluded = true;
   return WAS_OUTSIDE_CLUSTER;
 }
 
-function refuseForGood({ commits, database, readmissionTimeout, client }: Context): PgError | undefined {
+function refuseForGood({ commits, database, readmissionTimeout, client }: ReadmissionContext): PgError | undefined {
   const refusal = commits.refusal(database);
   if (refusal !== undefined && readmissionTimeout !== undefined) {
     const { sqlstate, message, detail, hint } = refusal;
@@ -69,7 +71,7 @@ function refuseForGood({ commits, database, readmissionTimeout, client }: Contex
 }
 
 /** Returns the error for a write that was rolled back outside the cluster, but only when a retry can succeed. */
-export function* refuseUntilReadmitted(context: Context): Coroutine<PgError> {
+export function* refuseUntilReadmitted(context: ReadmissionContext): Coroutine<PgError> {
   context.membership.wasExcluded = true;
   return (yield* awaitReadmission(context)) ?? WAS_OUTSIDE_CLUSTER;
 }
@@ -78,7 +80,7 @@ export function* refuseUntilReadmitted(context: Context): Coroutine<PgError> {
  * Waits until the node accepts writes, and ends the session if the time expires. Returns the statement's error, if any.
  * Roll back a transaction that has run statements first, because its locks could block the node's catch-up.
  */
-export function* awaitReadmission(context: Context, isRetry = false): Coroutine<PgError | undefined> {
+export function* awaitReadmission(context: ReadmissionContext, isRetry = false): Coroutine<PgError | undefined> {
   const { commits, database, phase, readmissionTimeout = 0 } = context;
   const end = performance.now() + readmissionTimeout;
   // After a partition, a node finds the leader before it reads its own exclusion, and accepts writes for a moment. So

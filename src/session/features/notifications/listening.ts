@@ -5,7 +5,7 @@ import type { Rewrite, StatementKind } from '../../../sql/kinds.ts';
 import { channelIn, isListenChange } from '../../../sql/notifications/listening.ts';
 import { perform } from '../../../sql/perform.ts';
 import { answered, answeredOrLost } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Coroutine } from '../../context.ts';
 import { resetsAll } from '../../backend/replication-role.ts';
 import { SYNC, type Style } from '../../backend/injected.ts';
 import { InjectedSegment } from '../../backend/segments.ts';
@@ -17,7 +17,7 @@ const DUE_LISTENING_SQL = 'SELECT multimaster.due_listening()';
  * Returns the LISTEN and UNLISTEN statements to run if the current transaction commits, or an ErrorResponse if the
  * query for them fails. The server keeps the list, because a rollback to a savepoint may have undone some of them.
  */
-export function* dueListening(context: Context, style: Style): Coroutine<readonly string[] | Buffer> {
+export function* dueListening(context: BaseContext, style: Style): Coroutine<readonly string[] | Buffer> {
   context.backend.mayListen = true;
   const query = context.injectFixed(style, DUE_LISTENING_SQL);
   yield* answered(query);
@@ -31,7 +31,7 @@ const RESET_ALL: Rewrite = { sql: perform('multimaster.reset_all_but_listening()
  * A transaction's LISTEN and UNLISTEN statements are stored in a setting until COMMIT. This rewrites RESET ALL so that
  * it does not clear that setting.
  */
-export const keepListening = ({ transaction }: Context, kind: StatementKind): Rewrite | undefined =>
+export const keepListening = ({ transaction }: BaseContext, kind: StatementKind): Rewrite | undefined =>
   transaction.isMarked('listens') && resetsAll(kind) ? RESET_ALL : undefined;
 
 function statementsOf(change: string): string[] {
@@ -45,7 +45,12 @@ function statementsOf(change: string): string[] {
  * a Sync, because PostgreSQL delivers notifications whenever a session becomes idle. The client thus receives its own
  * notifications before ReadyForQuery, as on a single server.
  */
-export function* listenAndDeliver(context: Context, style: Style, gid: Gid, statements: readonly string[]): Coroutine {
+export function* listenAndDeliver(
+  context: BaseContext,
+  style: Style,
+  gid: Gid,
+  statements: readonly string[],
+): Coroutine {
   if (statements.length > 0) {
     yield* listen(context, style, statements);
     const delivery = context.commits.releaseNotifications?.(context.database, gid);
@@ -55,7 +60,7 @@ export function* listenAndDeliver(context: Context, style: Style, gid: Gid, stat
 }
 
 /** Runs the statements and logs their errors. A lost connection is ignored, because it ends all listening anyway. */
-function* listen(context: Context, style: Style, statements: readonly string[]): Coroutine {
+function* listen(context: BaseContext, style: Style, statements: readonly string[]): Coroutine {
   for (const sql of statements) {
     const segment = context.inject(style, sql);
     yield* answeredOrLost(context, segment);

@@ -2,11 +2,13 @@ import { PgError } from '../../../runtime/errors.ts';
 import type { LogIndex } from '../../../runtime/ids.ts';
 import { noticeResponse, parameterStatus } from '../../../wire/backend-messages.ts';
 import { answered, settled } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import type { Style } from '../../backend/injected.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
 import { waitFor } from '../../wait.ts';
+
+type ReadsContext = ContextWith<'reads'>;
 
 /** The parameter that clients at read level `session` receive in a ParameterStatus message after each commit. */
 const TOKEN = 'multimaster.token';
@@ -24,7 +26,7 @@ const SHOW_ISOLATION = 'SHOW transaction_isolation';
  * Reads the session's read level and lease settings after login, because ALTER ROLE, ALTER DATABASE or the connection's
  * options may have set them. An invalid value causes a warning.
  */
-export function* beginReads(context: Context): Coroutine {
+export function* beginReads(context: ReadsContext): Coroutine {
   const error = yield* querySettings(context, 'simple');
   if (error === undefined) return;
   const { message, sqlstate, detail, hint } = error;
@@ -35,7 +37,7 @@ export function* beginReads(context: Context): Coroutine {
  * Waits, before a statement takes a snapshot, until this node has committed everything that the session's read level
  * requires. Returns the error, if any.
  */
-export function* awaitReadLevel(context: Context, style: Style): Coroutine<PgError | undefined> {
+export function* awaitReadLevel(context: ReadsContext, style: Style): Coroutine<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   if (link.status === 'E') return undefined;
@@ -60,7 +62,7 @@ export function* awaitReadLevel(context: Context, style: Style): Coroutine<PgErr
   return undefined;
 }
 
-function* learnIsolation(context: Context, style: Style): Coroutine {
+function* learnIsolation(context: ReadsContext, style: Style): Coroutine {
   if (context.reads.keepsSnapshot !== undefined) return;
   const shown = context.injectFixed(style, SHOW_ISOLATION);
   yield* answered(shown);
@@ -68,7 +70,7 @@ function* learnIsolation(context: Context, style: Style): Coroutine {
 }
 
 /** At read level `session`, sends the client a token with which reads on other nodes can wait for this commit. */
-export function reportToken(context: Context, index: LogIndex): void {
+export function reportToken(context: ReadsContext, index: LogIndex): void {
   if (context.reads.level !== 'session') return;
   context.client.push(parameterStatus(TOKEN, context.commits.reads.token(index)));
 }
@@ -77,7 +79,7 @@ export function reportToken(context: Context, index: LogIndex): void {
  * Queries read_level, read_after and write_lease, and returns an error if one is invalid. Outside a transaction block,
  * this function then restores the last valid values. Inside a block, the rollback after the error does so.
  */
-function* querySettings(context: Context, style: Style): Coroutine<PgError | undefined> {
+function* querySettings(context: ReadsContext, style: Style): Coroutine<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   const inBlock = link.status === 'T';
@@ -101,6 +103,6 @@ function* querySettings(context: Context, style: Style): Coroutine<PgError | und
 }
 
 /** Uses SET, because the client's role may lack the privilege to call set_config(). */
-function set(context: Context, style: Style, name: string, value: string): void {
+function set(context: ReadsContext, style: Style, name: string, value: string): void {
   context.inject(style, `SET ${name} = ${literal(value)}`);
 }

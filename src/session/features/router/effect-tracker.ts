@@ -6,7 +6,7 @@ import { Frontend } from '../../../wire/codes.ts';
 import { readBind, readParameters, readParse, readStatementName } from '../../../wire/frontend-fields.ts';
 import type { Piece } from '../../../wire/message-splitter.ts';
 import type { Assumptions } from '../../../wire/router-messages.ts';
-import type { Context } from '../../context.ts';
+import type { BaseContext } from '../../context.ts';
 
 /** The OIDs of the other large object functions that drivers call with FunctionCall, such as lo_open(). */
 const LARGE_OBJECT_READS: ReadonlySet<number> = new Set([952, 953, 954, 956, 958, 3170, 3171, 3458, 3459]);
@@ -25,7 +25,7 @@ interface Analyzed {
 
 /** Predicts the effects of a client's messages on its session, from their texts and the schema. */
 export class EffectTracker {
-  readonly #context: Context;
+  readonly #context: BaseContext;
   readonly #settings = new Set<string>();
   readonly #parsed = new Map<string, Analyzed>();
   #parsedBytes = 0;
@@ -40,7 +40,7 @@ export class EffectTracker {
   #preparedEffects = 0;
   #unknownCode: string | undefined;
 
-  constructor(context: Context) {
+  constructor(context: BaseContext) {
     this.#context = context;
   }
 

@@ -7,13 +7,15 @@ import { ProtocolViolation } from '../../../wire/codes.ts';
 import { isOutdated, NODE_LOST, ROUTER_VERSION } from '../../../wire/router-messages.ts';
 import type { FromRouter, Resumption, SessionState, ToRouter } from '../../../wire/router-messages.ts';
 import { Analysis } from '../../analysis.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { waitFor } from '../../wait.ts';
 import { EffectTracker } from './effect-tracker.ts';
 import type { RouterHooks } from './hooks.ts';
 import { RouterChannel } from './router-channel.ts';
 import { keepSequenceValues, readSequenceValues, withSequenceValues } from './sequence-values.ts';
 import { queryState, UNREADABLE, type StateQuery } from './state-query.ts';
+
+type RoutedSessionContext = ContextWith<'advisoryIfUsed' | 'fail' | 'onLost' | 'stream'>;
 
 /** The milliseconds for which a prepared transaction waits for the router's acknowledgment. */
 const ACKNOWLEDGMENT_TIMEOUT = 5000;
@@ -41,7 +43,7 @@ const OUTDATED_ROUTER = new PgError('0A000', tooOld('the router', 'routers and p
 /** Tells a router what it needs to continue a session on another node; see docs/internals/router.md. */
 export class RoutedSession implements RouterHooks {
   readonly channel: RouterChannel;
-  readonly #context: Context;
+  readonly #context: RoutedSessionContext;
   readonly #tracker: EffectTracker;
   /** All effects that the session's statements may have had. */
   #effects = 0;
@@ -62,7 +64,7 @@ export class RoutedSession implements RouterHooks {
   #replyBytes = 0;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(context: Context, onMoved?: (formerPid: number) => void) {
+  constructor(context: RoutedSessionContext, onMoved?: (formerPid: number) => void) {
     this.#context = context;
     this.#onMoved = onMoved;
     this.#tracker = new EffectTracker(context);

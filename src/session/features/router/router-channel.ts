@@ -10,7 +10,7 @@ import {
   routerMessage,
 } from '../../../wire/router-messages.ts';
 import type { FromRouter, ToRouter } from '../../../wire/router-messages.ts';
-import type { Context } from '../../context.ts';
+import type { ContextWith } from '../../context.ts';
 import { PieceQueue } from './piece-queue.ts';
 
 /** The longest message whose text is analyzed, in bytes. All sessions of the process wait meanwhile. */
@@ -33,7 +33,7 @@ interface Handlers {
 export class RouterChannel {
   /** The number of bytes that have been passed to the session. */
   passed = 0;
-  readonly #context: Context;
+  readonly #context: ContextWith<'stream'>;
   readonly #handlers: Handlers;
   readonly #splitter = new MessageSplitter(MAX_ANALYZED);
   readonly #waiting = new PieceQueue();
@@ -45,7 +45,7 @@ export class RouterChannel {
   /** The bytes of input for which the router has no credit yet. Undefined until it sends `describe`. */
   #uncredited: number | undefined;
 
-  constructor(context: Context, handlers: Handlers) {
+  constructor(context: ContextWith<'stream'>, handlers: Handlers) {
     this.#context = context;
     this.#handlers = handlers;
   }

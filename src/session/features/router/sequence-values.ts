@@ -7,7 +7,7 @@ import { Frontend } from '../../../wire/codes.ts';
 import { readParse } from '../../../wire/frontend-fields.ts';
 import { asPiece, isWhole, type Piece } from '../../../wire/message-splitter.ts';
 import { parseMessage, queryMessage } from '../../backend/injected.ts';
-import { answeredOrLost, type Context, type Coroutine } from '../../context.ts';
+import { answeredOrLost, type BaseContext, type Coroutine } from '../../context.ts';
 
 const FUNCTIONS = ['currval', 'lastval'];
 const MAY_CALL = /currval|lastval/i;
@@ -17,7 +17,7 @@ const QUERY = /^(?:select|insert|update|delete|merge|with|values|begin|commit)\b
 const READ = `SELECT pg_catalog.encode(pg_catalog.convert_to(multimaster.sequence_values(), 'UTF8'), 'hex')`;
 
 /** Returns the values in hexadecimal, if the session has any. No transaction may be open. */
-export function* readSequenceValues(context: Context): Coroutine<string | undefined> {
+export function* readSequenceValues(context: BaseContext): Coroutine<string | undefined> {
   context.injectFixed('extended', 'BEGIN ISOLATION LEVEL READ COMMITTED');
   const result = context.injectFixed('extended', READ);
   yield* answeredOrLost(context, context.injectFixed('extended', 'ROLLBACK'));
@@ -26,7 +26,7 @@ export function* readSequenceValues(context: Context): Coroutine<string | undefi
   return result.rows.at(0)?.[0] ?? undefined;
 }
 
-export function* keepSequenceValues(context: Context, hex: string): Coroutine {
+export function* keepSequenceValues(context: BaseContext, hex: string): Coroutine {
   const text = `pg_catalog.convert_from(pg_catalog.decode(${literal(hex)}, 'hex'), 'UTF8')`;
   const result = context.inject(
     'extended',

@@ -2,7 +2,7 @@
 import { literal } from '../../../runtime/sql-text.ts';
 import { split } from '../../../sql/text/split.ts';
 import type { Description, LoginSetting, SessionState } from '../../../wire/router-messages.ts';
-import { answeredOrLost, type Context, type Coroutine } from '../../context.ts';
+import { answeredOrLost, type BaseContext, type Coroutine } from '../../context.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from '../reads/read-state.ts';
 
 export interface StateQuery {
@@ -89,7 +89,7 @@ WHERE t.oid OPERATOR(pg_catalog.>=) 16384
   AND (typrelid ${IS} 0 OR typrelid ${IS} ANY (SELECT c.oid FROM pg_catalog.pg_class c WHERE relkind ${IS} 'c'))`;
 
 /** Queries the state. No transaction may be open. */
-export function* queryState(context: Context, query: StateQuery): Coroutine<Omit<Description, 't'>> {
+export function* queryState(context: BaseContext, query: StateQuery): Coroutine<Omit<Description, 't'>> {
   const parts = [
     settingsSql([...ALWAYS, LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING, ...query.settings]),
     STATEMENTS,

@@ -1,5 +1,5 @@
 import { answered, refused } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { Coroutine } from '../../context.ts';
 import { ORDINAL_STEP } from '../../../catalog/ddl-message.ts';
 import { beginEffects } from '../../../catalog/effects.ts';
 import { needsEventTriggers, replaysRoleChanges } from '../../../catalog/nested-statement.ts';
@@ -18,7 +18,7 @@ import { errorResponse } from '../../../wire/backend-messages.ts';
 import { SelectList } from '../../backend/select-list.ts';
 import type { ClientText } from '../../backend/statements.ts';
 import { failureOf } from '../../commit/rollback.ts';
-import { awaitSchemaChanges } from './schema-waits.ts';
+import { awaitSchemaChanges, type SchemaWaitContext } from './schema-waits.ts';
 import { sendSharedObjects } from './shared-objects.ts';
 import {
   concernsTemporary,
@@ -27,7 +27,9 @@ import {
   leaveUnannounced,
   temporarySchemaUse,
 } from '../temporary/temporary-tables.ts';
-import { refuseWrite } from '../membership/readmission.ts';
+import { refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
+
+type DdlContext = SchemaWaitContext & ReadmissionContext;
 
 /** Wraps an SQL text expression so that it yields hex-encoded UTF-8, which is independent of client_encoding. */
 export const inUtf8 = (text: string): string => `pg_catalog.encode(multimaster.to_utf8(${text}), 'hex')`;
@@ -51,7 +53,7 @@ const ENCODING_CHANGED = refused(
  * failure, returns an ErrorResponse for the client. `bytes` is the text for the other nodes, in the client's encoding.
  */
 export function* describeDdl(
-  context: Context,
+  context: DdlContext,
   style: Style,
   text: ClientText,
   bytes: Buffer = text.bytes,
@@ -104,7 +106,7 @@ interface DdlFailure {
  * and returns whether it succeeded. The caller reports the statement's own error.
  */
 export function* runDdl(
-  context: Context,
+  context: DdlContext,
   style: Style,
   text: ClientText,
   run: () => Coroutine<boolean>,
@@ -121,7 +123,7 @@ export function* runDdl(
  * they are decoded in order with the row changes. Also sets multimaster.ddl, which shows the event triggers that this
  * has been done. Returns the error, if any.
  */
-function* announceDdl(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
+function* announceDdl(context: DdlContext, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   try {
     return yield* announce(context, style, text);
   } catch (error) {
@@ -150,7 +152,7 @@ const WITHOUT_EVENT_TRIGGERS = refused(
   'Use ALTER EVENT TRIGGER ... DISABLE for the event triggers that must not fire.',
 );
 
-function* announce(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
+function* announce(context: DdlContext, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.transaction.schema.running = undefined;
   context.backend.temporary.beginSchemaStatement({ isChanged: yield* concernsTemporary(context, style, text) });
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
@@ -252,7 +254,7 @@ const sendVerifiers = (role: string | null): string =>
  * Returns the error, if any. The transaction has then failed, so the client must get the error in place of
  * CommandComplete.
  */
-function* endDdl(context: Context, style: Style): Coroutine<Buffer | undefined> {
+function* endDdl(context: DdlContext, style: Style): Coroutine<Buffer | undefined> {
   if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;

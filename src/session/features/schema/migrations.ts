@@ -8,10 +8,13 @@ import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
 import { failureOf, takeAbort } from '../../commit/rollback.ts';
 import { answered, CANCELLED, awaitOwnCancel } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { leaseFor } from '../lease/lease.ts';
 import { locksOnlyTemporary } from '../temporary/temporary-names.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../../wait.ts';
+import type { LeaseContext } from '../lease/scopes.ts';
+
+type MigrationContext = LeaseContext & ContextWith<'takeConflictPriority'>;
 
 /**
  * How many times a migration waits in the proxy for the transactions that use its tables. After that it runs, and
@@ -25,7 +28,7 @@ const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
  * Whether a statement must first wait for the transactions that use its tables. Never true under SERIALIZABLE: such a
  * transaction must keep the lease throughout, and a waiting migration may have to give it up.
  */
-export const isMigration = (context: Context, kind: StatementKind): boolean =>
+export const isMigration = (context: MigrationContext, kind: StatementKind): boolean =>
   kind.tables !== undefined &&
   context.commits.lease.migrations !== undefined &&
   context.transaction.lease.hasPriority &&
@@ -36,7 +39,7 @@ export const isMigration = (context: Context, kind: StatementKind): boolean =>
  * Waits until no transaction on any node uses the tables that a statement will lock (docs/internals/migrations.md).
  * Returns the ErrorResponse that has ended the wait, if any. The caller must then make the transaction fail.
  */
-export function* awaitTables(context: Context, style: Style, demand: Demand): Coroutine<Buffer | undefined> {
+export function* awaitTables(context: MigrationContext, style: Style, demand: Demand): Coroutine<Buffer | undefined> {
   if (!isMigration(context, demand.kind)) return undefined;
   context.takeConflictPriority();
   const error = yield* new TableWait(context, style, context.commits.lease.migrations!, demand).run();
@@ -44,7 +47,7 @@ export function* awaitTables(context: Context, style: Style, demand: Demand): Co
 }
 
 class TableWait {
-  readonly #context: Context;
+  readonly #context: MigrationContext;
   readonly #style: Style;
   readonly #migrations: Migrations;
   readonly #tables: ForeseenLocks;
@@ -54,7 +57,7 @@ class TableWait {
   readonly #isLockTable: boolean;
   readonly #cancelsSince: number;
 
-  constructor(context: Context, style: Style, migrations: Migrations, demand: Demand) {
+  constructor(context: MigrationContext, style: Style, migrations: Migrations, demand: Demand) {
     const { kind } = demand;
     this.#demand = kind.fills ? demand : { kind: DDL, locks: false };
     this.#context = context;

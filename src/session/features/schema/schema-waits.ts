@@ -4,15 +4,22 @@ import type { PgError } from '../../../runtime/errors.ts';
 import { DDL } from '../../../sql/kinds.ts';
 import { nameUse } from '../../../sql/name-use.ts';
 import type { Style } from '../../backend/injected.ts';
-import { CANCELLED, type Context, type Coroutine } from '../../context.ts';
+import { CANCELLED, type ContextWith, type Coroutine } from '../../context.ts';
 import { readTimeout, waitFor, watch } from '../../wait.ts';
 import { leaseFor } from '../lease/lease.ts';
+import type { LeaseContext } from '../lease/scopes.ts';
+
+export type SchemaWaitContext = LeaseContext & ContextWith<'reads' | 'takeConflictPriority'>;
 
 /**
  * Waits for the open schema changes that a schema statement may affect or depend on (docs/internals/migrations.md). One
  * server would not wait, so the statement runs when a timeout expires. Returns the error that ended the wait, if any.
  */
-export function* awaitSchemaChanges(context: Context, style: Style, ddl: AnnouncedDdl): Coroutine<PgError | undefined> {
+export function* awaitSchemaChanges(
+  context: SchemaWaitContext,
+  style: Style,
+  ddl: AnnouncedDdl,
+): Coroutine<PgError | undefined> {
   const { commits, transaction, database, backend } = context;
   const waits = commits.lease.schemaWaits;
   if (waits === undefined || !(context.reads.usesLease ?? commits.lease.isDefault)) return undefined;

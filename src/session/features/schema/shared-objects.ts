@@ -1,7 +1,7 @@
 import { textOf } from '../../../runtime/sql-text.ts';
 import { errorResponse } from '../../../wire/backend-messages.ts';
 import { answered, refused } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { SharedObjects } from '../../../ports/schema.ts';
 import { waitForResult } from '../../wait.ts';
@@ -17,7 +17,7 @@ const CANNOT_REPLICATE = refused(
  * trigger fires for such objects. The changes are sent as part of the transaction
  * (catalog/sql/roles/shared-objects.sql). Returns the error, if any.
  */
-export function* sendSharedObjects(context: Context, style: Style): Coroutine<Buffer | undefined> {
+export function* sendSharedObjects(context: BaseContext, style: Style): Coroutine<Buffer | undefined> {
   const before = yield* findCommitted(context);
   if (before === undefined) {
     context.hooks.count('refused');
@@ -33,7 +33,7 @@ export function* sendSharedObjects(context: Context, style: Style): Coroutine<Bu
 }
 
 /** Reads the committed state of roles and other server-wide objects, on another connection. Undefined on failure. */
-function* findCommitted(context: Context): Coroutine<SharedObjects | undefined> {
+function* findCommitted(context: BaseContext): Coroutine<SharedObjects | undefined> {
   const { ddl, database, hooks } = context;
   if (ddl.sharedObjects === undefined) return undefined;
   const found = ddl.sharedObjects(database).catch((error: unknown) => {

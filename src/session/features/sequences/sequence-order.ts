@@ -6,12 +6,14 @@ import { MAX_SEQUENCES, orderedRate } from '../../../sql/scopes/sequence-rate.ts
 import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { isReadOnly, mayBeOutdatedRead } from '../../query/route.ts';
 import { waitFor } from '../../wait.ts';
 import { mayHaveBecomeWrite } from '../lease/read-scopes.ts';
 import { expandExecute } from '../lease/scopes.ts';
 import { readSearchPath } from '../lease/search-path.ts';
+
+type SequenceOrderContext = ContextWith<'usesLease'>;
 
 /** Milliseconds between the reports of statements that exceed their sequence's rate, and run without a turn. */
 const REPORT_INTERVAL = 250;
@@ -49,7 +51,7 @@ function needsTurn(mover: SequenceMover, database: string, sequence: NamedSequen
 }
 
 /** Returns the text of a read, if a schema change since its classification may have made it use sequences. */
-function outdatedRead(context: Context, claims: Claims, demand: Demand): Demand['source'] {
+function outdatedRead(context: SequenceOrderContext, claims: Claims, demand: Demand): Demand['source'] {
   const { kind, edition, source, readText } = demand;
   const text = source?.text ?? readText;
   if (kind.type !== 'read' || text === undefined || isReadOnly(context)) return undefined;
@@ -59,7 +61,7 @@ function outdatedRead(context: Context, claims: Claims, demand: Demand): Demand[
 }
 
 /** Returns the sequences that a statement may use, or undefined while the schema or search path has yet to be read. */
-function sequencesOf(context: Context, demand: Demand): readonly NamedSequence[] | undefined {
+function sequencesOf(context: SequenceOrderContext, demand: Demand): readonly NamedSequence[] | undefined {
   const { transaction, classifier, commits, database, hooks, link } = context;
   const { type, fills } = demand.kind;
   if (type === 'commit') return transaction.sequenceTurn.deferred;
@@ -81,7 +83,7 @@ function sequencesOf(context: Context, demand: Demand): readonly NamedSequence[]
 }
 
 /** Requests a statement's turn at its sequences (sequences/sequence-order.ts). Returns true once it has the answer. */
-function requestTurn(context: Context, mover: SequenceMover, demand: Demand): boolean {
+function requestTurn(context: SequenceOrderContext, mover: SequenceMover, demand: Demand): boolean {
   const { database, transaction } = context;
   const { sequenceTurn } = transaction;
   if (sequenceTurn.state !== 'none') return sequenceTurn.state === 'answered';
@@ -99,7 +101,7 @@ function requestTurn(context: Context, mover: SequenceMover, demand: Demand): bo
  * Returns true if a statement has to wait for its sequences. The caller then runs `awaitSequences`, and dispatches the
  * statement again.
  */
-export function lacksSequences(context: Context, demand: Demand): boolean {
+export function lacksSequences(context: SequenceOrderContext, demand: Demand): boolean {
   const { sequenceMover } = context.ddl;
   const { sequenceTurn } = context.transaction;
   if (sequenceMover === undefined || !context.usesLease || context.link.status === 'E') return false;
@@ -110,7 +112,7 @@ export function lacksSequences(context: Context, demand: Demand): boolean {
 
 /** Waits for the turn that `lacksSequences` has requested. Returns the error that has ended the wait, if any. */
 export function* awaitSequences(
-  context: Context,
+  context: SequenceOrderContext,
   style: Style,
   demand: Demand,
   awaitReplies?: () => Coroutine<boolean>,

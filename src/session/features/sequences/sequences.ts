@@ -4,11 +4,15 @@ import { withTimeout } from '../../../runtime/deadline.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../../wire/backend-messages.ts';
 import { answered } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../../commit/rollback.ts';
 import type { CommitError } from '../../commit/rollback.ts';
 import { waitForResult } from '../../wait.ts';
+
+type SequencesContext = ContextWith<
+  'advisory' | 'advisoryIfUsed' | 'ensureGid' | 'recordLoss' | 'resetTransaction' | 'sequenceFailures'
+>;
 
 /** The longest time, in milliseconds, for which the reply to a commit waits for the renewal of sequence blocks. */
 const RENEWAL_WAIT = 2000;
@@ -17,7 +21,7 @@ const RENEWAL_WAIT = 2000;
  * Returns an SQL expression for the probe. It allocates to this node the sequence values that the transaction has used.
  * Undefined if the proxy does not manage sequences.
  */
-export function allocationExpression({ ddl, transaction }: Context): string | undefined {
+export function allocationExpression({ ddl, transaction }: SequencesContext): string | undefined {
   if (ddl.sequences === undefined) return undefined;
   const [nodes, allocated] = [ddl.sequences.nodes.join(), transaction.clientPrepared?.allocatedSequences.join() ?? ''];
   return `multimaster.claim_values('{${nodes}}', '{${allocated}}')`;
@@ -28,7 +32,7 @@ export function allocationExpression({ ddl, transaction }: Context): string | un
  * another node's values, rolls the transaction back and returns the ErrorResponse.
  */
 export function* completeAllocations(
-  context: Context,
+  context: SequencesContext,
   style: Style,
   allocations: SequenceAllocations,
 ): Coroutine<CommitError> {
@@ -49,7 +53,7 @@ export function* completeAllocations(
 }
 
 /** Returns an error if the transaction has taken values out of order from a sequence whose order is strict. */
-function* checkOrder(context: Context, { unordered }: SequenceAllocations): Coroutine<PgError | undefined> {
+function* checkOrder(context: SequencesContext, { unordered }: SequenceAllocations): Coroutine<PgError | undefined> {
   const { sequenceMover } = context.ddl;
   if (unordered.length === 0 || sequenceMover === undefined) return undefined;
   const report = sequenceMover.reportUnordered(context.database, unordered);
@@ -65,7 +69,7 @@ function* checkOrder(context: Context, { unordered }: SequenceAllocations): Coro
  * Renews the sequence blocks that are nearly used up, after the transaction has released its locks. The client waits,
  * because its next transactions could otherwise run past the end of a block before the renewal has happened.
  */
-export function* renewBlocks(context: Context, { due, apart }: SequenceAllocations): Coroutine {
+export function* renewBlocks(context: SequencesContext, { due, apart }: SequenceAllocations): Coroutine {
   const relations = [...due, ...apart.map((allocation) => allocation.apart)];
   if (relations.length === 0) return;
   const renewal = extend(context, relations).then(() => true);
@@ -80,7 +84,10 @@ export function* renewBlocks(context: Context, { due, apart }: SequenceAllocatio
  * Allocates the sequence values listed in `allocations.apart`, in separate transactions. The client's transaction
  * cannot allocate them itself, because its snapshot may be too old.
  */
-function* allocateSeparately(context: Context, allocations: SequenceAllocations): Coroutine<SequenceAllocations> {
+function* allocateSeparately(
+  context: SequencesContext,
+  allocations: SequenceAllocations,
+): Coroutine<SequenceAllocations> {
   const { sequences } = context.ddl;
   for (const { apart, sequence, set } of allocations.apart) {
     const isAllocated =
@@ -92,7 +99,7 @@ function* allocateSeparately(context: Context, allocations: SequenceAllocations)
 }
 
 /** Writes the allocations to the transaction's WAL as a logical message. Returns the error, if any. */
-function* sendAllocations(context: Context, style: Style, allocations: string): Coroutine<Buffer | undefined> {
+function* sendAllocations(context: SequencesContext, style: Style, allocations: string): Coroutine<Buffer | undefined> {
   const content = context.ddl.sequences?.allocationMessage(context.ensureGid(), allocations) ?? '';
   const hex = Buffer.from(content).toString('hex');
   const sent = context.inject(
@@ -104,14 +111,14 @@ function* sendAllocations(context: Context, style: Style, allocations: string): 
 }
 
 /** Allocates more values for the sequences. The promise resolves even if the allocation fails. */
-async function extend({ ddl: { sequences }, database }: Context, relations: readonly number[]): Promise<void> {
+async function extend({ ddl: { sequences }, database }: SequencesContext, relations: readonly number[]): Promise<void> {
   if (sequences !== undefined) await Promise.all(relations.map((relation) => sequences.extend(database, relation)));
 }
 
 const UNIQUE_VIOLATION = '23505';
 
 /** If an error is a unique violation, remembers its table, because a sequence may have produced the duplicate. */
-export function recordDuplicate(context: Context, sqlstate: string, message: Buffer): void {
+export function recordDuplicate(context: SequencesContext, sqlstate: string, message: Buffer): void {
   if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences === undefined) return;
   const { s: schema, t: table } = readErrorFields(message);
   if (schema !== undefined && table !== undefined) context.sequenceFailures.duplicateFound({ schema, table });
@@ -121,7 +128,7 @@ export function recordDuplicate(context: Context, sqlstate: string, message: Buf
  * Checks whether the last unique violation came from a sequence that ran into another node's values. If so, moves the
  * sequence to free values and returns true. Called after the transaction has ended.
  */
-export function* moveSequenceAfterDuplicate(context: Context): Coroutine<boolean> {
+export function* moveSequenceAfterDuplicate(context: SequencesContext): Coroutine<boolean> {
   const { ddl, database } = context;
   const duplicateIn = context.sequenceFailures.takeDuplicate();
   if (duplicateIn === undefined || ddl.sequences === undefined) return false;
@@ -133,7 +140,7 @@ export function* moveSequenceAfterDuplicate(context: Context): Coroutine<boolean
  * Whether a statement failed because it used sequence values allocated to another node, and a retry would get values
  * allocated to this node.
  */
-export function* valuesMoved(context: Context): Coroutine<boolean> {
+export function* valuesMoved(context: SequencesContext): Coroutine<boolean> {
   return context.sequenceFailures.takeLoss() || (yield* moveSequenceAfterDuplicate(context));
 }
 

@@ -5,7 +5,7 @@ import type { TableNames } from '../../../sql/scopes/plan.ts';
 import { MAX_PARSED } from '../../../sql/scopes/schema.ts';
 import { maintainedTables, mayAddLocking, mayBeTemporary } from '../../../sql/temporary/temporary-scopes.ts';
 import { createdRelation } from '../../../sql/temporary/temporary-tables.ts';
-import type { Context } from '../../context.ts';
+import type { BaseContext } from '../../context.ts';
 
 /** Returns undefined for a statement that is too long or too deeply nested to parse in the session's thread. */
 function parseIfSmall(sql: string): RawStatement | undefined {
@@ -18,7 +18,7 @@ function parseIfSmall(sql: string): RawStatement | undefined {
 }
 
 /** Updates the backend's `TemporaryNames` and `hidesLocks` for a schema statement about temporary objects. */
-export function recordTemporaryDdl({ backend }: Context, sql: string): void {
+export function recordTemporaryDdl({ backend }: BaseContext, sql: string): void {
   backend.temporary.hidesLocks = true;
   const { names } = backend.temporary;
   const statement = parseIfSmall(sql);
@@ -33,24 +33,24 @@ const NO_NAMES: TableNames = { has: () => false, isDisabled: true };
  * Returns the names of the temporary tables whose use needs no scope. There are none behind an unanswered statement
  * that needs the whole database, because it may be a routine that has yet to report a new trigger on such a table.
  */
-export const harmlessNames = ({ backend, transaction, isSettled }: Context): TableNames =>
+export const harmlessNames = ({ backend, transaction, isSettled }: BaseContext): TableNames =>
   !isSettled && transaction.lease.claim?.runsUnbounded === true ? NO_NAMES : backend.temporary.names;
 
 /** Whether a TRUNCATE, DROP TABLE or CREATE INDEX has only names that the session has given to temporary tables. */
-export const namesOnlyTemporary = (context: Context, { tables }: StatementKind): boolean =>
+export const namesOnlyTemporary = (context: BaseContext, { tables }: StatementKind): boolean =>
   tables?.mayBeLocal === true &&
   !context.transaction.schema.any &&
   tables.locks.every(({ schema, name }) => mayBeTemporary(schema) && harmlessNames(context).has(name));
 
 /** Like `namesOnlyTemporary`, but the transaction's analysis must also show that no permanent table is meant. */
-export function locksOnlyTemporary(context: Context, kind: StatementKind): boolean {
+export function locksOnlyTemporary(context: BaseContext, kind: StatementKind): boolean {
   const analyzer = context.transaction.lease.analysis?.analyzer;
   if (analyzer === undefined || !namesOnlyTemporary(context, kind)) return false;
   return kind.tables?.locks.every(({ name }) => !analyzer.hasRelation(name)) === true;
 }
 
 /** Whether a statement is a DROP TABLE with only names that the session has given to temporary tables. */
-export function dropsTemporaryNames({ backend: { temporary } }: Context, sql: string): boolean {
+export function dropsTemporaryNames({ backend: { temporary } }: BaseContext, sql: string): boolean {
   const statement = temporary.any ? parseIfSmall(sql) : undefined;
   const tables = statement?.name === 'DropStmt' ? maintainedTables(statement) : undefined;
   return (

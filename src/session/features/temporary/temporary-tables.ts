@@ -5,13 +5,15 @@ import type { StatementKind } from '../../../sql/kinds.ts';
 import { parse } from '../../../sql/text/parser.ts';
 import { callsTemporary, createsInPath } from '../../../sql/temporary/temporary-tables.ts';
 import { answered, answeredOrLost } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { ClientText } from '../../backend/statements.ts';
 import { failureOf } from '../../commit/rollback.ts';
-import { recordDefinition } from '../advisory-locks/unforeseen.ts';
+import { recordDefinition, type AdvisoryContext } from '../advisory-locks/unforeseen.ts';
 import { dropsTemporaryNames, recordTemporaryDdl } from './temporary-names.ts';
 import type { InjectedSegment } from '../../backend/segments.ts';
+
+type TemporaryContext = AdvisoryContext & ContextWith<'onLost'>;
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 
@@ -20,7 +22,7 @@ const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 
  * prepared. Must be called before any transaction that may create a temporary table. That includes every explicit
  * transaction block, whose statements are not known in advance.
  */
-export function openTemporarySchema(context: Context, style: Style): void {
+export function openTemporarySchema(context: TemporaryContext, style: Style): void {
   if (context.backend.temporary.isOpen || context.ddl.temporaryTables !== true || context.link.clientReadOnly) return;
   const [, opened] = OPEN.map((sql) => context.injectFixed(style, sql));
   context.backend.temporary.opened = opened;
@@ -30,7 +32,7 @@ export function openTemporarySchema(context: Context, style: Style): void {
  * Creates the temporary schema before an implicit transaction that needs it, either for a temporary object or to save
  * the rows of a cursor WITH HOLD.
  */
-export function openIfNeeded(context: Context, style: Style, makesTemporary = false): void {
+export function openIfNeeded(context: TemporaryContext, style: Style, makesTemporary = false): void {
   if (makesTemporary || context.backend.holdsCursors !== undefined) openTemporarySchema(context, style);
 }
 
@@ -38,14 +40,14 @@ export function openIfNeeded(context: Context, style: Style, makesTemporary = fa
  * Runs the ON COMMIT actions of temporary tables, before the probe. The argument of apply_on_commit() is true if the
  * deferred triggers have already fired, which is the case at a procedure's gate.
  */
-export function sendOnCommit(context: Context, style: Style): InjectedSegment | undefined {
+export function sendOnCommit(context: TemporaryContext, style: Style): InjectedSegment | undefined {
   const { backend, transaction, gate } = context;
   if (!backend.temporary.actsAtCommit || transaction.clientPrepared !== undefined) return undefined;
   return context.injectFixed(style, `SELECT multimaster.apply_on_commit(${gate !== undefined})`);
 }
 
 /** True if the ON COMMIT clauses could not be carried out within the transaction. */
-export const isOnCommitDue = ({ transaction }: Context): boolean =>
+export const isOnCommitDue = ({ transaction }: TemporaryContext): boolean =>
   transaction.beforeProbe?.onCommit?.rows.at(0)?.[0] === 'f';
 
 const LATE_ON_COMMIT = [
@@ -60,7 +62,7 @@ const LATE_ON_COMMIT = [
  * Runs the ON COMMIT actions after the commit. A failure terminates the session, which would otherwise see rows that
  * should have been removed.
  */
-export function* applyOnCommit(context: Context, style: Style): Coroutine {
+export function* applyOnCommit(context: TemporaryContext, style: Style): Coroutine {
   const steps = LATE_ON_COMMIT.map((sql) => context.injectFixed(style, sql));
   yield* answeredOrLost(context, ...steps);
   const err = steps.find(({ failed }) => failed !== undefined)?.error;
@@ -74,7 +76,10 @@ export function* applyOnCommit(context: Context, style: Style): Coroutine {
  * because the transaction keeps the temporary tables locked. It may commit at any time, and the session would then see
  * rows that ON COMMIT should have removed.
  */
-export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, detail, hint }: PgError): Coroutine {
+export function* terminateBeforeOnCommit(
+  context: TemporaryContext,
+  { sqlstate, message, detail, hint }: PgError,
+): Coroutine {
   const reason = 'The session is terminated because the ON COMMIT actions of its temporary tables cannot run.';
   context.onLost(new PgError(sqlstate, message, { severity: 'FATAL', detail: [detail, reason].join(' '), hint }));
   // Messages that the client has already sent must not be processed.
@@ -83,7 +88,7 @@ export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, 
 
 /** Records that the next statement is LISTEN or UNLISTEN, or creates a temporary object. Both need work at COMMIT. */
 export function* recordSessionEffects(
-  context: Context,
+  context: TemporaryContext,
   kind: Extract<StatementKind, { type: 'write' }>,
   sql: Buffer,
 ): Coroutine {
@@ -106,7 +111,7 @@ const IS_ORIGIN = `pg_catalog.current_setting('session_replication_role') OPERAT
  * relations, so they must not receive its text. If it creates a permanent object, the event triggers send a description
  * of that object instead (catalog/sql/ddl/ddl.sql).
  */
-export function* concernsTemporary(context: Context, style: Style, text: ClientText): Coroutine<boolean> {
+export function* concernsTemporary(context: BaseContext, style: Style, text: ClientText): Coroutine<boolean> {
   const sql = context.decode(text.bytes, 0, text.bytes.length);
   const relations = concernedRelations(sql);
   if (relations.length === 0) return false;
@@ -147,7 +152,7 @@ export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'crea
  * Lets the next schema statement run without sending it to the other nodes. The event triggers accept that, because the
  * object that it creates is temporary.
  */
-export function* leaveUnannounced(context: Context, style: Style): Coroutine<Buffer | undefined> {
+export function* leaveUnannounced(context: BaseContext, style: Style): Coroutine<Buffer | undefined> {
   const { temporary } = context.backend;
   temporary.any = temporary.isChanged = temporary.hidesLocks = true;
   temporary.isSchemaRenamed = false;
@@ -164,7 +169,7 @@ const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[
  * tables are unlogged tables, so the new sequence is unlogged too. PostgreSQL allows that in the temporary schema only
  * while enter_temporary_schema() has renamed the schema.
  */
-export function* enterForSequence(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
+export function* enterForSequence(context: BaseContext, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.backend.temporary.isSchemaRenamed = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
   if (!context.backend.temporary.isSchemaRenamed) return undefined;
   const entered = context.injectFixed(style, 'SELECT multimaster.enter_temporary_schema()');
@@ -173,7 +178,7 @@ export function* enterForSequence(context: Context, style: Style, text: ClientTe
 }
 
 /** Undoes `enterForSequence` after the statement has run. */
-export function* leaveAfterSequence(context: Context, style: Style): Coroutine<Buffer | undefined> {
+export function* leaveAfterSequence(context: BaseContext, style: Style): Coroutine<Buffer | undefined> {
   if (!context.backend.temporary.isSchemaRenamed) return undefined;
   const left = context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()');
   yield* answered(left);

@@ -1,6 +1,6 @@
 import { PgError } from '../../../runtime/errors.ts';
 import { refused } from '../../context.ts';
-import type { Context } from '../../context.ts';
+import type { ContextWith } from '../../context.ts';
 
 const ADVISORY_LOCKS = refused(
   'cannot PREPARE a transaction that holds advisory locks in a coordinated database',
@@ -35,7 +35,7 @@ const NAMES_IN_USE = new PgError(
  *   long as any client-prepared transaction exists. A node that has missed a client-prepared transaction replays it
  *   only after COMMIT PREPARED, and the replay would use the names from before the rename.
  */
-export function clientPrepareRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
+export function clientPrepareRefusal({ transaction, advisory, commits }: ContextWith<'advisory'>): PgError | undefined {
   if (transaction.clientPrepared === undefined)
     return transaction.schema.renames && (commits.twoPhase?.known().length ?? 0) > 0 ? NAMES_IN_USE : undefined;
   if (transaction.schema.renames) return RENAMES;

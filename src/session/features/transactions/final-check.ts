@@ -2,10 +2,12 @@ import { LATE_SEQUENCES } from '../../../catalog/sql/constants.ts';
 import { HAS_HAD_TEMPORARY } from '../../../catalog/sql/fragments.ts';
 import { textOf } from '../../../runtime/sql-text.ts';
 import { answeredOrLost } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { InjectedSegment } from '../../backend/segments.ts';
 import { waitForResult } from '../../wait.ts';
+
+type FinalCheckContext = ContextWith<'queriesMayLock'>;
 
 const EXPECT_OWN_KIND = 'multimaster.expect_own_kind()';
 
@@ -21,7 +23,7 @@ const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) 
  * Returns an SQL expression to include in the probe. It evaluates to NULL, and as a side effect queues the final check,
  * which repeats the probe after the deferred triggers (catalog/sql/commit/final-check.sql).
  */
-export function finalCheckExpression({ classifier, gate }: Context): string {
+export function finalCheckExpression({ classifier, gate }: FinalCheckContext): string {
   // At a procedure's gate, the deferred triggers have already run.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
@@ -38,12 +40,12 @@ export function finalCheckExpression({ classifier, gate }: Context): string {
  * True if a deferred trigger may take advisory locks. Any temporary table is assumed to have deferred triggers, because
  * side-effect analysis does not cover such tables.
  */
-export const mayDeferLocks = ({ classifier, backend, gate, queriesMayLock }: Context): boolean =>
+export const mayDeferLocks = ({ classifier, backend, gate, queriesMayLock }: FinalCheckContext): boolean =>
   gate === undefined &&
   (queriesMayLock || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
 
 /** Fires deferred triggers early if they may take advisory locks, so that the probe finds those locks. */
-export function fireLockingTriggers(context: Context, style: Style): InjectedSegment | undefined {
+export function fireLockingTriggers(context: FinalCheckContext, style: Style): InjectedSegment | undefined {
   if (!mayDeferLocks(context)) return undefined;
   const names = [...context.classifier.lockingFunctions].map(textOf).join(', ');
   const sql = `SELECT multimaster.fire_locking_triggers(ARRAY[${names}]::pg_catalog.name[])`;
@@ -58,7 +60,7 @@ const TAKE_LATE_SEQUENCES =
  * After a commit, allocates to this node the sequence values that deferred triggers have used, so that no other node
  * hands them out.
  */
-export function* allocateLateSequences(context: Context, style: Style): Coroutine {
+export function* allocateLateSequences(context: FinalCheckContext, style: Style): Coroutine {
   const { classifier, database, ddl, gate } = context;
   if (classifier.defersTriggers === false || gate !== undefined || ddl.sequences === undefined) return;
   if (context.backend.isLost) return;

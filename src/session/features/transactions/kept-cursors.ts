@@ -3,9 +3,11 @@ import { PgError } from '../../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../../runtime/sql-text.ts';
 import { errorResponse, noticeResponse, readRowDescription } from '../../../wire/backend-messages.ts';
 import { answered, answeredOrLost, refused } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, ContextWith, Coroutine } from '../../context.ts';
 import { describePortal, type Style } from '../../backend/injected.ts';
 import { DescribingSegment } from '../../backend/segments.ts';
+
+type KeptCursorsContext = ContextWith<'readsMayWrite'>;
 
 /** A cursor WITH HOLD whose rows are saved in a temporary table across the commit. */
 export interface KeptCursor {
@@ -33,7 +35,7 @@ const AFTER_DEFERRED = refused(
 );
 
 /** Whether the session may have cursors WITH HOLD, and has a temporary schema in which to save their rows. */
-export const keepsCursors = ({ backend }: Context): boolean =>
+export const keepsCursors = ({ backend }: BaseContext): boolean =>
   backend.holdsCursors !== undefined && backend.temporary.isOpen;
 
 /**
@@ -41,7 +43,7 @@ export const keepsCursors = ({ backend }: Context): boolean =>
  * such a cursor, and the probe must see what the cursor's query writes. So the query runs to completion here, and
  * `restoreCursors` declares the cursor again after the commit. Returns the saved cursors, or an ErrorResponse.
  */
-export function* keepCursors(context: Context, style: Style): Coroutine<readonly KeptCursor[] | Buffer> {
+export function* keepCursors(context: KeptCursorsContext, style: Style): Coroutine<readonly KeptCursor[] | Buffer> {
   if (!keepsCursors(context)) return [];
   const { holdsCursors } = context.backend;
   // Cursors usually need saving only if the transaction has written. If it has not, the proxy sets it to READ ONLY
@@ -86,7 +88,7 @@ export function* keepCursors(context: Context, style: Style): Coroutine<readonly
 }
 
 /** Declares the saved cursors again. The transaction has already committed, so a failure is only a warning. */
-export function* restoreCursors(context: Context, style: Style, kept: readonly KeptCursor[]): Coroutine {
+export function* restoreCursors(context: KeptCursorsContext, style: Style, kept: readonly KeptCursor[]): Coroutine {
   for (const { name, statements } of kept) {
     const steps = statements.map((sql) => context.inject(style, sql));
     yield* answeredOrLost(context, ...steps);

@@ -1,5 +1,5 @@
 import { PgError } from '../../../runtime/errors.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { classifyLater } from '../../query/classify-later.ts';
 import { classify } from '../../query/classify.ts';
 import { keepsCursors } from './kept-cursors.ts';
@@ -18,7 +18,10 @@ const NOT_ANALYZED = new PgError('40001', 'could not determine whether the query
  * Returns an error if the query of any of these cursors WITH HOLD may write. Such a query runs during COMMIT. Making
  * the transaction read-only first is not enough, because a function in the query could catch the resulting error.
  */
-export function* cursorRefusal(context: Context, declarations: readonly Buffer[]): Coroutine<PgError | undefined> {
+export function* cursorRefusal(
+  context: ContextWith<'lastWarning' | 'readsMayWrite'>,
+  declarations: readonly Buffer[],
+): Coroutine<PgError | undefined> {
   const { classifier, link, backend } = context;
   const state = { classifier, link, backend };
   for (const sql of declarations) {

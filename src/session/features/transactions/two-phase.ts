@@ -5,7 +5,7 @@ import { plainLiteral, textOf } from '../../../runtime/sql-text.ts';
 import type { FinishPrepared } from '../../../sql/kinds.ts';
 import { errorResponse } from '../../../wire/backend-messages.ts';
 import { answered, refused, settled, awaitOwnCancel } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { BaseContext, Context, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import { commitTransaction } from '../../commit/commit.ts';
 import { sendProbe } from '../../commit/probe.ts';
@@ -59,7 +59,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
  * An allocation in the client's transaction would block this node's other users of the sequence for as long as the
  * transaction stays prepared.
  */
-function* allocateSeparately(context: Context, relations: readonly number[]): Coroutine<number[]> {
+function* allocateSeparately(context: BaseContext, relations: readonly number[]): Coroutine<number[]> {
   const { sequences } = context.ddl;
   if (sequences === undefined) return [];
   const allocated: number[] = [];
@@ -105,7 +105,7 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
 }
 
 /** Supplies the rows of pg_prepared_xacts before a statement that names the view. Returns the error, if any. */
-export function* showPrepared(context: Context, style: Style): Coroutine<PgError | undefined> {
+export function* showPrepared(context: BaseContext, style: Style): Coroutine<PgError | undefined> {
   const { twoPhase } = context.commits;
   yield* settled(context);
   if (twoPhase === undefined || context.link.status === 'E') return undefined;

@@ -3,10 +3,12 @@ import { formatLsn } from '../../../runtime/ids.ts';
 import type { Gid } from '../../../runtime/ids.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { answered, answeredOrLost, awaitOwnCancel } from '../../context.ts';
-import type { Context, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { UnpreparedTransaction, LentOrigin, PendingCommit } from '../../../ports/commits.ts';
 import { waitFor } from '../../wait.ts';
+
+type UnpreparedContext = ContextWith<'isSerializable'>;
 
 const SESSION_LOST = new PgError('57P01', 'the session of an unprepared transaction has ended');
 
@@ -19,7 +21,7 @@ interface EndRequest {
 
 /** Whether to commit without PREPARE TRANSACTION. `mayNotPrepare` is true if the probe expects PREPARE to fail. */
 export function staysUnprepared(
-  { gate, transaction, isSerializable, commits }: Context,
+  { gate, transaction, isSerializable, commits }: UnpreparedContext,
   mayNotPrepare: boolean,
 ): boolean {
   if (gate !== undefined) return true;
@@ -37,7 +39,7 @@ export function staysUnprepared(
  * Fires the deferred triggers, as PREPARE TRANSACTION would. Returns the unprepared transaction, or the ErrorResponse
  * with which it has failed.
  */
-export function* beginUnprepared(context: Context, style: Style): Coroutine<UnpreparedInSession | Buffer> {
+export function* beginUnprepared(context: UnpreparedContext, style: Style): Coroutine<UnpreparedInSession | Buffer> {
   const deferred =
     context.gate === undefined ? context.injectFixed(style, 'SELECT multimaster.fire_deferred()') : undefined;
   const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
@@ -51,13 +53,13 @@ export function* beginUnprepared(context: Context, style: Style): Coroutine<Unpr
  */
 export class UnpreparedInSession implements UnpreparedTransaction {
   readonly xid: bigint;
-  readonly #context: Context;
+  readonly #context: UnpreparedContext;
   readonly #style: Style;
   #endRequest: EndRequest | undefined;
   readonly #toConfirm: (() => void)[] = [];
   #isOver = false;
 
-  constructor(context: Context, style: Style, xid: bigint) {
+  constructor(context: UnpreparedContext, style: Style, xid: bigint) {
     this.#context = context;
     this.#style = style;
     this.xid = xid;
