@@ -1,17 +1,20 @@
 import type { ClientBase } from 'pg';
-import { closure, Multimap } from '../runtime/multimap.ts';
+import { Multimap } from '../runtime/multimap.ts';
 import { forEachPaced } from '../runtime/pace.ts';
 import {
   mayDeriveKeyFromOid,
   mentionsLocks,
-  releasesWhatItTakes,
+  SESSION_LOCK,
+  UNLOCK,
   wordsOf,
   type HiddenLocks,
 } from '../sql/advisory-locks/advisory.ts';
 import { migrates, type Routine } from '../sql/schema/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
+import { DependencyGraph } from './model/dependency-graph.ts';
 import type { Expression } from './model/expression.ts';
-import type { Definitions, FunctionDefinition } from './model/objects.ts';
+import { functionOf, isUserDefined } from './model/objects.ts';
+import type { Definitions, FunctionDefinition, FunctionSummary } from './model/objects.ts';
 import { FIRST_USER_OID, OidQuery } from './model/query.ts';
 import type { RelationDefinition } from './model/relations.ts';
 import { DEFERRED_TEMPORARY_TRIGGERS, ROW_EXPRESSIONS } from './sql/fragments.ts';
@@ -79,12 +82,12 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
   const relations = [...definitions.relations].filter(([, relation]) => affectsSafety(relation));
   const calls = await readCalls(definitions);
   const users = await ObjectUsers.of(definitions, relations);
-  const volatileNames = await closure(calls.unsafe, calls.callers);
+  const volatileNames = await calls.graph.reaching(calls.unsafe);
   const tainted = await users.find(
     ({ name, schema }, own) =>
       // The test is by schema, because a test of the OID would miss the proxy's wrappers of built-in functions.
       (schema === 'pg_catalog' && isUnsafeBuiltin(name)) ||
-      (own !== undefined && isAnalyzed(own) && volatileNames.has(name)),
+      (own !== undefined && isUserDefined(own) && volatileNames.has(name)),
     relations.filter(([, { onRead }]) => onRead?.locksRows).map(([oid]) => oid),
   );
   const deferring = relations.filter(([, relation]) => hasDeferrableTrigger(relation)).map(([oid]) => oid);
@@ -108,17 +111,12 @@ const DEFERS_TEMPORARY = new OidQuery(
 
 type Relations = readonly (readonly [oid: number, relation: RelationDefinition])[];
 
-/** Whether a function counts as user-defined. Some extensions create their C functions in pg_catalog. */
-const isAnalyzed = ({ isInSystemSchema, language }: FunctionDefinition): boolean =>
-  !isInSystemSchema || language === 'c';
-
 const isInUserSchema = ({ schemas }: Definitions, { schema }: { readonly schema: number }): boolean =>
   schemas.get(schema)?.isSystem !== true;
 
 /** The calls among user-defined functions, by name. A function counts as called if a body contains its name. */
 interface Calls {
-  readonly callers: Multimap<string, string>;
-  readonly callees: Multimap<string, string>;
+  readonly graph: DependencyGraph<string>;
   readonly bodies: Multimap<string, string>;
   /** The functions that are unsafe regardless of the user-defined functions that they call. */
   readonly unsafe: string[];
@@ -132,12 +130,12 @@ interface Calls {
  * makes only the function's own statements read-only. A function is therefore also unsafe if its body names an unsafe
  * function or uses EXECUTE. An aggregate is unsafe if one of its user-defined support functions is volatile.
  */
-async function readCalls({ functions, builtIns }: Definitions): Promise<Calls> {
-  const [callers, callees, bodies] = Array.from({ length: 3 }, () => new Multimap<string, string>());
-  const calls: Calls = { callers, callees, bodies, unsafe: [], locking: [], migrating: [] };
-  const analyzed = [...functions.values()].filter(isAnalyzed);
+async function readCalls(definitions: Definitions): Promise<Calls> {
+  const { functions } = definitions;
+  const calls: Calls = { graph: new DependencyGraph(), bodies: new Multimap(), unsafe: [], locking: [], migrating: [] };
+  const analyzed = [...functions.values()].filter(isUserDefined);
   const names = new Set(analyzed.map(({ name }) => name));
-  const nameOf = (oid: number): string => (functions.get(oid) ?? builtIns.functions.get(oid))?.name ?? '';
+  const nameOf = (oid: number): string => functionOf(definitions, oid)?.name ?? '';
   await forEachPaced(analyzed, (routine) => {
     const { name, support, mayWrite } = routine;
     if (support.length > 0 ? support.some((oid) => functions.get(oid)?.isVolatile) : mayWrite) calls.unsafe.push(name);
@@ -145,30 +143,25 @@ async function readCalls({ functions, builtIns }: Definitions): Promise<Calls> {
     const called = routine.body?.functions.map(nameOf) ?? [];
     const body = `${called.join(' ')} ${routine.source}`;
     const words = [...called, ...wordsOf(called.join(' ')), ...routine.words];
-    bodies.add(name, body);
+    calls.bodies.add(name, body);
     if (!mayWrite && words.some((word) => word === 'execute' || isUnsafeBuiltin(word))) calls.unsafe.push(name);
     if (mentionsLocks(body)) calls.locking.push(name);
     if (migrates({ name, body })) calls.migrating.push({ name, body });
-    for (const callee of words.filter((word) => names.has(word))) {
-      callers.add(callee, name);
-      callees.add(name, callee);
-    }
+    for (const word of words) if (names.has(word)) calls.graph.add(name, word);
   });
   return calls;
 }
 
 /** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */
-async function findHiddenAdvisory(calls: Calls, users: ObjectUsers): Promise<HiddenLocks> {
-  const functions = await closure(calls.locking, calls.callers);
-  const [releasing, byOid] = [new Set<string>(), new Set<string>()];
-  await forEachPaced(functions, (name) => {
-    const reached = new Set([name]);
-    for (const one of reached)
-      for (const callee of calls.callees.get(one)) if (functions.has(callee)) reached.add(callee);
-    const source = [...reached].flatMap((one) => calls.bodies.get(one)).join(' ');
-    if (releasesWhatItTakes(source)) releasing.add(name);
-    if (mayDeriveKeyFromOid(source)) byOid.add(name);
-  });
+async function findHiddenAdvisory({ graph, bodies, locking }: Calls, users: ObjectUsers): Promise<HiddenLocks> {
+  const functions = await graph.reaching(locking);
+  const reaching = (matches: (body: string) => boolean): Promise<Set<string>> =>
+    graph.reaching([...functions].filter((name) => bodies.get(name).some(matches)));
+  const unlocking = await reaching((body) => UNLOCK.test(body));
+  const releasing = new Set(
+    [...(await reaching((body) => SESSION_LOCK.test(body)))].filter((name) => unlocking.has(name)),
+  );
+  const byOid = await reaching(mayDeriveKeyFromOid);
   const { relation: relations } = await users.find(({ name }) => mentionsLocks(name) || functions.has(name));
   return { functions, relations, releasing, byOid, fires: false };
 }
@@ -205,7 +198,7 @@ type UserKind = 'relation' | 'type' | 'operator';
 /** The views, policies, domains, casts and operators that use each object. Keys look like `relation 16400`. */
 class ObjectUsers {
   readonly #definitions: Definitions;
-  readonly #users = new Multimap<string, string>();
+  readonly #graph = new DependencyGraph<string>();
   readonly #names = new Map<string, readonly [UserKind, string]>();
   readonly #called = new Set<number>();
 
@@ -233,17 +226,17 @@ class ObjectUsers {
    * view or an operator. `own` is undefined for a built-in function.
    */
   async find(
-    matches: (called: Pick<FunctionDefinition, 'name' | 'schema'>, own: FunctionDefinition | undefined) => boolean,
+    matches: (called: FunctionSummary, own: FunctionDefinition | undefined) => boolean,
     relations: readonly number[] = [],
   ): Promise<Record<UserKind, Set<string>>> {
-    const { functions, builtIns } = this.#definitions;
+    const { functions } = this.#definitions;
     const start = [...this.#called].flatMap((oid) => {
-      const called = functions.get(oid) ?? builtIns.functions.get(oid);
+      const called = functionOf(this.#definitions, oid);
       // A function that the model lacks, such as a temporary function, may do anything. OID 0 is no function.
       return (called === undefined ? oid !== 0 : matches(called, functions.get(oid))) ? `function ${oid}` : [];
     });
     const found = { relation: new Set<string>(), type: new Set<string>(), operator: new Set<string>() };
-    const reached = await closure([...start, ...relations.map((oid) => `relation ${oid}`)], this.#users);
+    const reached = await this.#graph.reaching([...start, ...relations.map((oid) => `relation ${oid}`)]);
     for (const [key, [kind, name]] of this.#names) if (reached.has(key)) found[kind].add(name);
     return found;
   }
@@ -254,9 +247,9 @@ class ObjectUsers {
     this.#names.set(key, [kind, name]);
     for (const oid of functions) {
       this.#called.add(oid);
-      this.#users.add(`function ${oid}`, key);
+      this.#graph.add(key, `function ${oid}`);
     }
-    for (const oid of operators) this.#users.add(`operator ${oid}`, key);
-    for (const oid of relations) this.#users.add(`relation ${oid}`, key);
+    for (const oid of operators) this.#graph.add(key, `operator ${oid}`);
+    for (const oid of relations) this.#graph.add(key, `relation ${oid}`);
   }
 }

@@ -1,6 +1,6 @@
-import { closure, Multimap } from '../runtime/multimap.ts';
 import { forEachPaced } from '../runtime/pace.ts';
 import type { SideEffects } from '../sql/side-effects.ts';
+import { DependencyGraph } from './model/dependency-graph.ts';
 import { NEXTVAL, type Expression } from './model/expression.ts';
 import type { Definitions } from './model/objects.ts';
 import { FIRST_USER_OID } from './model/query.ts';
@@ -100,20 +100,20 @@ function mayWriteAnywhere(definitions: Definitions): boolean {
 /** Returns the relations whose use may run code that writes or locks, also through inheritance or a foreign key. */
 async function findWritingRelations(definitions: Definitions): Promise<Set<number>> {
   const writing: number[] = [];
-  const reachedFrom = new Multimap<number, number>();
+  const graph = new DependencyGraph<number>();
   await forEachPaced(definitions.relations, ([oid, relation]) => {
     if (runsWriter(definitions, relation) || relation.triggers.some(locksRow)) writing.push(oid);
     for (const parent of relation.parents) {
-      reachedFrom.add(oid, parent);
-      reachedFrom.add(parent, oid);
+      graph.add(parent, oid);
+      graph.add(oid, parent);
     }
     for (const { parent, onUpdate, onDelete } of relation.foreignKeys) {
       // The actions are d for SET DEFAULT, c for CASCADE and n for SET NULL.
       if (onUpdate === 'd' || onDelete === 'd') writing.push(parent);
-      if (/[cn]/.test(onUpdate + onDelete)) reachedFrom.add(oid, parent);
+      if (/[cn]/.test(onUpdate + onDelete)) graph.add(parent, oid);
     }
   });
-  return await closure(writing, reachedFrom);
+  return await graph.reaching(writing);
 }
 
 function runsWriter(definitions: Definitions, relation: RelationDefinition): boolean {

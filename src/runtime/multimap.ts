@@ -1,5 +1,3 @@
-import { forEachPaced } from './pace.ts';
-
 /** Maps each key to a set of values. */
 export class Multimap<Key, Value> {
   readonly #sets = new Map<Key, Set<Value>>();
@@ -20,13 +18,4 @@ export class Multimap<Key, Value> {
     const values = this.#sets.get(key);
     if (values?.delete(value) === true && values.size === 0) this.#sets.delete(key);
   }
-}
-
-/** Returns the vertices of a directed graph that are in `start` or can be reached from there. */
-export async function closure<Vertex>(start: Iterable<Vertex>, edges: Multimap<Vertex, Vertex>): Promise<Set<Vertex>> {
-  const found = new Set(start);
-  await forEachPaced(found, (vertex) => {
-    for (const next of edges.get(vertex)) found.add(next);
-  });
-  return found;
 }

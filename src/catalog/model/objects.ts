@@ -87,6 +87,16 @@ export interface FunctionDefinition {
   readonly defaults: Expression | undefined;
 }
 
+/** Whether a function counts as user-defined. Some extensions create their C functions in pg_catalog. */
+export const isUserDefined = ({ isInSystemSchema, language }: FunctionDefinition): boolean =>
+  !isInSystemSchema || language === 'c';
+
+/** Looks up any function, built in or not. The model lacks temporary functions. */
+export const functionOf = ({ functions, builtIns }: Definitions, oid: number): FunctionSummary | undefined =>
+  functions.get(oid) ?? builtIns.functions.get(oid);
+
+export type FunctionSummary = Pick<FunctionDefinition, 'name' | 'schema' | 'isVolatile' | 'source'>;
+
 /** Contrib libraries whose functions change nothing, even if they are volatile. */
 const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
 
@@ -239,7 +249,7 @@ export const IMPLICIT_CALLS = objectKind(
 /** The objects that initdb has created. */
 export interface BuiltIns {
   /** `source` is empty except for trigger functions. */
-  readonly functions: ReadonlyMap<number, Pick<FunctionDefinition, 'name' | 'schema' | 'isVolatile' | 'source'>>;
+  readonly functions: ReadonlyMap<number, FunctionSummary>;
   /** The names of the relations outside information_schema. */
   readonly relations: readonly string[];
 }

@@ -1,10 +1,10 @@
-import { closure, Multimap } from '../../runtime/multimap.ts';
 import { forEachPaced } from '../../runtime/pace.ts';
 import { addSetting, builtInEffects, Effect, findEffects, HIDDEN_STATE } from '../../sql/session-effects.ts';
 import { nameKey, UNKNOWN_CODE, withEffects, writeKey } from '../../sql/session-effects.ts';
 import type { SchemaEffects, TextEffects } from '../../sql/session-effects.ts';
+import { DependencyGraph } from './dependency-graph.ts';
 import { SET_CONFIG, type Expression } from './expression.ts';
-import type { Definitions, FunctionDefinition } from './objects.ts';
+import { functionOf, isUserDefined, type Definitions, type FunctionDefinition } from './objects.ts';
 import type { RelationDefinition } from './relations.ts';
 
 /** The commands that fire event triggers. */
@@ -32,8 +32,6 @@ function effectsOfBody(routine: FunctionDefinition): TextEffects {
   if (!bodies.has(routine)) bodies.set(routine, findEffects(Buffer.from(source), true));
   return bodies.get(routine)!;
 }
-
-const isUsers = ({ isInSystemSchema, language }: FunctionDefinition): boolean => !isInSystemSchema || language === 'c';
 
 /** Returns the expressions that a change of a relation's rows evaluates. */
 const onWriteOf = (relation: RelationDefinition): (Expression | undefined)[] => [
@@ -80,7 +78,7 @@ export class SchemaEffectsCache {
 function runsCode({ functions, builtIns }: Definitions, relation: RelationDefinition): boolean {
   const matters = (oid: number): boolean => {
     const own = functions.get(oid);
-    return own === undefined ? builtInEffects(builtIns.functions.get(oid)?.name ?? '') !== 0 : isUsers(own);
+    return own === undefined ? builtInEffects(builtIns.functions.get(oid)?.name ?? '') !== 0 : isUserDefined(own);
   };
   return (
     relation.kind === 'f' ||
@@ -93,7 +91,7 @@ function runsCode({ functions, builtIns }: Definitions, relation: RelationDefini
 /** A graph of names. A name has its own effects, and those of the names that it uses. */
 class UseGraph {
   readonly #definitions: Definitions;
-  readonly #users = new Multimap<string, string>();
+  readonly #graph = new DependencyGraph<string>();
   readonly #own = new Map<string, number>();
   readonly #settings = new Set<string>();
   readonly #unknownCode = new Map<string, string>();
@@ -105,7 +103,7 @@ class UseGraph {
 
   async addCode(relations: Iterable<number>): Promise<void> {
     const { functions, types, implicitCalls } = this.#definitions;
-    await forEachPaced([...functions.values()].filter(isUsers), (routine) => {
+    await forEachPaced([...functions.values()].filter(isUserDefined), (routine) => {
       const key = nameKey(routine.name);
       const effects = effectsOfBody(routine);
       if ((effects.effects & Effect.hidden) !== 0) this.#unknownCode.set(key, `function "${routine.name}"`);
@@ -132,19 +130,19 @@ class UseGraph {
     await forEachPaced(this.#definitions.relations.values(), ({ name, parents, foreignKeys }) => {
       const cascading = foreignKeys.filter(({ onUpdate, onDelete }) => /[cnd]/.test(onUpdate + onDelete));
       for (const parent of [...parents, ...cascading.map((key) => key.parent)])
-        this.#users.add(writeKey(nameKey(name)), writeKey(this.#relationKey(parent)));
+        this.#graph.add(writeKey(this.#relationKey(parent)), writeKey(nameKey(name)));
     });
   }
 
   async resolve(): Promise<SchemaEffects> {
     if (this.#own.size > 0)
       await forEachPaced(this.#texts.splice(0), ([user, { words, writes }]) => {
-        for (const word of writes ? [...words, ...words.map(writeKey)] : words) this.#users.add(word, user);
+        for (const word of writes ? [...words, ...words.map(writeKey)] : words) this.#graph.add(user, word);
       });
     const byName = new Map<string, number>();
     for (const effect of Object.values(Effect)) {
       const start = [...this.#own].flatMap(([key, effects]) => ((effects & effect) === 0 ? [] : key));
-      for (const key of await closure(start, this.#users))
+      for (const key of await this.#graph.reaching(start))
         // A client does not know of the locks that a trigger takes.
         if (effect !== Effect.explicitLock || !key.endsWith(writeKey('')))
           byName.set(key, (byName.get(key) ?? 0) | effect);
@@ -152,10 +150,7 @@ class UseGraph {
     // Otherwise one cast with dynamic SQL, as in postgis_topology, would cost every statement a query of the state.
     for (const [key, effects] of byName)
       if ((effects & Effect.dynamic) !== 0 && key !== '') byName.set(key, effects | Effect.state);
-    const unknownCode = new Map(this.#unknownCode);
-    await forEachPaced(unknownCode, ([key, cause]) => {
-      for (const user of this.#users.get(key)) if (!unknownCode.has(user)) unknownCode.set(user, cause);
-    });
+    const unknownCode = await this.#graph.spread(this.#unknownCode);
     return { byName, unknownCode, settings: [...this.#settings].sort() };
   }
 
@@ -165,10 +160,9 @@ class UseGraph {
 
   #add(user: string, uses: Partial<Expression> | undefined): void {
     if (uses === undefined) return;
-    const { functions, builtIns } = this.#definitions;
     const found = { ...withEffects(0), writes: uses.writes === true };
     for (const oid of uses.functions ?? []) {
-      const name = (functions.get(oid) ?? builtIns.functions.get(oid))?.name ?? 'pg_temp';
+      const name = functionOf(this.#definitions, oid)?.name ?? 'pg_temp';
       found.words.push(nameKey(name));
       found.effects |= oid === SET_CONFIG ? Effect.state : builtInEffects(name);
     }
