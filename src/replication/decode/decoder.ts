@@ -1,9 +1,7 @@
-import { withAnySecret, type SignatureSecrets } from '../../catalog/signature.ts';
-import { decodeUnprepared } from '../../catalog/unprepared-message.ts';
-import type { Checksum } from '../../commit/checksum.ts';
+import type { SignatureSecrets } from '../../catalog/signature.ts';
 import { UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
-import { PgError } from '../../runtime/errors.ts';
+import type { PgError } from '../../runtime/errors.ts';
 import { isApplyOrigin } from '../commit/origins.ts';
 import {
   hasPrefix,
@@ -11,14 +9,16 @@ import {
   readBeginPrepare,
   readBeginXid,
   readCommitPrepared,
-  readLogicalMessage,
   readLsn,
   readRollbackPrepared,
   readStreamPrepare,
   readStreamXid,
   readTime,
 } from '../pgoutput/messages.ts';
+import { reportDdl, reportFeatures, type DecoderHandlers } from './decoder-handlers.ts';
 import { ExpressDeliveries, type ExpressTransaction } from './express-deliveries.ts';
+import { NeededTransactions } from './needed-transactions.ts';
+import { PostponedMessages } from './postponed-messages.ts';
 import { STALE_SNAPSHOT } from './stale-snapshots.ts';
 import {
   isLargeStream,
@@ -30,58 +30,8 @@ import {
 import type { Subtransactions } from './subtransactions.ts';
 import { isDdl, TransactionRecords, type ChangedTables } from './transaction-records.ts';
 import { isCausedByChanges, UNKNOWN_OID, UNKNOWN_TABLES } from './undecodable.ts';
+import { isBeforeExpiry, verifyUnprepared } from './unprepared-signature.ts';
 import { Walsender, type WalsenderOptions } from './walsender.ts';
-
-interface DecoderHandlers {
-  /** Whether the transaction was begun by the current proxy process, and its changes are still needed. */
-  wants(gid: Gid): boolean;
-  /** Whether the transaction's commit has begun on this proxy, and has not ended. */
-  mayCommit(gid: Gid): boolean;
-  /**
-   * Receives the next records of a transaction, in the format of `TransactionRecords`. Returning false pauses the
-   * decoder until `resume` is called.
-   */
-  changes(gid: Gid, records: Buffer): boolean;
-  /** Reports that the decoder is making progress with a large transaction, which delays all later ones. */
-  decoding(): void;
-  /**
-   * Reports a large streamed transaction that is not fully decoded yet. Called repeatedly as the transaction grows,
-   * until `Decoder.offer` supplies its gid.
-   */
-  large(xid: number): void;
-  /** The transaction contains a schema statement. */
-  ddl(gid: Gid): void;
-  /** The transaction contains a schema statement that ran inside a function, a DO block or a trigger. */
-  nestedDdl(gid: Gid): void;
-  /** The transaction may rename an object, or has written values that name objects. */
-  names?(gid: Gid, use: 'rename' | 'stored name'): void;
-  /** The transaction may change roles. */
-  roles(gid: Gid): void;
-  /** The transaction sends these notifications when it commits. */
-  notifies(gid: Gid, messages: readonly Buffer[]): void;
-  /**
-   * Called when all of a transaction's changes have been passed to `changes`.
-   *
-   * - `checksum` covers those changes, and the handler must append it to them.
-   * - `end` is the LSN after the transaction's last WAL record.
-   * - `held` is true for an unprepared transaction, which is still open (docs/internals/unprepared.md).
-   */
-  prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
-  /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy, and committed at `end`. */
-  bypass(xid: number, relations: ChangedTables, end: Lsn): void;
-  /**
-   * PostgreSQL cannot decode a transaction, and no more of its records will arrive. `gid` is set if `wants` had
-   * accepted the transaction.
-   */
-  undecodable(error: PgError, xid: number, gid: Gid | undefined): void;
-  /**
-   * To get past the undecodable transaction `xid`, the decoder has turned off pgoutput's `streaming` option. Called
-   * repeatedly until the option is on again. Unprepared transactions need streaming, and cannot be decoded meanwhile.
-   */
-  notStreaming(xid: number, hasEnded: boolean): void;
-  /** The replication stream has ended, and the decoder has stopped. */
-  closed(error: PgError): void;
-}
 
 export interface DecoderOptions extends WalsenderOptions {
   readonly handlers: DecoderHandlers;
@@ -106,24 +56,7 @@ const PROGRESS_BYTES = 1024 * 1024;
 /** Once a transaction reaches this size in bytes, it is worth starting its replay before it is fully decoded. */
 const WORTH_OFFERING = 4 * PROGRESS_BYTES;
 
-/** Milliseconds by which a commit's time may follow the retirement of its secret: for a slow commit or clock skew. */
-const RETIREMENT_MARGIN = 10 * 60_000;
-
-const isBeforeExpiry = (time: number, retiredAt: number | undefined): boolean =>
-  retiredAt !== undefined && time <= retiredAt + RETIREMENT_MARGIN;
-
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
-
-/** A transaction whose changes are still needed. The slot must not advance beyond `before` until it is finished. */
-interface Outstanding {
-  readonly gid: Gid;
-  readonly before: Lsn;
-}
-
-interface Postponed {
-  readonly message: Buffer;
-  readonly position: number;
-}
 
 /**
  * Reads a database's WAL through its live slot, and passes every local prepared transaction to the handlers. Only
@@ -133,8 +66,7 @@ export class Decoder {
   readonly #options: DecoderOptions;
   readonly #records: TransactionRecords;
   readonly #walsender: Walsender;
-  readonly #outstanding: Outstanding[] = [];
-  readonly #finished = new Set<Gid>();
+  readonly #needed = new NeededTransactions();
   readonly #delivered = new ExpressDeliveries();
   /** The LSN up to which the WAL has been received and processed. */
   #received: Lsn = ZERO_LSN;
@@ -156,13 +88,7 @@ export class Decoder {
   readonly #streamed: StreamedTransactions;
   /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
-  /**
-   * Buffers the WAL messages that arrive during a query about subtransactions. Undefined if no such query is running.
-   */
-  #postponed: Postponed[] | undefined;
-  /** An error that arrived while messages were postponed. It is handled after them. */
-  #postponedError: PgError | undefined;
-  #restarts = 0;
+  readonly #postponed: PostponedMessages;
   /** The unprepared transactions that are being decoded for the second time. */
   readonly #decodedAgain = new Set<Gid>();
 
@@ -177,13 +103,17 @@ export class Decoder {
       received: () => this.#received,
       isInTransaction: () => this.#current !== undefined,
       restarting: () => {
-        this.#restarts += 1;
-        this.#postponedError = undefined;
+        this.#postponed.restarting();
         this.#streamed.close();
         this.#records.forgetRelations();
       },
       notStreaming: (xid, hasEnded) => options.handlers.notStreaming(xid, hasEnded),
       restartFailed: (error) => this.#close(error),
+    });
+    this.#postponed = new PostponedMessages(this.#walsender, {
+      message: (message, position) => this.#onMessage(message, 0, message.length, position),
+      error: (error) => this.#onError(error),
+      close: (error) => this.#close(error),
     });
     this.#streamed = new StreamedTransactions(
       options.streams,
@@ -210,7 +140,7 @@ export class Decoder {
   /** Returns the LSN up to which the slot may advance. */
   #confirmable(): Lsn {
     this.#delivered.forgetUpTo(this.#received);
-    return this.#delivered.confirmable(this.#outstanding.at(0)?.before ?? this.#received);
+    return this.#delivered.confirmable(this.#needed.before ?? this.#received);
   }
 
   /** Confirms the slot's position now, ahead of the next periodic report. */
@@ -240,8 +170,8 @@ export class Decoder {
     this.#delivered.add(transaction);
     streams.begin(gid);
     for (const chunk of transaction.chunks) handlers.changes(gid, chunk);
-    this.#reportDdl(gid, transaction);
-    this.#reportFeatures(gid, records);
+    reportDdl(handlers, gid, transaction);
+    reportFeatures(handlers, gid, records);
     handlers.prepared(gid, records.checksum, xid, end, false);
   }
 
@@ -250,7 +180,7 @@ export class Decoder {
   }
 
   #onKeepalive(position: Lsn): void {
-    if (this.#gid !== undefined || this.#postponed !== undefined) return;
+    if (this.#gid !== undefined || this.#postponed.isActive) return;
     this.#advance(position);
     const isBetweenTransactions = this.#current === undefined && this.#streamed.isEmpty;
     if (isBetweenTransactions && this.#options.needsReplacement(this.#records.relationCount, this.#received))
@@ -263,10 +193,7 @@ export class Decoder {
    */
   #onError(error: PgError): void {
     if (!isCausedByChanges(error)) return this.#close(error);
-    if (this.#postponed !== undefined) {
-      this.#postponedError = error;
-      return;
-    }
+    if (this.#postponed.isActive) return this.#postponed.addError(error);
     const { handlers } = this.#options;
     const streamed = this.#streamed.current;
     if (streamed !== undefined) {
@@ -300,9 +227,7 @@ export class Decoder {
   finished(gid: Gid): void {
     this.#decodedAgain.delete(gid);
     if (this.#delivered.finish(gid)) return;
-    this.#finished.add(gid);
-    while (this.#outstanding.length > 0 && this.#finished.delete(this.#outstanding[0].gid)) this.#outstanding.shift();
-    if (this.#outstanding.length === 0) this.#finished.clear();
+    this.#needed.finish(gid);
   }
 
   /**
@@ -318,7 +243,7 @@ export class Decoder {
 
   /** Resumes decoding after `handlers.changes` has returned false. */
   resume(): void {
-    if (this.#postponed === undefined) this.#walsender.resume();
+    if (!this.#postponed.isActive) this.#walsender.resume();
   }
 
   /** The LSN up to which the WAL has been received and processed. */
@@ -333,7 +258,7 @@ export class Decoder {
   get isIdle(): boolean {
     const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#externalGid !== undefined;
     if (isWithin || !this.#delivered.areFinished) return false;
-    return this.#outstanding.length + this.#externalPrepared.size === 0 && this.#streamed.isEmpty;
+    return this.#needed.before === undefined && this.#externalPrepared.size === 0 && this.#streamed.isEmpty;
   }
 
   stop(): void {
@@ -346,8 +271,7 @@ export class Decoder {
   }
 
   #onMessage(bytes: Buffer, at: number, end: number, position: number): void {
-    if (this.#postponed !== undefined)
-      return void this.#postponed.push({ message: Buffer.from(bytes.subarray(at, end)), position });
+    if (this.#postponed.isActive) return this.#postponed.add(bytes.subarray(at, end), position);
     const { current } = this.#streamed;
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end, position);
     switch (bytes[at]) {
@@ -465,23 +389,16 @@ export class Decoder {
   /** Handles the signed message that follows the last change of an unprepared transaction. */
   #onUnprepared(streamed: Streamed, message: Buffer): void {
     const { secrets, handlers } = this.#options;
-    const { content } = readLogicalMessage(message);
-    const signed = withAnySecret(secrets.known, (secret) => {
-      const gid = decodeUnprepared(secret, streamed.xid, content);
-      return gid === undefined ? undefined : { secret, gid };
+    const signed = verifyUnprepared(secrets, streamed.xid, message, {
+      mayCommit: (gid) => handlers.mayCommit(gid),
+      wants: (gid) => this.#wants(gid),
     });
     if (signed === undefined) return;
-    const { secret, gid } = signed;
-    const retiredAt = secrets.retiredAt(secret);
-    // Any role can emit this message, so a former secret counts only for a commit that was in progress at the change.
-    const isInProgress = (): boolean =>
-      secrets.forUndecided(gid).includes(secret) &&
-      (isBeforeExpiry(Date.now(), retiredAt) || handlers.mayCommit(gid)) &&
-      this.#wants(gid);
-    if (!secrets.accepted.includes(secret) && !isInProgress()) {
-      streamed.secretRetiredAt = retiredAt;
+    if (!signed.isAccepted) {
+      streamed.secretRetiredAt = signed.retiredAt;
       return;
     }
+    const { gid } = signed;
     if (this.#streamed.end(streamed.xid) === undefined) return;
     if (this.#mayBeStale(streamed, gid)) return this.#onStaleUnprepared(streamed, gid);
     const position = readLsn(message, 2);
@@ -490,7 +407,7 @@ export class Decoder {
 
   #onStreamAbort(bytes: Buffer, at: number): void {
     const query = this.#streamed.abort(bytes, at);
-    if (query !== undefined) this.#postponeUntil(query, []);
+    if (query !== undefined) this.#postponed.until(query);
   }
 
   /**
@@ -499,33 +416,10 @@ export class Decoder {
    */
   #awaitsCheck(xid: number, message: Buffer, position: number): boolean {
     const query = this.#streamed.dropAborted(xid);
-    if (query !== undefined) this.#postponeUntil(query, [{ message: Buffer.from(message), position }]);
-    return query !== undefined;
-  }
-
-  #postponeUntil(query: Promise<void>, postponed: Postponed[]): void {
-    this.#postponed = postponed;
-    this.#walsender.pause();
-    query
-      .then(() => {
-        if (this.#walsender.isStopped) return;
-        this.#postponed = undefined;
-        this.#walsender.resume();
-        const restarts = this.#restarts;
-        for (const { message, position } of postponed) {
-          this.#onMessage(message, 0, message.length, position);
-          // The new walsender sends the remaining messages again.
-          if (this.#restarts !== restarts) return;
-        }
-        const error = this.#postponedError;
-        this.#postponedError = undefined;
-        if (error !== undefined) this.#onError(error);
-      })
-      .catch((error: unknown) => {
-        this.#close(
-          new PgError('58030', `could not determine the outcome of a subtransaction: ${(error as Error).message}`),
-        );
-      });
+    if (query === undefined) return false;
+    this.#postponed.until(query);
+    this.#postponed.add(message, position);
+    return true;
   }
 
   /**
@@ -541,9 +435,9 @@ export class Decoder {
       return;
     }
     streams.rename(streamed.name, gid);
-    this.#reportDdl(gid, streamed);
-    this.#reportFeatures(gid, streamed.records);
-    this.#outstanding.push({ gid, before: lsn(at.from - 1n) });
+    reportDdl(handlers, gid, streamed);
+    reportFeatures(handlers, gid, streamed.records);
+    this.#needed.add(gid, lsn(at.from - 1n));
     handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
   }
 
@@ -580,7 +474,7 @@ export class Decoder {
     this.#gid = gid as Gid;
     // Keep the slot's confirmed position before the PREPARE record until `finished` is called, so that the transaction
     // can be decoded again.
-    this.#outstanding.push({ gid: this.#gid, before: lsn(prepareLsn - 1n) });
+    this.#needed.add(this.#gid, lsn(prepareLsn - 1n));
   }
 
   #onPrepare(): void {
@@ -589,23 +483,11 @@ export class Decoder {
     const current = this.#current;
     this.#gid = this.#current = undefined;
     if (gid !== undefined && current !== undefined) {
-      this.#reportFeatures(gid, this.#records);
+      reportFeatures(this.#options.handlers, gid, this.#records);
       this.#options.handlers.prepared(gid, this.#records.checksum, current.xid, current.end, false);
     }
     if (this.#externalGid !== undefined && changed.size > 0) this.#externalPrepared.set(this.#externalGid, changed);
     this.#externalGid = undefined;
-  }
-
-  #reportDdl(gid: Gid, { hasDdl, hasNestedDdl }: Pick<Streamed, 'hasDdl' | 'hasNestedDdl'>): void {
-    if (hasDdl) this.#options.handlers.ddl(gid);
-    if (hasNestedDdl) this.#options.handlers.nestedDdl(gid);
-  }
-
-  #reportFeatures(gid: Gid, { notifications, mayChangeRoles, mayRename, storesNames }: TransactionRecords): void {
-    if (mayChangeRoles) this.#options.handlers.roles(gid);
-    if (mayRename) this.#options.handlers.names?.(gid, 'rename');
-    if (storesNames) this.#options.handlers.names?.(gid, 'stored name');
-    if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);
   }
 
   /** Handles the end of a transaction that was prepared outside the proxy. It counts as a bypass only if it commits. */
