@@ -202,34 +202,32 @@ export class Session implements Reader {
   #endWhenPossible(): void {
     if (this.#closed || this.engine.committing) return;
     if (this.#isClientClosed) {
-      this.#closed = true;
       this.#client.destroy();
-      this.#backend.socket.end();
-      this.#options.onClose();
+      this.#close(undefined, 'end');
     } else if (this.#backend.isLost) {
       const { hasForwardedFatal, terminated, midMessage } = this.engine;
-      if (!hasForwardedFatal && !terminated && !midMessage) this.#client.write(errorResponse(SERVER_LOST));
-      this.#closed = true;
-      this.#client.destroySoon();
-      this.#options.onClose();
+      this.#close(hasForwardedFatal || terminated || midMessage ? undefined : SERVER_LOST, 'destroy');
     }
   }
 
   #endIfTerminated(): void {
     if (this.#terminationError === undefined || this.#closed || this.engine.committing) return;
-    this.#closed = true;
-    if (!this.#isClientClosed && !this.engine.midMessage) this.#client.write(errorResponse(this.#terminationError));
-    this.#client.destroySoon();
-    this.#backend.socket.destroy();
-    this.#options.onClose();
+    this.#close(this.#isClientClosed || this.engine.midMessage ? undefined : this.#terminationError, 'destroy');
   }
 
   #endIfDrained(): void {
-    if (this.#draining === undefined || this.#closed || !this.engine.idle) return;
-    this.#client.write(errorResponse(this.#draining));
+    if (this.#draining !== undefined && !this.#closed && this.engine.idle) this.#close(this.#draining, 'end');
+  }
+
+  /**
+   * Closes the client's connection once its pending bytes and `error` are sent. The backend gets its pending bytes only
+   * with 'end'. Only `destroy` may close a session during a commit.
+   */
+  #close(error: PgError | undefined, backend: 'end' | 'destroy'): void {
     this.#closed = true;
+    if (error !== undefined) this.#client.write(errorResponse(error));
     this.#client.destroySoon();
-    this.#backend.socket.end();
+    this.#backend.socket[backend]();
     this.#options.onClose();
   }
 }
