@@ -1,12 +1,9 @@
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { findingsOf } from '../../src/admin/diagnosis/diagnose.ts';
 import { IdentityFile } from '../../src/cluster/identity/identity.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
-import { loadConfig } from '../../src/config/load.ts';
 import { copyDirectory } from '../support/data-copy.ts';
-import { Machine, startAll } from '../support/machine.ts';
+import { joinNodeAndWitness, Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -37,13 +34,7 @@ it.skipIf(installedBin === undefined)(
     await whileOff((path) => copyDirectory(path, `${path}.first`));
     await one.ready();
 
-    const secret = join(one.dir, 'secret');
-    writeFileSync(secret, loadConfig(one.config).cluster.secret);
-    const member = ['--member', one.admin, '--secret-file', secret];
-    await two.pgmm('join', ...member, ...two.options);
-    await startAll([two]);
-    await witness.pgmm('join', '--witness', ...member, ...witness.options);
-    await witness.startProxy();
+    await joinNodeAndWitness(one, two, witness);
     await expect.poll(async () => (await askStatus(two.admin)).voters).toEqual([1, 2, 3]);
     await waitFor('node 2 has recorded the log of node 1', () => new IdentityFile(two.dataDir).current?.peers?.[1]);
 

@@ -1,13 +1,11 @@
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { stringify } from 'yaml';
 import { afterAll, beforeAll, describe, expect, it, onTestFailed } from 'vitest';
-import { loadConfig } from '../../src/config/load.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { buildCommit } from '../support/builds.ts';
 import { patientFor } from '../support/cluster.ts';
 import { Inserters } from '../support/inserters.ts';
-import { Machine, startAll } from '../support/machine.ts';
+import { joinNodeAndWitness, Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';
 import { has } from '../support/programs.ts';
 import { RELEASES } from '../support/releases.ts';
@@ -55,13 +53,7 @@ describe.runIf(CAN_RUN)('two nodes and a witness that the last release has set u
     appendFileSync(one.config, stringify(patientFor(main)));
     firstFile = readFileSync(one.config, 'utf8');
     await startAll([one]);
-    const secret = join(one.dir, 'secret');
-    writeFileSync(secret, loadConfig(one.config).cluster.secret);
-    const member = ['--member', one.admin, '--secret-file', secret];
-    await two.pgmm('join', ...member, ...two.options);
-    await startAll([two]);
-    await witness.pgmm('join', '--witness', ...member, ...witness.options);
-    await witness.startProxy();
+    await joinNodeAndWitness(one, two, witness);
     await waitFor('the witness votes', () => [one, two].every(({ log }) => log.includes('node 3 is now a voter')));
   }, 400_000);
   afterAll(async () => {

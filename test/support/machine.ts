@@ -17,6 +17,7 @@ import type { Print } from '../../src/cli/progress.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { restoreCommand } from '../../src/cli/restore.ts';
 import { secretCommand } from '../../src/cli/secret.ts';
+import { loadConfig } from '../../src/config/load.ts';
 import { DataDirectory } from '../../src/features/reclone/data-directory.ts';
 import { program, patientFor } from './cluster.ts';
 import { freePort } from './free-ports.ts';
@@ -265,4 +266,19 @@ async function shell(command: string): Promise<void> {
 export async function startAll(machines: readonly Machine[]): Promise<void> {
   await Promise.all(machines.map((one) => one.startProxy()));
   for (const one of machines) await one.ready();
+}
+
+/** Returns the options with which `join` and `replace` reach the cluster of `member`. */
+export function joinOptions(member: Machine): string[] {
+  const secret = join(member.dir, 'secret');
+  writeFileSync(secret, loadConfig(member.config).cluster.secret);
+  return ['--member', member.admin, '--secret-file', secret];
+}
+
+/** Adds a second data node and a witness to the cluster of `member`. The witness may not be a voter yet. */
+export async function joinNodeAndWitness(member: Machine, node: Machine, witness: Machine): Promise<void> {
+  await node.pgmm('join', ...joinOptions(member), ...node.options);
+  await startAll([node]);
+  await witness.pgmm('join', '--witness', ...joinOptions(member), ...witness.options);
+  await witness.startProxy();
 }
