@@ -8,6 +8,8 @@ import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { isListedDatabase } from '../config/databases.ts';
+import { inDatabase } from '../proxy/operations/own-connection.ts';
+import { forgetDeparted } from '../replication/databases/departed-databases.ts';
 import { convertObjects } from './init/convert.ts';
 import { checkMajorVersion, fitToServer } from './init/fit.ts';
 import { joinLine } from './join/token.ts';
@@ -64,6 +66,8 @@ async function init(options: Options, print: Print): Promise<void> {
   if (isNew && !(options.copy && dryRun)) await preparePrimary(config, options, print);
   if (isNew && start && !dryRun) await convertObjects(config, print);
   const needsRestart = await prepareServer(config, Number(nodes), { alter, start, dryRun, print });
+  // An earlier cluster of the same name may have replicated the omitted databases.
+  if (isNew && !dryRun && omitted.length > 0) await inDatabase(config, config.postgres.database, forgetDeparted);
   if (start && !dryRun) await startProxy(config, print);
   const byHand = [
     ...(needsRestart ? [alter ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL'] : []),

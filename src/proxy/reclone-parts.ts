@@ -184,7 +184,8 @@ export function createLogicalTarget(config: Config): LogicalTarget {
   const { postgres, node, cluster, sequences, dataDir, typeOids } = config;
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
   const databases = namedDatabases(config);
-  const target = { databases, maintenance, node, cluster: cluster.name, stride: sequences.stride, typeOids };
+  const { name, supersedes } = cluster;
+  const target = { databases, maintenance, node, cluster: name, supersedes, stride: sequences.stride, typeOids };
   const allowed = { trustsRoles: config.reclone.trustRoles, allowUntestedVersion: postgres.allowUntestedVersion };
   return new LogicalTarget({ server: localServer(config), ...target, ...allowed }, dataDir);
 }

@@ -2,8 +2,6 @@ import { copyFileSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { leave } from '../../proxy/operations/leave.ts';
-import { inDatabase } from '../../proxy/operations/own-connection.ts';
-import { findDatabases, pickDatabases, recordKey } from '../../replication/databases/known-databases.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import type { Print } from '../progress.ts';
 import { putLogAside } from '../restore/state.ts';
@@ -16,20 +14,10 @@ export async function retireNode(config: Config, { config: file, start }: JoinOp
     if (start !== true) throw new Error('the proxy is running: stop it first, or use sudo and --start');
     await controlService({ action: 'stop' });
   }
-  if (!isWitness(config)) await leaveForCopy(config);
+  if (!isWitness(config)) await leave(config, { removed: true });
   const aside = await putLogAside(config.dataDir);
   copyFileSync(file, join(aside, basename(file)));
   rmSync(file);
   print(`this machine was node ${config.node} of "${config.cluster.name}": its log and configuration are in ${aside}`);
   if (!isWitness(config)) print('its databases will be kept as …_pgmm_old_…');
-}
-
-/** Keeps the record of which databases were replicated, so that the copy also retires those that are gone meanwhile. */
-async function leaveForCopy(config: Config): Promise<void> {
-  const { databases, postgres } = config;
-  const replicated = pickDatabases(await inDatabase(config, postgres.database, findDatabases), databases);
-  await leave(config, { removed: true });
-  await inDatabase(config, postgres.database, async (client) => {
-    for (const database of replicated) await recordKey(client, database);
-  });
 }

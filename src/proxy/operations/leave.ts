@@ -6,7 +6,10 @@ import { LockBudget } from '../../catalog/lock-budget.ts';
 import { EVENT_TRIGGERS } from '../../catalog/sql/triggers/event-triggers.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
+import { markDeparted } from '../../replication/databases/departed-databases.ts';
+import { findDatabases, pickDatabases } from '../../replication/databases/known-databases.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
+import { inDatabase } from './own-connection.ts';
 import { endPrepared, findPrepared } from './prepared.ts';
 
 /** The name prefix of the proxy's replication slots and origins. */
@@ -59,6 +62,7 @@ export async function leave(
         `would remove the slots, triggers and schema of pgmm from ${config.postgres.host}:${config.postgres.port}`,
       ];
     await endPrepared(config, prepared);
+    if (removed || config.nodes.length > 1) await markReplicated(config);
     return [
       ...(prepared.length === 0 ? [] : [`rolled back ${prepared.length} prepared transactions`]),
       await removeOwnObjects(config),
@@ -69,6 +73,14 @@ export async function leave(
   } finally {
     release();
   }
+}
+
+/** Records which databases were replicated, because the cluster may continue, and this server may join it again. */
+function markReplicated(config: Config): Promise<void> {
+  return inDatabase(config, config.postgres.database, async (client) => {
+    const names = pickDatabases(await findDatabases(client), config.databases).map(({ name }) => name);
+    await markDeparted(client, config.cluster.name, names);
+  });
 }
 
 /** Removes the proxy's slots, origins, triggers and schemas. Returns a line that names the databases. */

@@ -6,6 +6,7 @@ import { literal, quote } from '../../../runtime/sql-text.ts';
 import { CommitProgress } from '../../../commit/core/commit-progress.ts';
 import { persistCommitted, readCommitPositions } from '../../../replication/commit/commit-origins.ts';
 import { ControlClient } from '../../../postgres/control-client.ts';
+import { findDeparted, forgetDeparted } from '../../../replication/databases/departed-databases.ts';
 import { findDatabases, forgetKey, markFormer, recordKey } from '../../../replication/databases/known-databases.ts';
 import { APPLICATION_NAME } from '../../../replication/commit/origins.ts';
 import { findRoles, PARAMETER_ACLS } from './found-roles.ts';
@@ -82,7 +83,7 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
   const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
   const { maintenance } = server;
   await withClient(server, maintenance, async (client) => {
-    const obsolete = await findObsolete(client, header);
+    const obsolete = await findObsolete(server, client, header);
     if (obsolete.includes(maintenance))
       throw new Error(
         `the cluster has dropped or renamed database "${maintenance}", through which the copy is installed: drop ` +
@@ -106,7 +107,8 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
   await withClient(server, maintenance, async (client) => {
     for (const [at, name] of databases.entries())
       if (keys[at] !== name) await recordKey(client, { key: keys[at], name });
-    for (const name of await findObsolete(client, header)) await retire(server, client, name, time);
+    for (const name of await findObsolete(server, client, header)) await retire(server, client, name, time);
+    await forgetDeparted(client);
     await dropObsoleteOrigins(client);
     for (const name of former) await markFormer(client, name);
     await client.ask('BEGIN');
@@ -133,15 +135,19 @@ SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1
  *
  * Unreplicated local databases must be left out. A replicated database normally has a key stored on this server: a
  * permanent identifier that survives renames. A database that predates the cluster has no stored key. It counts as
- * replicated if the cluster knows its name and it also has the proxy's replication origin.
+ * replicated if the cluster knows its name and it also has the proxy's replication origin. `pgmm leave` replaces
+ * both records with a mark.
  */
 async function findObsolete(
+  { cluster, supersedes = [] }: TargetServer,
   client: ControlClient,
   { databases, keys = [], former = [] }: CopyHeader,
 ): Promise<string[]> {
   const { rows } = await client.ask<{ name: string }>(REPLICATED, [[...keys, ...former]]);
   const keyed = (await findDatabases(client)).present.filter(({ key }) => key !== undefined);
-  return [...new Set([...rows, ...keyed].map(({ name }) => name))].filter((name) => !databases.includes(name));
+  const departed = await findDeparted(client, [cluster, ...supersedes]);
+  const replicated = new Set([...[...rows, ...keyed].map(({ name }) => name), ...departed]);
+  return [...replicated].filter((name) => !databases.includes(name));
 }
 
 interface Database {
@@ -196,6 +202,7 @@ async function retire(server: TargetServer, client: ControlClient, name: string,
   await endSessions(client, name);
   await dropSlots(client, name);
   await forgetKey(client, name);
+  await forgetDeparted(client, former.oid);
   await client.ask(`ALTER DATABASE ${quote(name)} RENAME TO ${quote(oldName(name, time))}`);
 }
 

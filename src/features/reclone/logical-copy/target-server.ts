@@ -9,6 +9,8 @@ export interface TargetServer {
   readonly maintenance: string;
   readonly node: NodeId;
   readonly cluster: string;
+  /** The cluster's former names. */
+  readonly supersedes?: readonly string[] | undefined;
   readonly stride: number;
   readonly allowUntestedVersion?: boolean | undefined;
   /** Whether the functions of ordinary roles may run as a superuser during the restore (`reclone.trust_roles`). */
