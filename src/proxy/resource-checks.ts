@@ -8,13 +8,20 @@ import type { ControlClient } from '../postgres/control-client.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { Logger } from '../runtime/log.ts';
 import { Lifecycle } from '../runtime/lifecycle.ts';
-import { Workload } from './workload.ts';
+import { withoutSegmentSwitches, Workload } from './workload.ts';
 
 /** A file in `data_dir`, whose contents mean nothing. */
 const FLUSHED_FILE = 'flush-check';
 /** The milliseconds for which the processor's check sleeps. */
 const SLEEP = 50;
 const RECONNECT_INTERVAL = 5000;
+
+/** The number of the WAL segment that has the last flushed byte. */
+const SEGMENT = {
+  name: 'pgmm_segment',
+  text: `SELECT div(pg_current_wal_flush_lsn() - '0/1',
+    pg_size_bytes(current_setting('wal_segment_size')))::float8 AS n`,
+};
 
 const SERVER_WORK = {
   name: 'pgmm_server_work',
@@ -82,7 +89,10 @@ export class ResourceChecks {
     if (!this.#options.isServerUp()) return undefined;
     const { wal, bulk } = (await client.ask<{ wal: number; bulk: boolean }>(SERVER_WORK)).rows[0];
     this.#workload.onServer(performance.now(), wal, bulk);
-    return await timed(() => client.query(FLUSH_WAL));
+    const segment = async (): Promise<number> => (await client.ask<{ n: number }>(SEGMENT)).rows[0].n;
+    const first = await segment();
+    const latency = await timed(() => client.query(FLUSH_WAL));
+    return withoutSegmentSwitches(latency, (await segment()) - first);
   }
 
   async #measureProcessor(): Promise<number> {

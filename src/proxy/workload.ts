@@ -10,6 +10,18 @@ const BUSY_SHARE = 0.06;
 /** The number of event-loop iterations that one check can span. */
 const ITERATIONS = 4;
 
+/** A commit waits for the flush in progress, and then for its own. */
+const COMMIT_FLUSHES = 2;
+/** PostgreSQL flushes once to end a WAL segment and four times to create the next, while all commits wait. */
+const SEGMENT_FLUSHES = 5;
+
+/**
+ * Returns the part of a commit's latency that is not due to new WAL segments, of which `segments` were begun meanwhile.
+ * During a batch every commit meets one, which would make the disk seem several times slower than it is.
+ */
+export const withoutSegmentSwitches = (latency: number, segments: number): number =>
+  (latency * COMMIT_FLUSHES) / (COMMIT_FLUSHES + SEGMENT_FLUSHES * segments);
+
 /** The readings of the last `window` milliseconds, and the one before. */
 class Readings {
   readonly #window: number;

@@ -6,7 +6,7 @@ import { LinkStates } from '../../../src/cluster/core/health/link-states.ts';
 import type { Latencies } from '../../../src/cluster/core/health/report.ts';
 import { SpeedRecord } from '../../../src/cluster/core/health/speed-record.ts';
 import type { Heartbeat } from '../../../src/cluster/messages.ts';
-import { Workload } from '../../../src/proxy/workload.ts';
+import { withoutSegmentSwitches, Workload } from '../../../src/proxy/workload.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 
 const TIMEOUT = 2000;
@@ -165,4 +165,12 @@ it.each([
     workload.onServer(now, now * walRate, false);
   }
   expect([workload.allowance(2000), workload.allowance(60_000)]).toEqual([expected, 0]);
+});
+
+it.each([
+  [0, 300],
+  [1, 1050],
+  [2, 1800],
+])('flushes of 150 ms give the same latency beside %i new WAL segments', (segments, measured) => {
+  expect(withoutSegmentSwitches(measured, segments)).toBe(300);
 });
