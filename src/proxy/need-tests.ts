@@ -3,6 +3,7 @@ import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { asPgError } from '../postgres/errors.ts';
+import { FailureLog } from '../runtime/failure-log.ts';
 import type { Logger } from '../runtime/log.ts';
 
 /** Counting is safer than preparing, after which a crash of the proxy would leave a prepared transaction behind. */
@@ -35,11 +36,17 @@ const TESTS: Readonly<Record<Need, (client: ControlClient) => Promise<string | u
   writes: (client) => client.ask('SELECT pg_current_xact_id()').then(() => undefined),
 };
 
+/** Returns a function that tests a need of the local server. */
+export function needTests(config: Config, log: Logger): (need: Need) => Promise<TestedEvent> {
+  const failures = new FailureLog(log, 'could not test PostgreSQL for a shortage');
+  return (need) => testNeed(config, failures, need);
+}
+
 /**
  * Tests whether the local server has a need. Never rejects. An error that the lack of this need does not explain is no
  * evidence: other parts of the proxy handle a server that is down.
  */
-export async function testNeed(config: Config, log: Logger, need: Need): Promise<TestedEvent> {
+async function testNeed(config: Config, failures: FailureLog, need: Need): Promise<TestedEvent> {
   let evidence: string | undefined;
   try {
     const client = await connect(config, config.databases[0], 'pgmm health', SETTINGS);
@@ -47,7 +54,7 @@ export async function testNeed(config: Config, log: Logger, need: Need): Promise
   } catch (error) {
     const { sqlstate, message } = asPgError(error);
     if (needBehind({ sqlstate, message }) === need) evidence = message;
-    else log.debug({ err: error, need }, 'could not test PostgreSQL');
+    else failures.add(error, { need });
   }
   return { type: 'tested', need, evidence };
 }

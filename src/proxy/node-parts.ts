@@ -23,7 +23,7 @@ import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Databases } from './databases.ts';
-import { testNeed } from './need-tests.ts';
+import { needTests } from './need-tests.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts extends Pick<
@@ -77,7 +77,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     onActivity: parts.onActivity,
     onReport: parts.onReport,
     check: parts.check,
-    test: (need) => testNeed(config, log, need),
+    test: needTests(config, log),
     onStepped: parts.onStepped,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,

@@ -1,5 +1,6 @@
 import type { AccessRule } from '../../config/schema.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { FailureLog } from '../../runtime/failure-log.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { plainAddress } from './addresses.ts';
 import type { Caller } from './caller.ts';
@@ -65,10 +66,15 @@ export class HbaAccessCheck implements AccessCheck {
   #connection: Promise<Connection> | undefined;
   #cachedRules: (ServerRules & { readonly loaded: string }) | undefined;
   #readOnlyDefault: { readonly loaded: string; readonly isOn: boolean } | undefined;
+  readonly #failedLookups: FailureLog;
   readonly #lifecycle = new Lifecycle();
 
   constructor(options: AccessCheckOptions) {
     this.#options = options;
+    this.#failedLookups = new FailureLog(
+      options.log,
+      'could not look up an address, so no host name in pg_hba.conf matches it',
+    );
   }
 
   async check(caller: Caller): Promise<AccessDecision> {
@@ -116,7 +122,7 @@ export class HbaAccessCheck implements AccessCheck {
       address: from,
       encrypted,
       networks,
-      hostName: named && from !== undefined ? await hostNameOf(from) : undefined,
+      hostName: named && from !== undefined ? await this.#hostNameOf(from) : undefined,
     });
     const client = await origin(address, caller.encrypted);
     const { sessionHost = known.proxyAddress ?? undefined, encryptsSessions = false } = this.#options;
@@ -129,6 +135,15 @@ export class HbaAccessCheck implements AccessCheck {
       serializable,
       reserve,
     };
+  }
+
+  async #hostNameOf(address: string): Promise<string | undefined> {
+    try {
+      return await hostNameOf(address);
+    } catch (error) {
+      this.#failedLookups.add(error, { address });
+      return undefined;
+    }
   }
 
   /** Reads the rules and the client's role memberships and defaults. Starts over if pg_hba.conf has been reloaded. */

@@ -7,15 +7,10 @@ const resolver = new Resolver();
 
 /**
  * Returns the host name of an address, if a forward lookup of that name confirms it. The reverse lookup alone proves
- * nothing, because the owner of an address can give it any name.
+ * nothing, because the owner of an address can give it any name. Rejects if a lookup fails.
  */
 export const hostNameOf = shared(async (address: string): Promise<string | undefined> => {
-  try {
-    const name = await resolver.nameOf(address);
-    const found = (await resolver.lookup(name, { all: true })) as LookupAddress[];
-    return found.some((one) => one.address === address) ? name : undefined;
-  } catch {
-    // A failed lookup only means that rules with host names do not match this address.
-    return undefined;
-  }
+  const name = await resolver.nameOf(address);
+  const found = (await resolver.lookup(name, { all: true })) as LookupAddress[];
+  return found.some((one) => one.address === address) ? name : undefined;
 });

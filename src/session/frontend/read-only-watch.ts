@@ -1,3 +1,4 @@
+import { FailureLog } from '../../runtime/failure-log.ts';
 import type { Logger } from '../../runtime/log.ts';
 
 /** The milliseconds between two questions to the server, which announces no reload. */
@@ -13,13 +14,13 @@ interface Follower {
  */
 export class ReadOnlyWatch {
   readonly #read: () => Promise<boolean>;
-  readonly #log: Logger;
+  readonly #failures: FailureLog;
   readonly #followers = new Set<Follower>();
   #isWatching = false;
 
   constructor(read: () => Promise<boolean>, log: Logger) {
     this.#read = read;
-    this.#log = log;
+    this.#failures = new FailureLog(log, "could not read the server's default_transaction_read_only");
   }
 
   add(follower: Follower): void {
@@ -43,7 +44,7 @@ export class ReadOnlyWatch {
       const isOn = followers.length > 0 && (await this.#read());
       for (const follower of followers) follower.setDefaultReadOnly(isOn);
     } catch (error) {
-      this.#log.debug({ err: error }, "could not read the server's default_transaction_read_only");
+      this.#failures.add(error);
     }
     this.#schedule();
   }
