@@ -39,17 +39,22 @@ async function fixGuard(query: Query): Promise<number> {
  * track_counts is off.
  */
 export interface UnguardedWrites {
-  /** Roles, memberships, their settings, and databases. This count is the whole server's. */
+  /** Roles and the other objects that all databases share. This count is the whole server's. */
   readonly roles: string;
+  /** Objects that got another owner, as by REASSIGN OWNED, but also those that were dropped. Likewise the server's. */
+  readonly owners: string;
   readonly largeObjects: string;
 }
 
-const writesTo = (...catalogs: string[]): string =>
+const SHARED_CATALOGS = [
+  ...['pg_authid', 'pg_auth_members', 'pg_db_role_setting', 'pg_database'],
+  ...['pg_tablespace', 'pg_parameter_acl', 'pg_shdescription', 'pg_shseclabel'],
+];
+
+const writesTo = (catalogs: readonly string[], kinds = ['inserted', 'updated', 'deleted']): string =>
   catalogs
     .flatMap((name) =>
-      ['inserted', 'updated', 'deleted'].map(
-        (kind) => `pg_catalog.pg_stat_get_tuples_${kind}('pg_catalog.${name}'::pg_catalog.regclass)`,
-      ),
+      kinds.map((kind) => `pg_catalog.pg_stat_get_tuples_${kind}('pg_catalog.${name}'::pg_catalog.regclass)`),
     )
     .join(' + ');
 
@@ -61,8 +66,9 @@ const CATALOG_CHANGES = `SELECT CASE WHEN pg_catalog.current_setting('track_coun
   pg_catalog.pg_stat_get_tuples_inserted('pg_catalog.pg_class'::pg_catalog.regclass)
     + pg_catalog.pg_stat_get_tuples_updated('pg_catalog.pg_class'::pg_catalog.regclass)
     + pg_catalog.pg_stat_get_tuples_deleted('pg_catalog.pg_trigger'::pg_catalog.regclass) END AS changes,
-  ${writesTo('pg_authid', 'pg_auth_members', 'pg_db_role_setting', 'pg_database')} AS roles,
-  ${writesTo('pg_largeobject', 'pg_largeobject_metadata')} AS "largeObjects"`;
+  ${writesTo(SHARED_CATALOGS)} AS roles,
+  ${writesTo(['pg_shdepend'], ['updated', 'deleted'])} AS owners,
+  ${writesTo(['pg_largeobject', 'pg_largeobject_metadata'])} AS "largeObjects"`;
 
 /**
  * Maintains the guard's triggers in one database. Event triggers do that for new tables, and a search for other tables

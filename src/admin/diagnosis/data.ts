@@ -78,7 +78,7 @@ function diagnoseRoles(status: ClusterStatus): Finding[] {
       [status.node],
       `The roles of node ${status.node} differ from those of ${named(others)}`,
       `This concerns ${objects.slice(0, 3).join(', ')}${more}. Compare the definitions, and decide which is right. ` +
-        'Then run ALTER ROLE, GRANT or REVOKE as a superuser directly on each server that has another. Set a ' +
+        'Then correct it as a superuser directly on each server that has another. Set a ' +
         'password again through any proxy.',
       [runHere(status, 'verify')],
     ),

@@ -2,7 +2,16 @@ import pLimit from 'p-limit';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Reads } from '../../ports/reads.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import { DATABASE_ROLES, LARGE_OBJECT_IDS, PASSWORDS, ROLES, type Chunk, type Range } from './chunk.ts';
+import {
+  DATABASE_ROLES,
+  LARGE_OBJECT_IDS,
+  OWNERS,
+  PASSWORDS,
+  ROLES,
+  SERVER_OBJECTS,
+  type Chunk,
+  type Range,
+} from './chunk.ts';
 
 export interface ChunkReaderOptions {
   readonly connect: (database: string) => Promise<ControlClient>;
@@ -18,11 +27,15 @@ const ROWS = 'SELECT multimaster.digest_rows($4, $1, $2, $3) AS chunk';
 const SCHEMA = 'SELECT multimaster.digest_schema($1, $2, $3) AS chunk';
 const OF_ROLES = 'SELECT multimaster.digest_roles($1) AS chunk';
 const OF_PASSWORDS = 'SELECT multimaster.digest_passwords($1, $2) AS chunk';
+const OF_SERVER_OBJECTS = 'SELECT multimaster.digest_server_objects() AS chunk';
+const OF_OWNERS = 'SELECT multimaster.digest_owners() AS chunk';
 const OF_LARGE_OBJECTS = 'SELECT multimaster.digest_large_object_ids($1, $2, $3) AS chunk';
 
 function queryFor({ table, after, through }: Range, maxRows: number | null): [sql: string, values: unknown[]] {
   if (table === ROLES || table === DATABASE_ROLES) return [OF_ROLES, [table === ROLES]];
   if (table === PASSWORDS) return [OF_PASSWORDS, [after?.[0], after?.[1]]];
+  if (table === SERVER_OBJECTS) return [OF_SERVER_OBJECTS, []];
+  if (table === OWNERS) return [OF_OWNERS, []];
   if (table === LARGE_OBJECT_IDS) return [OF_LARGE_OBJECTS, [after, through, maxRows]];
   return table === null ? [SCHEMA, [after, through, maxRows]] : [ROWS, [after, through, maxRows, table]];
 }

@@ -19,6 +19,12 @@ export const [ROLES, DATABASE_ROLES] = ['pg_catalog.roles_1', 'pg_catalog.databa
 /** Likewise for the roles' passwords. `Range.after` has a key for their digests, and a role to omit. */
 export const PASSWORDS = 'pg_catalog.passwords_1';
 
+/** Likewise for tablespaces, privileges on parameters, and the comments and security labels of roles. */
+export const SERVER_OBJECTS = 'pg_catalog.server_objects_1';
+
+/** Likewise for the lists of a database's objects that each role owns. */
+export const OWNERS = 'pg_catalog.owners_1';
+
 /** Likewise for the OIDs of the large objects, because an empty one has no row in pg_largeobject. */
 export const LARGE_OBJECT_IDS = 'pg_catalog.large_objects_1';
 

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { DATABASE_ROLES, PASSWORDS, ROLES, type Range } from './chunk.ts';
+import type { UnguardedWrites } from '../../catalog/guard.ts';
+import { DATABASE_ROLES, OWNERS, PASSWORDS, ROLES, SERVER_OBJECTS, type Range } from './chunk.ts';
 import { compareChunk, type RangeReaders } from './compare-chunk.ts';
 import type { ComparisonOptions, Difference } from './types.ts';
 
@@ -13,8 +14,9 @@ const RECHECK_AFTER = 30_000;
 const PAUSE_FACTOR = 10;
 
 /**
- * Compares this node's roles with those of the other members: when it has been admitted, at intervals, and after each
- * change on its server, because the guard cannot refuse a change that bypasses the proxy.
+ * Compares this node's roles, what they own, and the server's other shared objects with those of the other members:
+ * when it has been admitted, at intervals, and after each change on its server, because the guard cannot refuse such a
+ * change that bypasses the proxy.
  */
 export class RoleComparison {
   readonly #options: ComparisonOptions;
@@ -36,17 +38,19 @@ export class RoleComparison {
   async run(): Promise<never> {
     const { peers, settings, databases, unguardedWrites } = this.#options;
     let [admittedAt, comparedAt, isEqual] = [performance.now(), -Infinity, true];
-    let last: { readonly writes: string | undefined; readonly took: number } = { writes: undefined, took: 0 };
+    let last: { readonly writes?: UnguardedWrites | undefined; readonly took: number } = { took: 0 };
     for (;;) {
       await sleep(POLL_INTERVAL, undefined, { signal: this.#signal, ref: false });
       const [now, { share, interval }] = [performance.now(), settings()];
       if (peers().length === 0) [admittedAt, comparedAt] = [now, -Infinity];
       if (share === 0 || now - admittedAt < AFTER_ADMISSION) continue;
-      const writes = unguardedWrites(databases()[0])?.roles ?? last.writes;
+      const writes = unguardedWrites(databases()[0]) ?? last.writes;
       const pause = Math.min(
         interval,
         isEqual ? Infinity : RECHECK_AFTER,
-        writes === last.writes ? Infinity : Math.min(PAUSE_FACTOR * last.took, RECHECK_AFTER),
+        writes?.roles === last.writes?.roles ? Infinity : Math.min(PAUSE_FACTOR * last.took, RECHECK_AFTER),
+        // Temporary tables can keep this count rising, so these comparisons keep to `comparison.share`.
+        writes?.owners === last.writes?.owners ? Infinity : (100 / share) * last.took,
       );
       if (now - comparedAt < pause) continue;
       isEqual = await this.#compareAll();
@@ -62,10 +66,10 @@ export class RoleComparison {
     let isComplete = true;
     for (const [at, database] of databases().entries()) {
       try {
-        const range = { database, table: at === 0 ? ROLES : DATABASE_ROLES, after: null, through: null };
-        found.push(...(await this.#compare(range)));
-        if (at === 0)
-          found.push(...(await this.#compare({ ...range, table: PASSWORDS, after: [randomUUID(), ownRole] })));
+        for (const table of at === 0 ? [ROLES, PASSWORDS, SERVER_OBJECTS, OWNERS] : [DATABASE_ROLES, OWNERS]) {
+          const after = table === PASSWORDS ? [randomUUID(), ownRole] : null;
+          found.push(...(await this.#compare({ database, table, after, through: null })));
+        }
       } catch (err) {
         this.#signal.throwIfAborted();
         log.warn({ err, database: nameOf(database) }, 'could not compare the roles with those of the other members');

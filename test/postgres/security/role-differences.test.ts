@@ -1,4 +1,5 @@
 import { beforeAll, describe, expect, it } from 'vitest';
+import { askStatus } from '../../../src/cli/status/ask.ts';
 import { findingCodes, waitForFinding } from '../../support/findings.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { inDatabase, queryOnce } from '../../support/query-once.ts';
@@ -49,6 +50,34 @@ describe('the roles of the nodes', () => {
         .join(' ')} END'`,
     );
     expect(await c.rows(`SELECT FROM pg_roles WHERE rolname ~ '^g[0-9]'`)).toEqual([]);
+  });
+
+  it('are compared after direct changes of owners, tablespaces, privileges on parameters and comments', async () => {
+    await on(1, 'CREATE ROLE giver; CREATE ROLE taker; CREATE ROLE keeper; GRANT CREATE ON SCHEMA public TO keeper');
+    await on(1, 'CREATE SCHEMA given AUTHORIZATION giver');
+    // These must cause no difference, although the temporary objects exist on one node only.
+    await (
+      await c.connect(3)
+    ).query(`SET ROLE keeper; CREATE TABLE kept (id serial);
+      CREATE TYPE span AS RANGE (subtype = int);
+      CREATE TEMP TABLE mine (id serial); CREATE TEMP VIEW seen AS TABLE mine;
+      CREATE FUNCTION pg_temp.one() RETURNS int RETURN 1`);
+    await on(1, `COMMENT ON ROLE keeper IS 'equal'; GRANT SET ON PARAMETER log_statement TO keeper`);
+    const direct = await c.direct(3);
+    const differing = async () =>
+      new Set((await askStatus(c.cluster.node(3).metrics)).comparison?.differences.map(({ object }) => object));
+
+    await direct.query('REASSIGN OWNED BY giver TO taker');
+    const owners = ['what role giver owns in database', 'what role taker owns in database'];
+    await expect.poll(differing, { interval: 500 }).toEqual(new Set(owners));
+    await direct.query(`REASSIGN OWNED BY taker TO giver; SET allow_in_place_tablespaces = on;
+      COMMENT ON ROLE giver IS 'here'; GRANT SET ON PARAMETER log_statement TO giver`);
+    await direct.query(`CREATE TABLESPACE spare LOCATION ''`);
+    const shared = ['comment on role giver', 'privileges on parameter log_statement', 'tablespace spare'];
+    await expect.poll(differing, { interval: 500 }).toEqual(new Set(shared));
+    await direct.query('COMMENT ON ROLE giver IS NULL; REVOKE SET ON PARAMETER log_statement FROM giver');
+    await direct.query('DROP TABLESPACE spare');
+    await expect.poll(differing, { interval: 500 }).toEqual(new Set());
   });
 
   it('stay equal if a database is dropped while a node is away, and are compared at its return', async () => {

@@ -123,6 +123,46 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = o
   FROM pg_authid a WHERE a.rolpassword IS NOT NULL AND a.rolname <> omitted_role
 $function$;
 
+-- Returns a digest of each tablespace, of each comment and security label of a role, and of the privileges on each
+-- parameter, in the format of digest_schema(). Grantors are omitted, because a logical copy does not keep them.
+CREATE OR REPLACE FUNCTION multimaster.digest_server_objects() RETURNS json
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+  SELECT json_build_object('through', NULL, 'buckets', coalesce(json_object_agg(o.name, o.digests), '{}')) FROM (
+    SELECT r.name, ARRAY[md5(string_agg(DISTINCT r.content COLLATE "C", ', ')), string_agg(r.writer::text, ' ')] FROM (
+      SELECT d.row_name, d.in_any_version, d.writer
+      FROM multimaster.describe_rows('{pg_tablespace,pg_shdescription,pg_shseclabel}', NULL, NULL, false) d
+      WHERE d.row_name !~ '^(comment|security label) on database$'
+      UNION ALL
+      SELECT 'privileges on parameter ' || p.parname,
+        concat_ws(' ', x.grantee::regrole, x.privilege_type, x.is_grantable), p.xmin
+      FROM pg_parameter_acl p, aclexplode(p.paracl) x WHERE x.grantee <> 10
+    ) r (name, content, writer) GROUP BY 1
+  ) o (name, digests) HAVING NOT EXISTS (SELECT FROM multimaster.job WHERE NOT ended)
+$function$;
+
+-- Returns a digest of the names of the objects that each role owns, in the format of digest_schema(). Superusers are
+-- omitted, because pg_shdepend has no rows for the bootstrap superuser, whose name can differ between the servers. So
+-- are the parts of other objects, for which PostgreSQL versions record owners differently.
+CREATE OR REPLACE FUNCTION multimaster.digest_owners() RETURNS json
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off AS $function$
+  SELECT json_build_object('through', NULL, 'buckets', coalesce(json_object_agg(o.name, o.digests), '{}')) FROM (
+    SELECT 'what role ' || quote_ident(a.rolname) || ' owns in database',
+      ARRAY[sum(hashtextextended(concat(i.type, ' ', i.identity) COLLATE "C", 0))::text,
+        sum(hashtextextended(s.xmin::text, 0))::text]
+    FROM pg_shdepend s JOIN pg_authid a ON a.oid = s.refobjid, pg_identify_object(s.classid, s.objid, 0) i
+    WHERE s.dbid = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database())
+      AND s.deptype = 'o' AND NOT a.rolsuper
+      AND s.classid <> ALL ('{pg_largeobject,pg_default_acl,pg_user_mapping,pg_statistic_ext}'::regclass[])
+      AND i.identity !~ '\m(multimaster|pg_temp|pg_toast|pgmm_views)(_|\M)'
+      AND NOT EXISTS (
+        SELECT FROM pg_depend d WHERE d.classid = s.classid AND d.objid = s.objid AND d.objsubid = 0
+          AND (d.deptype IN ('e', 'i') OR d.refclassid <> 'pg_namespace'::regclass
+            AND (pg_identify_object(d.refclassid, d.refobjid, 0)).schema ~ '^pg_temp')
+        OFFSET 0)
+    GROUP BY 1
+  ) o (name, digests) HAVING NOT EXISTS (SELECT FROM multimaster.job WHERE NOT ended)
+$function$;
+
 -- Returns the digests of a range of the large objects' OIDs, in the format of digest_rows().
 CREATE OR REPLACE FUNCTION multimaster.digest_large_object_ids(after text[], through text[], most int) RETURNS json
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
