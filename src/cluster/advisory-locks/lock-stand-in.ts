@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { heldLocks, LOCK_TEXT } from '../../session/features/advisory-locks/held.ts';
@@ -60,7 +61,7 @@ export class LockStandIn {
   readonly #options: StandInOptions;
   readonly #held = new Map<string, Held>();
   #connection: Promise<LockConnection> | undefined;
-  #lastSync: Promise<void> = Promise.resolve();
+  readonly #queue = pLimit(1);
   /** The locks in `#held` reflect the decision log up to this index. */
   #syncedIndex = -1;
   /** Whether a `sync` is queued and has not started yet. */
@@ -89,14 +90,14 @@ export class LockStandIn {
    */
   sync(grantedKey?: string): Promise<void> {
     this.#isSyncQueued = true;
-    const synced = this.#lastSync.then(() => this.#sync(grantedKey));
-    this.#lastSync = synced.catch((error: unknown) => {
-      // Give up and close the connection, which releases the locks taken so far. That is safe, because the decision log
-      // still keeps two nodes from holding conflicting locks.
-      this.#options.log.warn({ err: error }, 'could not take the advisory locks of other nodes in PostgreSQL');
-      this.#disconnect();
-    });
-    return this.#lastSync;
+    return this.#queue(() =>
+      this.#sync(grantedKey).catch((error: unknown) => {
+        // Give up and close the connection, which releases the locks taken so far. That is safe, because the decision
+        // log still keeps two nodes from holding conflicting locks.
+        this.#options.log.warn({ err: error }, 'could not take the advisory locks of other nodes in PostgreSQL');
+        this.#disconnect();
+      }),
+    );
   }
 
   async #sync(grantedKey: string | undefined): Promise<void> {

@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import { assert } from '../../runtime/assert.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
 import { calmRate } from '../../sql/scopes/sequence-rate.ts';
@@ -18,15 +19,14 @@ export class SequenceTurns {
   readonly #rate = calmRate();
   #isCalm = true;
   #onEnd: (() => void) | undefined;
-  #last: Promise<unknown> = Promise.resolve();
-  #queued = 0;
+  readonly #tasks = pLimit(1);
 
   get isCalm(): boolean {
     return this.#isCalm;
   }
 
   get hasTasks(): boolean {
-    return this.#queued > 0;
+    return this.#tasks.activeCount + this.#tasks.pendingCount > 0;
   }
 
   /** The milliseconds for which the latest of the running statements has run, or Infinity if there is none. */
@@ -39,12 +39,9 @@ export class SequenceTurns {
     return [...this.#running].some(([one, began]) => !this.#weak.has(one) && performance.now() - began < limit);
   }
 
-  /** Runs a task after all earlier ones. The task must not reject. */
+  /** Runs a task after all earlier ones. */
   enqueue<Result>(task: () => Promise<Result>): Promise<Result> {
-    this.#queued += 1;
-    const done = this.#last.then(task).finally(() => (this.#queued -= 1));
-    this.#last = done;
-    return done;
+    return this.#tasks(task);
   }
 
   begin(statement: object, isWeak = false): void {

@@ -1,3 +1,4 @@
+import pLimit from 'p-limit';
 import type { SchemaModel } from '../../catalog/model/schema-model.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -64,8 +65,8 @@ export class KnownSchema {
   #changes = 0;
   /** Whether the model has all relations, and not only those that safety depends on. */
   #isComplete = false;
-  /** Resolves when all queued calls of the model have ended. */
-  #queue: Promise<unknown> = Promise.resolve();
+  /** Runs the calls of the model one at a time. An empty call waits for those before it. */
+  readonly #queue = pLimit(1);
   /** The refresh that was queued last. */
   #lastRefresh: Promise<void> = Promise.resolve();
   #isRefreshQueued = false;
@@ -100,7 +101,7 @@ export class KnownSchema {
    */
   async lockSchema(after: SchemaCursor | undefined): Promise<LockSchemaChanges> {
     this.#askedAt = performance.now();
-    if (!this.#isComplete) await this.#queue;
+    if (!this.#isComplete) await this.#queue(() => undefined);
     if (!this.#isComplete) this.#pending.add(UNKNOWN);
     const isStale = this.#pending.size > 0 || performance.now() - this.#refreshedAt > MAX_ROLES_AGE;
     await (isStale ? this.#refresh() : this.#lastRefresh);
@@ -228,13 +229,13 @@ export class KnownSchema {
   async #analyze(): Promise<void> {
     const { model, isClosed } = this.#options;
     const seen = this.#changes;
-    await this.#queue;
+    await this.#queue(() => undefined);
     if (isClosed() || !this.#isUnchangedSince(seen)) return;
     try {
       const candidates = this.#isComplete ? Promise.resolve(await model.findChanged()) : UNKNOWN;
       this.#pending.add(candidates);
       await this.#refresh();
-      await this.#enqueue(async () => {
+      await this.#queue(async () => {
         if (!this.#isUnchangedSince(seen)) return;
         const sideEffects = await model.sideEffects();
         if (this.#isUnchangedSince(seen)) this.#setSafety({ ...this.#safety, sideEffects });
@@ -256,7 +257,7 @@ export class KnownSchema {
   #refresh(): Promise<void> {
     clearTimeout(this.#seriesTimer);
     this.#seriesTimer = undefined;
-    if (!this.#isRefreshQueued) this.#lastRefresh = this.#enqueue(() => this.#readPending());
+    if (!this.#isRefreshQueued) this.#lastRefresh = this.#queue(() => this.#readPending());
     this.#isRefreshQueued = true;
     return this.#lastRefresh;
   }
@@ -281,12 +282,6 @@ export class KnownSchema {
     if (!this.#isUnchangedSince(seen))
       this.#setSafety({ ...this.#found, changingSince, isDeferred: this.#seriesTimer !== undefined });
     else if (changingSince !== undefined || this.#found !== before) this.#setSafety({ ...this.#found });
-  }
-
-  #enqueue(work: () => Promise<void>): Promise<void> {
-    const done = this.#queue.then(work);
-    this.#queue = Promise.allSettled([done]);
-    return done;
   }
 
   #warn(error: unknown, message: string): void {
