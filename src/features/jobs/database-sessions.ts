@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { PgError } from '../../runtime/errors.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { WorkSession } from './work-session.ts';
@@ -37,7 +38,7 @@ SELECT (SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_activity WHERE ${IS_U
 FROM pg_catalog.pg_prepared_xacts WHERE database = $1`;
 
 async function pause(session: WorkSession): Promise<void> {
-  await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
+  await sleep(POLL_INTERVAL);
   if (session.isStopped) throw new PgError('57014', 'canceling statement due to user request');
 }
 

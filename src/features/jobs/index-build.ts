@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { OWN_SEARCH_PATH, PINNED_SETTINGS } from '../../postgres/own-session.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readIndexStatement, type IndexStatement } from '../../sql/jobs/index-statement.ts';
@@ -150,7 +151,7 @@ async function waitForLockers(session: WorkSession, relation: number): Promise<v
     if (session.isStopped) throw new PgError('57014', 'canceling statement due to user request');
     if (limit > 0 && performance.now() - began >= limit)
       throw new PgError('55P03', 'canceling statement due to lock timeout');
-    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
+    await sleep(POLL_INTERVAL);
   }
 }
 

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { PgError } from '../../runtime/errors.ts';
 import type { Action } from './action.ts';
 import { clusteringNote, restoreClustering } from './clustering.ts';
@@ -12,7 +13,6 @@ const SHORTEST_WAIT = 200;
 const LONGEST_WAIT = 1000;
 
 const between = (from: number, to: number): number => Math.round(from + Math.random() * (to - from));
-const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
 /**
  * Runs VACUUM FULL, CLUSTER or REINDEX one table at a time.
@@ -43,7 +43,7 @@ export const rewrite: Action = {
           if (error instanceof PgError && error.sqlstate === '42P01' && sweep !== undefined) break;
           const hasTimedOut = lockTimeout > 0 && performance.now() - began >= lockTimeout;
           if (!(error instanceof PgError) || error.sqlstate !== '55P03' || hasTimedOut) throw error;
-          await pause(between(SHORTEST_WAIT / 4, LONGEST_WAIT / 2));
+          await sleep(between(SHORTEST_WAIT / 4, LONGEST_WAIT / 2));
         }
       }
     }

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -55,7 +56,7 @@ export async function terminateWriters(control: ControlClient): Promise<void> {
     );
     if (rowCount === 0) return;
     if (left === 0) throw new Error('could not terminate the sessions of an earlier run of the proxy');
-    await new Promise((resolve) => setTimeout(resolve, PAUSE));
+    await sleep(PAUSE);
   }
 }
 
@@ -70,7 +71,7 @@ export async function takeOver<T>(control: ControlClient, attempt: () => Promise
     } catch (error) {
       if (errorCode(error) !== OBJECT_IN_USE || left === 0) throw error;
       await terminateLeftover(control, error as Error);
-      await new Promise((resolve) => setTimeout(resolve, PAUSE));
+      await sleep(PAUSE);
     }
   }
 }

@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { DirectSocket } from '../../runtime/direct-socket.ts';
 import type { Outbox } from '../outbox.ts';
 import { cancelOnServer } from './cancel.ts';
@@ -87,7 +88,7 @@ export class BackendSocket {
       while (key !== undefined && needed()) {
         if (performance.now() - began > STALL_TIMEOUT) this.#events?.stalled();
         await cancelOnServer(this.#address, key.pid, key.key);
-        if (needed()) await new Promise((resolve) => setTimeout(resolve, CANCEL_INTERVAL));
+        if (needed()) await sleep(CANCEL_INTERVAL);
       }
     };
     void repeat().finally(done);

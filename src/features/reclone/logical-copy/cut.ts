@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { LogIndex } from '../../../runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../../postgres/connection.ts';
 import { errorCode } from '../../../postgres/errors.ts';
@@ -71,7 +72,7 @@ export async function takeCut({ server, databases, pauseCommits }: CutOptions): 
           cause: error,
         });
       if (left <= 1) throw new Error(`could not obtain a snapshot of all databases: ${message}`, { cause: error });
-      await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
+      await sleep(RETRY_DELAY);
     }
   }
 }

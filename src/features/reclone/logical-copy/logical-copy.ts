@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { NodeId } from '../../../runtime/ids.ts';
 import { quote } from '../../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../../postgres/connection.ts';
@@ -278,7 +279,7 @@ export class LogicalCopy implements CopySource {
 
   async #throttle(): Promise<void> {
     const ahead = (this.#sent / this.#options.rate) * 1000 - (performance.now() - this.#began);
-    if (ahead > 0) await new Promise((resolve) => setTimeout(resolve, ahead));
+    if (ahead > 0) await sleep(ahead);
   }
 
   stop(): void {
