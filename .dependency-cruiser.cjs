@@ -7,7 +7,7 @@ const LAYERS = [
   ['replication/'],
   ['catalog/', 'postgres/'],
   ['ports/'],
-  ['commit/', 'consensus/', 'config/', 'sql/', 'wire/', 'runtime/'],
+  ['commit/', 'consensus/', 'config/', 'upgrade/', 'sql/', 'wire/', 'runtime/'],
 ];
 const pathOf = (layers) => `^src/(${layers.flat().join('|')})`;
 

@@ -2,10 +2,11 @@ import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
 import { readyForBounds } from '../sql/sequences/sequence-bounds.ts';
 import { storesRole } from '../sql/schema/stores-role.ts';
+import { readSequenceScheme, SEQUENCES } from '../upgrade/readers/sequence-scheme.ts';
 import { beginEffects } from './effects.ts';
 import { signed, verified } from './signature.ts';
 import { SLOT } from './sql/constants.ts';
-import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
+import { NEWER_SETTINGS } from './statement-settings.ts';
 
 /** A schema statement, with the roles and settings that a peer needs to run it as the origin did. */
 export interface DdlStatement {
@@ -91,7 +92,8 @@ export function unverifiedStatement(
  */
 export function replayStatements(ddl: DdlStatement): string[] {
   if (ddl.own === true) return [ddl.statement];
-  const { [SEQUENCES]: sequences = '', search_path: path = 'pg_catalog, pg_temp', ...others } = ddl.settings;
+  const { scheme, settings: sent } = readSequenceScheme(ddl.settings);
+  const { search_path: path = 'pg_catalog, pg_temp', ...others } = sent;
   // Replay leaves check_function_bodies off. The origin has already checked the body, which may name temporary tables
   // that exist only in the client's session.
   const settings = Object.entries({ ...NEWER_SETTINGS, ...others }).filter(
@@ -101,7 +103,7 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const values = settings.map((setting) => `(${setting.map(literal).join(', ')})`).join(', ');
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
   return [
-    `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true), ${beginEffects(ddl)}`,
+    `SELECT pg_catalog.set_config('${SEQUENCES}', '${scheme}', true), ${beginEffects(ddl)}`,
     // The WHERE clause skips settings that this server's version does not have, and those that already have the value.
     // Setting timezone_abbreviations, for example, reads and parses a file.
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting)

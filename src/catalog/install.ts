@@ -22,7 +22,7 @@ class CatalogError extends Error {
 const CATALOG_VERSION = 1;
 /**
  * The version that is recorded while a new node's installation is only partly committed. Some sequences may still have
- * another node's position then. Older programs, which would not finish the installation, refuse this version.
+ * another node's position then.
  */
 const INCOMPLETE_VERSION = 0;
 /** The publication that every slot of the proxy reads. */
@@ -39,8 +39,8 @@ function sections(part: keyof CatalogModule): string[] {
   );
 }
 
-/** Creates or replaces the objects of all modules. */
-const INSTALL_SQL = [...sections('install'), ...sections('grants')].join('\n');
+/** Runs the migrations, and then creates or replaces the objects of all modules. */
+const INSTALL_SQL = [...sections('migrate'), ...sections('install'), ...sections('grants')].join('\n');
 
 /**
  * A hash of the SQL to install. If the hash stored in a database differs, INSTALL_SQL is run there again. Nodes never
@@ -151,6 +151,7 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
   try {
     await client.query(BEGIN);
     await client.query(fragment('detach_own_objects', 'true'));
+    // In an installation of 0.10 or earlier, the last trigger depends on the first.
     for (const { name } of EVENT_TRIGGERS.toReversed()) await client.query(dropTrigger(name));
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
     await restoreRelations(client);
@@ -249,14 +250,6 @@ async function dropInstalledTriggers(client: ClientBase): Promise<void> {
   await client.query(`DROP EVENT TRIGGER ${names.join(', ')}`);
 }
 
-/**
- * Makes TYPE_TRIGGER depend on a trigger that every version knows, so that `pgmm leave` of an older version fails. That
- * version leaves TYPE_TRIGGER in extension plpgsql, so its DROP SCHEMA would cascade to all PL/pgSQL functions.
- */
-const PROTECT_TYPE_TRIGGER = `
-INSERT INTO pg_depend SELECT t.tableoid, t.oid, 0, k.tableoid, k.oid, 0, 'n' FROM pg_event_trigger t, pg_event_trigger k
-WHERE t.evtname = '${TYPE_TRIGGER}' AND k.evtname = '${EVENT_TRIGGERS[0].name}'`;
-
 /** Applies a new value of `type_oids` to a database that has the catalog. Close the connection if this fails. */
 export async function switchTypeOids(client: ClientBase, typeOids: CatalogOptions['typeOids']): Promise<void> {
   await client.query(BEGIN_INSTALLING);
@@ -280,15 +273,13 @@ async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS
     [trigger.name, trigger.event, `multimaster.${trigger.calls}()`],
   );
   if (rows[0]?.right && rows[0].evtenabled === wanted) return;
-  // TYPE_TRIGGER may depend on this trigger. It comes last in the list, so it is created again.
-  await client.query(DETACH_FOR_UPGRADE + dropTrigger(TYPE_TRIGGER) + dropTrigger(trigger.name));
+  await client.query(DETACH_FOR_UPGRADE + dropTrigger(trigger.name));
   const name = quote(trigger.name);
   const when = trigger.tags === undefined ? '' : `WHEN TAG IN (${trigger.tags.map(literal).join(', ')})`;
   await client.query(
     `CREATE EVENT TRIGGER ${name} ON ${trigger.event} ${when} EXECUTE FUNCTION multimaster.${trigger.calls}()`,
   );
   if (trigger.always) await client.query(`ALTER EVENT TRIGGER ${name} ENABLE ALWAYS`);
-  if (trigger.name === TYPE_TRIGGER) await client.query(PROTECT_TYPE_TRIGGER);
 }
 
 /**
@@ -345,16 +336,14 @@ async function adaptExistingRelations(budget: LockBudget, isNewNode: boolean): P
     'multimaster.fix_generated_unless_locked(item::oid)',
   );
   await budget.forEach(
-    `SELECT c.oid FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid
-     JOIN multimaster.sequence k ON k.sequence = c.oid
-     WHERE ${isNewNode} OR (k.increment, k.start, k.min, k.max) <> (s.seqincrement, s.seqstart, s.seqmin, s.seqmax)`,
+    fragment('unaligned_sequences', String(isNewNode)),
     `multimaster.align_sequence(item::oid, ${isNewNode})`,
   );
   if (!isNewNode) return;
   await budget.forEach(
     `SELECT c.oid FROM multimaster.sequence_block b
      JOIN pg_class c ON c.oid = b.sequence
-     WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,
+     WHERE b.node = 0 AND NOT ${fragment('is_interleaved', 'b.sequence')}`,
     'multimaster.adopt_sequence(item::oid)',
   );
 }

@@ -1,6 +1,7 @@
 // The format of the files in `sql/`. A file begins with a comment. Marker lines divide the rest into sections:
 //
 //   -- @install, -- @grants, -- @uninstall   the parts of a CatalogModule
+//   -- @migrate                              a further part, only in upgrade/postgres/
 //   -- @define name, -- @define name(a, b)   a fragment: text that any file can insert
 //   -- @export name, -- @export name(a, b)   a fragment that TypeScript can use too
 //
@@ -15,6 +16,8 @@
  * `pg_catalog` and `session_replication_role` to `replica`.
  */
 export interface CatalogModule {
+  /** Drops or alters what an earlier release has installed. This SQL runs before the `install` part of all modules. */
+  readonly migrate?: string;
   /** Creates the objects. An upgrade runs this SQL again, so it must work if another version's objects exist. */
   readonly install?: string;
   /**
@@ -40,7 +43,7 @@ interface Section {
   readonly text: string;
 }
 
-const PART = /^-- @(install|grants|uninstall)$/;
+const PART = /^-- @(migrate|install|grants|uninstall)$/;
 const FRAGMENT = /^-- @(define|export) (\w+)(?:\((\w+(?:, \w+)*)\))?$/;
 
 const invalid = (file: string, problem: string): Error => new Error(`invalid SQL file "${file}": ${problem}`);

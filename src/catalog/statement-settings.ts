@@ -1,10 +1,4 @@
 /**
- * The setting that selects how a statement's new sequences are divided among the nodes (sql/sequences/blocks.sql). It
- * is a custom setting, so pg_settings does not list it.
- */
-export const SEQUENCES = 'multimaster.sequences';
-
-/**
  * The settings that are sent with a schema statement, because they can change its meaning, the objects that it creates
  * or the values that it stores. A test checks that every setting of PostgreSQL 15 to 18 is either sent or deliberately
  * left out.
@@ -40,7 +34,7 @@ export const NEWER_SETTINGS: Readonly<Record<string, string>> = {
   scram_iterations: '4096',
 };
 
-export const STATEMENT_SETTINGS: readonly string[] = [...SETTINGS, ...Object.keys(NEWER_SETTINGS), SEQUENCES];
+export const STATEMENT_SETTINGS: readonly string[] = [...SETTINGS, ...Object.keys(NEWER_SETTINGS)];
 
 /** Returns the settings to send, omitting each of NEWER_SETTINGS that has its default value. */
 export const withoutDefaults = (settings: Readonly<Record<string, string>>): Record<string, string> =>

@@ -1,11 +1,13 @@
+import { POSTGRES_MIGRATIONS, POSTGRES_MIGRATIONS_FOLDER } from '../../upgrade/postgres/migrations.ts';
 import { SqlLibrary } from '../module.ts';
 import { readSqlFiles } from '../sql-files.ts';
 import { VALUES } from './values.ts';
 
-/** Every SQL file, in the order of installation. */
+/** The schema and its basic tables. They are installed first, and then the objects that migrations need. */
+const FIRST: readonly string[] = ['base/own-relations.sql', 'base/schema.sql'];
+
+/** Every other SQL file, in the order of installation. */
 const FILES: readonly string[] = [
-  'base/own-relations.sql',
-  'base/schema.sql',
   'base/encodings.sql',
   'security/seal.sql',
   'base/own-rows.sql',
@@ -15,10 +17,8 @@ const FILES: readonly string[] = [
   'commit/explained-writes.sql',
   'replay/replica-identity.sql',
   'sequences/setval.sql',
-  'sequences/steps.sql',
   'sequences/touched.sql',
   'sequences/blocks.sql',
-  'sequences/conversion.sql',
   'sequences/bounds.sql',
   'sequences/moves.sql',
   'sequences/renewal.sql',
@@ -137,8 +137,11 @@ const FILES: readonly string[] = [
 
 // Read all files as soon as this module is loaded. An upgrade may replace the package while the proxy runs, so a later
 // read could get another version's SQL.
+const read = (folder: URL, files: readonly string[]): Map<string, string> =>
+  readSqlFiles(folder, files, { isBuilt: import.meta.url.endsWith('.js') });
+const FOLDER = new URL('./', import.meta.url);
 const library = new SqlLibrary(
-  readSqlFiles(new URL('./', import.meta.url), FILES, { isBuilt: import.meta.url.endsWith('.js') }),
+  new Map([...read(FOLDER, FIRST), ...read(POSTGRES_MIGRATIONS_FOLDER, POSTGRES_MIGRATIONS), ...read(FOLDER, FILES)]),
   VALUES,
 );
 

@@ -29,7 +29,8 @@ import { DESCRIPTION_FORMAT } from '../descriptions/catalogs.ts';
 import { DESCRIBED_CATALOGS, describeRows } from '../descriptions/describe-rows.ts';
 import { STREAMING_THRESHOLD } from '../unprepared-message.ts';
 import type { Values } from '../module.ts';
-import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
+import { IN_BLOCKS, SEQUENCES } from '../../upgrade/readers/sequence-scheme.ts';
+import { STATEMENT_SETTINGS } from '../statement-settings.ts';
 import {
   changedRows,
   LARGE_OBJECT_ROWS,
@@ -108,6 +109,7 @@ export const VALUES: Values = {
   RELEASED_HINT: literal(RELEASED.hint),
   RELEASED_REASON: literal(RELEASED.reason),
   SESSION_LOCK: SESSION_LOCK.source,
+  IN_BLOCKS: JSON.stringify(IN_BLOCKS),
   STATEMENT_SETTINGS: `{${STATEMENT_SETTINGS.join(',')}}`,
   STREAM_FROM_KB: STREAMING_THRESHOLD / 1024,
   UNLOCK: UNLOCK.source,

@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto';
 import type pg from 'pg';
-import { SEQUENCES } from '../../catalog/statement-settings.ts';
 import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { asPgError } from '../../postgres/errors.ts';
 import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../../postgres/own-session.ts';
+import { SEQUENCES } from '../../upgrade/readers/sequence-scheme.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
 import { onOtherTable } from '../../sql/jobs/jobs.ts';

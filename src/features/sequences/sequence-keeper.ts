@@ -1,18 +1,11 @@
 import type { SequenceMover, Sequences } from '../../ports/schema.ts';
 import { isCreated } from '../../replication/databases/known-databases.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
-import { periodically } from '../../runtime/periodic.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { SafetyNames } from '../../sql/names.ts';
+import { ConversionScans } from '../../upgrade/postgres/conversion-scans.ts';
 import { AllocationWriter, type AllocationWriterOptions } from './allocation-writer.ts';
 
-/**
- * Milliseconds between scans for old-style sequences, which interleave the nodes' values and must be converted to
- * sequence blocks. IDLE_INTERVAL applies after a scan that found none. The scans continue because a session that began
- * before the upgrade can still create such sequences.
- */
-const INTERVAL = 1000;
-const IDLE_INTERVAL = 60_000;
 const NODES = '$1::pg_catalog.int4[]';
 
 const UNOWNED = `SELECT ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE NOT EXISTS (
@@ -33,44 +26,43 @@ export interface SequenceKeeperOptions extends AllocationWriterOptions {
 /**
  * Allocates new sequence blocks for this node before its values run out, in transactions that commit on all nodes
  * (catalog/sql/sequences/blocks.sql).
- *
- * Older versions made sequences count in _steps_: a larger increment interleaves the nodes' values, as in 1, 4, 7 on
- * one node and 2, 5, 8 on the next (catalog/sql/sequences/steps.sql). This class converts such sequences to blocks.
- * Each node records a limit for its interleaved values. One node then restarts the sequence beyond all those limits,
- * with its declared increment.
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: AllocationWriter;
   readonly #options: SequenceKeeperOptions;
   readonly #extending = new Map<string, Promise<boolean>>();
-  readonly #nextScan = new Map<string, number>();
+  readonly #scans: ConversionScans;
   /** The result of `#unownedSequences` for each version of a schema. */
   readonly #unowned = new WeakMap<SafetyNames, readonly number[]>();
-  #stopScanning: (() => void) | undefined;
 
   constructor(options: SequenceKeeperOptions) {
     this.#options = options;
     this.writer = new AllocationWriter(options);
+    this.#scans = new ConversionScans({
+      databases: options.databases,
+      isCreated,
+      convert: (key) => this.#convert(key),
+    });
   }
 
   start(): void {
-    this.#stopScanning = periodically(INTERVAL, () => this.#scan());
+    this.#scans.start();
   }
 
   async stop(): Promise<void> {
-    this.#stopScanning?.();
+    this.#scans.stop();
     await this.writer.stop();
   }
 
   /** Disconnects from a database. The next allocation there connects again. */
   async leave(database: string): Promise<void> {
     await this.writer.leave(database);
-    this.#nextScan.delete(database);
+    this.#scans.forget(database);
   }
 
   forgetDatabase(database: string): void {
     // A scan may have added the entry again since `leave` deleted it.
-    this.#nextScan.delete(database);
+    this.#scans.forget(database);
   }
 
   get nodes(): readonly NodeId[] {
@@ -140,30 +132,14 @@ export class SequenceKeeper implements Sequences {
     return done;
   }
 
-  #scan(): void {
-    const now = performance.now();
-    for (const database of this.#options.databases()) {
-      // Delay the first scan of a database that was created through a proxy. The scan looks for sequences that are not
-      // yet divided into blocks, and such a database has none unless its template did.
-      const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
-      if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
-      if (now < (this.#nextScan.get(database) ?? 0)) continue;
-      this.#nextScan.set(database, Infinity);
-      void this.#convert(database);
-    }
-  }
-
-  async #convert(database: string): Promise<void> {
+  /** Advances the conversion of interleaved sequences. Returns whether this node has nothing left to do. */
+  async #convert(database: string): Promise<boolean> {
     const { writer } = this;
     const call = { sql: `multimaster.take_over_steps(${NODES})`, values: [this.nodes] };
     const allocations = await writer.run(database, (client) => writer.commit(client, database, call));
-    if (allocations?.toSend !== undefined)
-      this.#options.log.info({ database }, 'converting sequences from steps to blocks');
-    const isDone = allocations !== undefined && allocations.toSend === undefined;
-    // Only sessions from before the upgrade to sequence blocks can create more sequences to convert. A database that
-    // was created after the upgrade has no such sessions, so it needs no more scans.
-    const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
-    this.#nextScan.set(database, performance.now() + (isDone ? idle : INTERVAL));
-    if (isDone) writer.release(database);
+    if (allocations === undefined) return false;
+    if (allocations.toSend === undefined) writer.release(database);
+    else this.#options.log.info({ database }, 'converting sequences from steps to blocks');
+    return allocations.toSend === undefined;
   }
 }

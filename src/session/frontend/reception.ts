@@ -282,7 +282,7 @@ export class Reception {
   ): Promise<Exclude<StartupPlan, { type: 'refused' }> | undefined> {
     try {
       const database = await this.#options.databases.find(databaseOf(parameters));
-      const plan = planStartup(parameters, database, this.#options.ddl.sequences !== undefined);
+      const plan = planStartup(parameters, database);
       if (plan.type !== 'refused') return plan;
       refuseClient(socket, errorResponse(plan.error));
     } catch (error) {

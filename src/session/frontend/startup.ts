@@ -1,5 +1,4 @@
 import { isUtf8 } from 'node:buffer';
-import { SEQUENCES } from '../../catalog/statement-settings.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readBoolean } from '../../sql/transactions.ts';
 import { cstringEnd } from '../../wire/backend-messages.ts';
@@ -46,14 +45,9 @@ const PROXY = 'multimaster.proxy';
  * function or view. The client's own value is therefore removed from the message, and returned as `readOnly`. A
  * separate parameter overrides a value in `options`, as in PostgreSQL's process_startup_options.
  *
- * - `coordinated` identifies the database in the decision log. Undefined if the cluster does not replicate it.
- * - `blocks` means that the session's new sequences use sequence blocks.
+ * `coordinated` identifies the database in the decision log. Undefined if the cluster does not replicate it.
  */
-export function planStartup(
-  parameters: ReadonlyMap<string, string>,
-  coordinated: string | undefined,
-  blocks = false,
-): StartupPlan {
+export function planStartup(parameters: ReadonlyMap<string, string>, coordinated: string | undefined): StartupPlan {
   const user = parameters.get('user');
   if (user === undefined || user === '') {
     return { type: 'refused', error: fatal('28000', 'no PostgreSQL user name specified in startup packet') };
@@ -71,10 +65,7 @@ export function planStartup(
   const forServer = new Map(parameters);
   forServer.delete(READ_ONLY);
   for (const name of parameters.keys()) if (name.toLowerCase() === PROXY) forServer.delete(name);
-  forServer.set(
-    'options',
-    [inOptions.rest, `-c ${READ_ONLY}=on -c ${PROXY}=on${blocks ? ` -c ${SEQUENCES}=blocks` : ''}`].join(' ').trim(),
-  );
+  forServer.set('options', [inOptions.rest, `-c ${READ_ONLY}=on -c ${PROXY}=on`].join(' ').trim());
   return {
     type: 'session',
     who,

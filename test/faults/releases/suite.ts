@@ -27,6 +27,10 @@ const SCHEMA = [
   'INSERT INTO keyless VALUES (1), (1)',
 ];
 
+/** An upgraded database must have the same functions as one in which only the current program has installed. */
+const OWN_FUNCTIONS = `SELECT oid::regprocedure::text FROM pg_proc WHERE pronamespace = 'multimaster'::regnamespace
+  ORDER BY 1`;
+
 /** Runs statements, and retries them after 40001, which releases without the write lease report under load. */
 async function run(machine: Machine, ...statements: string[]): Promise<void> {
   for (const sql of statements) {
@@ -161,6 +165,8 @@ async function opensData(main: string, { lacks = [] }: Release): Promise<void> {
   }
   await waitFor('the added database accepts writes', () => two.values('CREATE TABLE late ()', TEMPLATE));
   await cluster.expectIntact();
+  expect(await two.values(OWN_FUNCTIONS)).toEqual(await two.values(OWN_FUNCTIONS, TEMPLATE));
+  await cluster.expectRows('SELECT count(*)::int FROM multimaster.sequence', [0]);
 }
 
 async function upgradeOneByOne(cluster: Installation): Promise<void> {

@@ -57,7 +57,8 @@ describe('pgmm verify', () => {
       await admin.query('CREATE DATABASE template');
       const inside = await server.connect({ database: 'template' });
       await installCatalog(inside, { nodeId, stride: 16 });
-      await inside.query('SET session_replication_role = replica');
+      // The definition of an interleaved sequence differs between the nodes.
+      await inside.query('SET session_replication_role = replica; SET multimaster.sequences = steps');
       await inside.query(SCHEMA);
       await inside.end();
       await admin.end();

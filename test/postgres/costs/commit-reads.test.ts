@@ -15,15 +15,13 @@ const APPLICATION = 'app';
 
 /**
  * Adds rows to most catalogs. Each table has four sequences, because the probe scans pg_sequence as long as that has at
- * most 16 pages. The last two statements leave the proxy no sequences to convert and no tables to guard in the
- * background.
+ * most 16 pages. The last statement leaves the proxy no tables to guard in the background.
  */
 const ADD_TABLES = Array.from(
   { length: ADDED_TABLES },
   (_, i) => `CREATE TABLE other_${i} (
       a serial PRIMARY KEY, b serial CHECK (b > 0), c serial REFERENCES other_${i}, d serial);
     CREATE FUNCTION other_${i}() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1';
-    DELETE FROM multimaster.sequence;
     SELECT multimaster.fix_guard('other_${i}')`,
 );
 

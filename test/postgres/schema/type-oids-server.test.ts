@@ -5,7 +5,6 @@ import { promisify } from 'node:util';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installCatalog, uninstallCatalog } from '../../../src/catalog/install.ts';
-import { EVENT_TRIGGERS } from '../../../src/catalog/sql/triggers/event-triggers.ts';
 import { asUser, runUser } from '../../../src/cli/dev/run-user.ts';
 import { BOTH_VERSIONS, startPostgres, testedBin, type TestPostgres } from '../../support/postgres.ts';
 import { CHECK_CATALOGS, INSERT, OIDS, TYPES } from './type-oids-cases.ts';
@@ -114,14 +113,6 @@ describe.each(BOTH_VERSIONS)('type OIDs on one server of $name', ({ postgresBin:
     expect(await oidOf('unshared')).toBeLessThan(1e9);
     expect(await oidOf('shared')).toBeGreaterThanOrEqual(1e9);
     expect(details).toEqual([]);
-  });
-
-  it('have a trigger that stops the uninstallation of an older version', async () => {
-    const trigger = `EVENT TRIGGER ${EVENT_TRIGGERS[0].name}`;
-    const attempt = admin.query(
-      `SET LOCAL session_replication_role = replica; ALTER EXTENSION plpgsql DROP ${trigger}; DROP ${trigger}`,
-    );
-    await expect(attempt).rejects.toThrow('other objects depend on it');
   });
 
   it('remain after the uninstallation', async () => {

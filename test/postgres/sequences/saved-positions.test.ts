@@ -20,14 +20,14 @@ beforeAll(async () => {
 });
 afterAll(() => server.stop());
 
-/** Creates a database with node 2's own sequences, as they are before a reclone. */
+/** Creates a database with node 2's own interleaved sequences, as they are before a reclone. */
 beforeEach(async () => {
   const admin = await server.connect();
   await admin.query('DROP DATABASE IF EXISTS app WITH (FORCE)');
   await admin.query('CREATE DATABASE app');
   await admin.end();
   client = await server.connect({ database: 'app' });
-  await client.query('SET session_replication_role = replica');
+  await client.query('SET session_replication_role = replica; SET multimaster.sequences = steps');
   await installCatalog(client, { nodeId: NODE, stride: 16 });
   await client.query('CREATE SEQUENCE s; CREATE SEQUENCE near MAXVALUE 40; CREATE SEQUENCE round CYCLE MAXVALUE 1000');
   dataDir = makeTempDir('sequences');

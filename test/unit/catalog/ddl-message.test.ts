@@ -46,7 +46,7 @@ describe('replay of a schema statement', () => {
         settings: { check_function_bodies: 'on', search_path: 'x, y', DateStyle: `SQL, '\\` },
       }),
     ).toEqual([
-      `SELECT pg_catalog.set_config('multimaster.sequences', '', true), multimaster.begin_effects(NULL, NULL, NULL)`,
+      `SELECT pg_catalog.set_config('multimaster.sequences', 'steps', true), multimaster.begin_effects(NULL, NULL, NULL)`,
       expect.stringContaining(`('DateStyle', E'SQL, ''\\\\')) v (name, setting)`),
       expect.stringMatching(/run_as\('a"b', ARRAY\['DROP TABLE t'\],[^]* session_role => 'c',\s+path => 'x, y'/),
       'SELECT pg_catalog.pg_advisory_unlock_all()',

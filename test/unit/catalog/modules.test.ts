@@ -1,22 +1,49 @@
 import { loadModule, parseSync } from 'libpg-query';
 import { describe, expect, it } from 'vitest';
+import type { CatalogModule } from '../../../src/catalog/module.ts';
 import { SCHEMA_NAMES, TYPE_NAMES } from '../../../src/catalog/sql/constants.ts';
 import { MODULES } from '../../../src/catalog/sql/library.ts';
+import { POSTGRES_MIGRATIONS } from '../../../src/upgrade/postgres/migrations.ts';
 import { filesIn, read } from '../docs/pages.ts';
 
 const FILES = filesIn('src', '.sql');
 const SOURCE = FILES.map(read).join('\n');
-const TEXTS = Object.entries(MODULES).map(([file, { install, grants, uninstall }]) => ({
+const TEXTS = Object.entries(MODULES).map(([file, { migrate, install, grants, uninstall }]) => ({
   file,
-  sql: [install, grants, uninstall].join('\n'),
+  sql: [migrate, install, grants, uninstall].join('\n'),
 }));
 
 const namesIn = (text: string, pattern: RegExp): string[] =>
   [...new Set([...text.matchAll(pattern)].map(([, name]) => name))].sort();
 
+/**
+ * Returns the statements outside function bodies that drop or reshape an object in schema multimaster. The table
+ * "model" lives only during the installation.
+ */
+const upgradeSteps = (sql: string): string[] | null =>
+  sql
+    .replaceAll(/\$function\$[^]*?\$function\$|--.*/g, '')
+    .match(/\bDROP\s[^;]*\bmultimaster\.(?!model\b)|\bALTER\s[^;]*\bmultimaster\.[^;]*\s(ADD|ALTER|DROP|RENAME)\s/gi);
+
 describe('the catalog modules', () => {
   it('are all listed in library.ts', () => {
-    expect(TEXTS.map(({ file }) => `src/catalog/sql/${file}`).sort()).toEqual(FILES.toSorted());
+    const folderOf = (file: string) => (POSTGRES_MIGRATIONS.includes(file) ? 'upgrade/postgres' : 'catalog/sql');
+    expect(TEXTS.map(({ file }) => `src/${folderOf(file)}/${file}`).sort()).toEqual(FILES.toSorted());
+  });
+
+  it('leave every step of an upgrade to the migrations', () => {
+    const isStep = ({ migrate, install = '' }: CatalogModule) =>
+      migrate !== undefined || upgradeSteps(install) !== null;
+    const files = Object.keys(MODULES).filter((file) => isStep(MODULES[file]));
+    expect(files.filter((file) => !POSTGRES_MIGRATIONS.includes(file))).toEqual([]);
+    for (const { migrate } of Object.values(MODULES))
+      if (migrate !== undefined) expect(upgradeSteps(migrate), migrate).not.toBeNull();
+  });
+
+  it('run the migrations in the order of their numbers', () => {
+    const numbers = POSTGRES_MIGRATIONS.map((file) => /^(\d{3})-/.exec(file)?.[1]).map(Number);
+    expect(numbers).toEqual(numbers.map((_, at) => at + 1));
+    expect(Object.keys(MODULES).filter((file) => POSTGRES_MIGRATIONS.includes(file))).toEqual(POSTGRES_MIGRATIONS);
   });
 
   it('are valid SQL in ASCII, which every server encoding accepts', async () => {

@@ -57,7 +57,7 @@ describe('the SQL files of a build', () => {
 
   beforeEach(() => {
     root = makeTempDir('sql-files');
-    mkdirSync(source('one'), { recursive: true });
+    for (const folder of [source('one'), `${root}/src/upgrade/postgres`]) mkdirSync(folder, { recursive: true });
     writeFileSync(source('one/a.sql'), 'A; B;');
     build();
   });

@@ -22,21 +22,6 @@ CREATE TABLE IF NOT EXISTS multimaster.identity (
 SELECT multimaster.set_comment('multimaster.identity', NULL,
   'Tables whose replica identity pgmm changed, and what it was.');
 
-CREATE TABLE IF NOT EXISTS multimaster.sequence (
-  sequence regclass PRIMARY KEY,
-  anchor bigint NOT NULL,
-  base_increment bigint NOT NULL,
-  base_start bigint NOT NULL,
-  base_min bigint NOT NULL,
-  base_max bigint NOT NULL,
-  increment bigint NOT NULL,
-  start bigint NOT NULL,
-  min bigint NOT NULL,
-  max bigint NOT NULL
-);
-SELECT multimaster.set_comment('multimaster.sequence', NULL,
-  'Sequences as they were defined (anchor, base_*) and as this node has them.');
-
 CREATE TABLE IF NOT EXISTS multimaster.membership (
   only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
   cluster text NOT NULL,

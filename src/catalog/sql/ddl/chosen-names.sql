@@ -8,7 +8,6 @@
 
 -- @install
 
-DROP FUNCTION IF EXISTS multimaster.names_made();
 -- Returns the indexes, constraints, sequences and statistics objects that the transaction has created on the tables of
 -- the current schema statement. On a single table, only indexes can compete for a name, because several transactions
 -- can create them at once. The table's lock rules that out for the other kinds of object.

@@ -57,9 +57,7 @@ BEGIN
         FROM pg_catalog.unnest('{{STATEMENT_SETTINGS}}'::pg_catalog.text[]) name,
           pg_catalog.current_setting(name, true) setting
         WHERE setting IS NOT NULL
-      ) OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
-        '{{SEQUENCES}}', coalesce(pg_catalog.current_setting('{{SEQUENCES}}', true), '')
-      ))::pg_catalog.text, true);
+      ) OPERATOR(pg_catalog.||) '{{IN_BLOCKS}}'::pg_catalog.jsonb)::pg_catalog.text, true);
   END IF;
 END
 $function$;
@@ -75,8 +73,6 @@ BEGIN
   DELETE FROM multimaster.statement WHERE id = told;
 END
 $function$;
-
-DROP FUNCTION IF EXISTS multimaster.tell_statement(text, text);
 
 -- Sends a schema statement to the other nodes. This is for statements that the proxy has not sent itself, typically
 -- those inside a function. The message contains the first frame of the call stack (call-stack.sql). If its SQL has

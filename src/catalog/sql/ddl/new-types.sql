@@ -2,8 +2,7 @@
 --
 -- The origin renumbers the type at the end of its statement (type-oids.sql), and sends a `pgmm:type` message with a
 -- JSON object: `schema`, `name`, `kind` (typtype), `oids` (in the order of type_family()), `labels` (enum-labels.sql)
--- and `inScript`. Another node renumbers the type when its replay reaches that message. An older proxy only copies the
--- message to its WAL.
+-- and `inScript`. Another node renumbers the type when its replay reaches that message.
 --
 -- An extension's script is replayed as one statement, and may use a type directly after creating it. Replay therefore
 -- reads the script's messages in advance (src/replication/apply/schema/new-types.ts), and an event trigger renumbers
@@ -60,8 +59,6 @@ BEGIN
     FROM used u WHERE u.type = 'regtype'::regtype LIMIT 1);
 END
 $function$;
-
-DROP FUNCTION IF EXISTS multimaster.renumber_for_client(oid, oid[]);
 
 -- Renumbers a type in a client's session, and accounts for the catalog writes, so that the checks at COMMIT neither
 -- refuse them (commit/catalog-writes.sql) nor scan the catalogs for them (written-rows.sql).

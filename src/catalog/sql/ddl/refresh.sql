@@ -28,8 +28,6 @@ EXCEPTION
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.refresh_quietly(text, text);
-
 -- Makes the rows of the view equal to those of table `fresh`. Rows are compared as text, which must be exact.
 CREATE OR REPLACE FUNCTION multimaster.refresh_rows(view regclass, fresh text, owner name) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres

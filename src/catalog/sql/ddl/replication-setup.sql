@@ -92,7 +92,9 @@ BEGIN
   LOOP
     CONTINUE WHEN touched.relkind IS NULL;
     IF touched.relkind = 'S' THEN
-      PERFORM multimaster.align_sequence(touched.relation);
+      IF multimaster.takes_steps(touched.relation) THEN PERFORM multimaster.align_sequence(touched.relation);
+      ELSE PERFORM multimaster.sequence_defined(touched.relation);
+      END IF;
     ELSE
       IF touched.relkind = 'r' THEN
         PERFORM multimaster.fix_unreadable(touched.relation);

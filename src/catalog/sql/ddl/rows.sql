@@ -31,8 +31,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.call_or_run(name, text[], text);
-
 -- Returns SQL for another node that calls `function` in schema multimaster.
 CREATE OR REPLACE FUNCTION multimaster.call_statement(function name, arguments text[]) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$

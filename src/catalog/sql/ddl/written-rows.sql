@@ -41,8 +41,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.written_objects(oid[]);
-
 -- Returns the OIDs of the rows that the transaction has written. `locked` lists the users' relations that it has
 -- locked, and `targets` the relations, including catalogs, on which it holds the lock of a direct write. Indexes, TOAST
 -- tables, row types and built-in objects may be missing from the result.

@@ -11,5 +11,5 @@
 
 -- @export compared_column
 -- Builds the list of expressions by which the column `a` of pg_attribute is compared: its value and, if the text of its
--- type can be inexact, its binary form. Row types and ranges are compared by their text, as older proxies do.
+-- type can be inexact, its binary form. Row types and ranges are compared by their text.
 concat_ws(', ', quote_ident(a.attname), {{binary_forms(a.atttypid, quote_ident(a.attname), false)}})

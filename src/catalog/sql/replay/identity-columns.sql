@@ -69,8 +69,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.close_identity(regclass);
-
 -- Removes the triggers that open_identity() has added to these tables, none of which may be partitioned.
 --
 -- Fails if a trigger may have stopped firing. A concurrent VACUUM can cause that: it does not see the uncommitted

@@ -33,8 +33,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
-
 -- Runs statements on the tables of "owner", and returns their row counts. If "question" is given, it is a query for an
 -- array of numbers, and that array is returned instead.
 --

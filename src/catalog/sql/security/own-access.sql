@@ -4,18 +4,8 @@
 
 -- @install
 
-CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY, password bytea);
 SELECT multimaster.set_comment('multimaster.own_role', NULL, 'The role that the proxy connects as.');
--- Skip ALTER TABLE if the column exists. Even with IF NOT EXISTS, it would wait for any prepared transaction that has
--- read the table. The proxy cannot finish such a transaction until this installation is done.
-DO $do$
-BEGIN
-  IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password')
-  THEN
-    ALTER TABLE multimaster.own_role ADD COLUMN password bytea;
-  END IF;
-END
-$do$;
 SELECT multimaster.set_comment('multimaster.own_role', 'password',
   'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.');
 

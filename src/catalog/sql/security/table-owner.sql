@@ -4,8 +4,6 @@
 
 -- @install
 
-DROP FUNCTION IF EXISTS multimaster.execute_as_owner(regclass, text);
-
 -- Returns the current pg_class row of a relation. Fails with 40001 if the transaction's snapshot does not show the
 -- current version, as can happen under REPEATABLE READ.
 CREATE OR REPLACE FUNCTION multimaster.current_class(relation regclass) RETURNS pg_class

@@ -48,6 +48,13 @@ SELECT multimaster.set_comment('multimaster.sequence_run', 'filenode',
 SELECT multimaster.set_comment('multimaster.sequence_run', 'quiet_low',
   'Values from quiet_low to quiet_high need no allocation at COMMIT.');
 
+-- Rounds "value" to a number of the form origin + k * step: up if "step" is positive, and down if it is negative.
+CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
+LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT origin
+    + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
+$function$;
+
 -- Returns the definition of a sequence as positions (values times the sign of the increment).
 CREATE OR REPLACE FUNCTION multimaster.sequence_range(
   relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric
@@ -191,16 +198,14 @@ BEGIN
 END
 $function$;
 
--- During replay and before the vote, refuses an allocation that overlaps another node's used block. A proxy older than
--- protocol version 10 can allocate values that another node has just taken.
+-- During replay and before the vote, refuses an allocation that overlaps another node's used block.
 CREATE OR REPLACE FUNCTION multimaster.check_blocks(relation regclass, blocks jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
 BEGIN
-  -- A sequence listed in this table still uses the older scheme, in which each node takes every n-th value (steps.sql).
-  -- The nodes' ranges then overlap by design.
-  IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN RETURN; END IF;
+  -- The nodes' ranges of an interleaved sequence overlap by design.
+  IF {{is_interleaved(relation)}} THEN RETURN; END IF;
   PERFORM multimaster.refuse_used(relation, (t ->> 1)::nummultirange - coalesce(b.held, '{}'), told || 0)
   FROM jsonb_array_elements(blocks) t
     LEFT JOIN multimaster.sequence_block b ON b.sequence = relation AND b.node = (t ->> 0)::integer
@@ -282,7 +287,7 @@ BEGIN
   THEN
     RETURN NULL;
   END IF;
-  IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN
+  IF {{is_interleaved(relation)}} THEN
     RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
       AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
   END IF;
@@ -435,8 +440,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[]);
-DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
 -- Before PREPARE TRANSACTION, calls claim() to check and allocate the values of each sequence that the transaction may
 -- have used. Returns the results as a JSON array, or null if there are none.
 --
@@ -546,18 +549,6 @@ BEGIN
   IF first IS NULL THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation), true);
   ELSE PERFORM multimaster.note_run(relation, first);
   END IF;
-END
-$function$;
-
--- Whether a sequence is divided into blocks. A sequence that was created before all nodes supported blocks is
--- interleaved: each node takes every n-th value (steps.sql). For a new sequence, all nodes follow the setting
--- multimaster.sequences of the session that creates it.
-CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-  RETURN NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
-    coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
-    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation));
 END
 $function$;
 

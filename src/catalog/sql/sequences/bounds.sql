@@ -164,7 +164,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
 -- Called during replay when another node takes part of this node's block. Fails if nextval() has already returned
 -- values from that part here. "before" and "held" are this node's old and new ranges. nextval() may also have run past
 -- the end of the old block. That is ignored, because the transactions that got those values fail at COMMIT.
@@ -182,7 +181,7 @@ BEGIN
       USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';
   END IF;
-  -- run.first can be null while a sequence is being converted to blocks (conversion.sql). That happens if this node's
+  -- run.first can be null while an interleaved sequence is being converted to blocks. That happens if this node's
   -- data were copied from a donor, and the node then replays one of its own earlier allocations.
   PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
 END

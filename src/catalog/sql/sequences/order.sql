@@ -11,10 +11,6 @@
 
 -- @install
 
-DROP FUNCTION IF EXISTS multimaster.front_for(regclass, integer);
-DROP FUNCTION IF EXISTS multimaster.find_fronts(text);
-DROP FUNCTION IF EXISTS multimaster.forbids_handovers(boolean);
-
 -- Returns the node with the highest used block. If no block has been used yet, it is the node with the lowest block.
 CREATE OR REPLACE FUNCTION multimaster.front_of(relation regclass) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -153,7 +149,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.receive_values(regclass, integer, jsonb);
 -- Moves the recipient's sequence into the block that it gets in a handover. Replay calls this before divide_values()
 -- stores the blocks. If a client's transaction is in the way, the handover fails instead of waiting, because a blocked
 -- replay would get that transaction aborted. "may_refuse" is false if the log has already decided.
@@ -201,8 +196,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
-DROP FUNCTION IF EXISTS multimaster.lagging_sequences();
 -- Returns those of "relations" for which move_ahead() should give this node a new block. That is the case if:
 --
 -- - the node has no block, or
@@ -342,4 +335,4 @@ EXISTS (
 -- Whether the sequence is divided into blocks, and would return its values in order on a single server.
 EXISTS (
   SELECT FROM pg_sequence o WHERE o.seqrelid = {{sequence}} AND o.seqcache = 1 AND NOT o.seqcycle
-    AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))
+    AND NOT {{is_interleaved(o.seqrelid)}})

@@ -71,7 +71,6 @@ BEGIN
 END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.extend_owned(text, text, integer[]);
 -- Calls extend_values() for every sequence that may supply values to the table. The proxy does this after a duplicate
 -- key error. "unowned" lists the sequences that belong to no table, and so may serve any table.
 CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[], unowned oid[]) RETURNS text

@@ -138,7 +138,7 @@ CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   -- This check belongs to jobs/job-guard.sql, and is unrelated to subscriptions. It has no event trigger of its own,
-  -- because an older proxy refuses to start if it finds an event trigger that it does not know.
+  -- which would cost every schema statement another call.
   IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
     PERFORM multimaster.check_job_guard();
   END IF;

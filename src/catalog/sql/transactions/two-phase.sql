@@ -98,7 +98,6 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_ke
     OR NOT {{is_latest_run(k)}} END
 $function$;
 
-DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);
 -- Allocates the values that a client's transaction has taken from a sequence. The proxy calls this in a separate
 -- transaction. Returns the result of claim() in a JSON array, or null.
 CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, was_set boolean, nodes integer[]) RETURNS text

@@ -5,7 +5,6 @@
 
 -- @install
 
-DROP FUNCTION IF EXISTS multimaster.changed_event_triggers(bigint);
 -- Returns the event triggers that the transaction has created, altered or dropped, or null. Dropped triggers are found
 -- by the lock that DROP keeps.
 CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers() RETURNS oid[]

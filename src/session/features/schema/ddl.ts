@@ -6,6 +6,7 @@ import { needsEventTriggers, replaysRoleChanges } from '../../../catalog/nested-
 import { ROLE_ROWS } from '../../../catalog/sql/commit/row-counts.ts';
 import { PROXY_MARK } from '../../../catalog/sql/constants.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../../catalog/statement-settings.ts';
+import { IN_BLOCKS } from '../../../upgrade/readers/sequence-scheme.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../../sql/text/grammar.ts';
@@ -90,7 +91,7 @@ export function* describeDdl(
     statement,
     role: role ?? '',
     sessionRole: sessionRole ?? '',
-    settings: withoutDefaults(settings),
+    settings: { ...withoutDefaults(settings), ...IN_BLOCKS },
   };
 }
 

@@ -1,5 +1,6 @@
--- Interleaved sequences, called "steps" in names. This scheme applies to sequences that were created before all nodes
--- supported blocks (blocks.sql), until conversion.sql converts them.
+-- Converts the interleaved sequences of protocol version 1, called "steps" in names, to blocks
+-- (catalog/sql/sequences/blocks.sql). The conversion needs all nodes, so it runs beside clients, and this file installs
+-- functions. Until it ends, such a sequence can be used, altered and copied.
 --
 -- Every node returns the values of its own residue class. With `stride` classes and a sequence defined as START a
 -- INCREMENT i, node n has the values a + i * (n - 1) + i * stride * k. START is moved into the class too, because
@@ -11,11 +12,30 @@
 
 -- @install
 
--- Rounds "value" to a number of the form origin + k * step: up if "step" is positive, and down if it is negative.
-CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
-LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT origin
-    + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
+CREATE TABLE IF NOT EXISTS multimaster.sequence (
+  sequence regclass PRIMARY KEY,
+  anchor bigint NOT NULL,
+  base_increment bigint NOT NULL,
+  base_start bigint NOT NULL,
+  base_min bigint NOT NULL,
+  base_max bigint NOT NULL,
+  increment bigint NOT NULL,
+  start bigint NOT NULL,
+  min bigint NOT NULL,
+  max bigint NOT NULL
+);
+SELECT multimaster.set_comment('multimaster.sequence', NULL,
+  'Sequences as they were defined (anchor, base_*) and as this node has them.');
+
+-- Whether a sequence that a schema statement has created or altered is interleaved. Only the replay of a statement from
+-- before the upgrade adds one, because its origin has done so; see upgrade/readers/sequence-scheme.ts.
+CREATE OR REPLACE FUNCTION multimaster.takes_steps(relation regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN {{is_interleaved(relation)}}
+    OR coalesce(current_setting('{{SEQUENCES}}', true), '') = 'steps' AND NOT multimaster.is_origin()
+      AND NOT EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation);
+END
 $function$;
 
 -- Returns the highest value in the column that owns the sequence, or the lowest for a descending sequence. Returns null
@@ -91,8 +111,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- Adapts a new or altered sequence so that no two nodes return the same value. If "look_at_table" is true and the
--- sequence is not divided into blocks, also advances it past the values in the column that owns it.
+-- Adapts an interleaved sequence so that no two nodes return the same value. If "look_at_table" is true, also advances
+-- it past the values in the column that owns it.
 CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -110,10 +130,7 @@ DECLARE
   next numeric;
   furthest numeric;
 BEGIN
-  IF multimaster.is_in_blocks(relation) THEN
-    PERFORM multimaster.sequence_defined(relation);
-    RETURN;
-  END IF;
+  IF NOT multimaster.takes_steps(relation) THEN RETURN; END IF;
   SELECT i.node_id, i.stride INTO STRICT node, stride FROM multimaster.installation i;
   SELECT s.seqcycle INTO STRICT cycles FROM pg_sequence s WHERE s.seqrelid = relation;
   SELECT s.last_value, s.is_called INTO last_value, is_called FROM multimaster.read_sequence(relation) s;
@@ -180,6 +197,88 @@ BEGIN
   ) ON CONFLICT DO NOTHING;
 END
 $function$;
+
+-- Restores the original increment, bounds and start of an interleaved sequence.
+CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  def multimaster.sequence;
+BEGIN
+  IF NOT {{is_interleaved(relation)}} THEN RETURN; END IF;
+  def := multimaster.sequence_definition(relation);
+  PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
+    relation, def.base_increment, def.base_min, def.base_max, def.base_start));
+  DELETE FROM multimaster.sequence k WHERE k.sequence = relation;
+  DELETE FROM multimaster.sequence_run k WHERE k.sequence = relation;
+END
+$function$;
+
+-- Advances the conversion of sequences from interleaved values to blocks. There are two phases:
+--
+-- - Each node announces a limit for the values that it takes, a little beyond its current value.
+-- - When all nodes have done so, any one of them allocates the first blocks beyond the highest limit.
+--
+-- Returns the allocation messages for the other nodes, or null if there is nothing to do.
+CREATE OR REPLACE FUNCTION multimaster.take_over_steps(nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  relation regclass;
+  furthest numeric;
+  told jsonb;
+BEGIN
+  FOR relation IN
+    SELECT k.sequence FROM multimaster.sequence k JOIN pg_class c ON c.oid = k.sequence
+    WHERE NOT EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = k.sequence AND b.node = own)
+    ORDER BY k.sequence::oid LIMIT 100
+  LOOP
+    told := coalesce(told, '[]') || multimaster.claim_steps(relation);
+  END LOOP;
+  IF told IS NOT NULL THEN RETURN told::text; END IF;
+  FOR relation IN
+    SELECT k.sequence FROM multimaster.sequence k JOIN pg_class c ON c.oid = k.sequence
+    WHERE NOT EXISTS (SELECT FROM unnest(nodes) n WHERE NOT EXISTS (
+      SELECT FROM multimaster.sequence_block b WHERE b.sequence = k.sequence AND b.node = n))
+    ORDER BY k.sequence::oid LIMIT 100
+  LOOP
+    SELECT max(upper(b.held)) INTO furthest FROM multimaster.sequence_block b WHERE b.sequence = relation;
+    PERFORM multimaster.leave_steps(relation);
+    PERFORM multimaster.put_sequence_to(relation, furthest);
+    told := coalesce(told, '[]') || multimaster.begin_values(relation, furthest, nodes);
+  END LOOP;
+  RETURN told::text;
+END
+$function$;
+
+-- For a sequence that is being converted to blocks, records how far this node may take values: up to 64 values beyond
+-- its next one. Returns the message that announces this limit to the other nodes.
+CREATE OR REPLACE FUNCTION multimaster.claim_steps(relation regclass) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  now record := multimaster.sequence_now(relation);
+  lowest numeric := least(now.low, now.start);
+  until numeric := least(now.high, now.next + 64 * now.step) + 1;
+BEGIN
+  INSERT INTO multimaster.sequence_block VALUES (relation, own, nummultirange(numrange(lowest, until)), true)
+  ON CONFLICT (sequence, node) DO UPDATE SET held = excluded.held;
+  PERFORM multimaster.note_run(relation, lowest);
+  UPDATE multimaster.sequence_run k
+  SET (quiet_low, quiet_high) = (
+    CASE WHEN now.sign > 0 THEN lowest ELSE 1 - until END,
+    CASE WHEN now.sign > 0 THEN until - 1 ELSE -lowest END)
+  WHERE k.sequence = relation;
+  RETURN multimaster.told_values(relation, ARRAY[own], false);
+END
+$function$;
+
+-- @export is_interleaved(sequence)
+EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = {{sequence}})
+
+-- @export unaligned_sequences(is_new_node)
+-- A query for the interleaved sequences that this node has yet to align.
+SELECT c.oid FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid JOIN multimaster.sequence k ON k.sequence = c.oid
+WHERE {{is_new_node}} OR (k.increment, k.start, k.min, k.max) <> (s.seqincrement, s.seqstart, s.seqmin, s.seqmax)
 
 -- @export restore_sequences
 -- A query for the statements that restore each sequence's increment, start and bounds as the user defined them. Each

@@ -1,0 +1,7 @@
+-- Drops the functions of release 0.10.0 that were removed, or have other parameters now.
+
+-- @migrate
+
+DROP FUNCTION IF EXISTS
+  multimaster.call_or_run(name, text[], text),
+  multimaster.is_in_blocks(regclass);
