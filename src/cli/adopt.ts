@@ -113,7 +113,7 @@ async function refuseForgottenNodes(config: Config): Promise<void> {
   );
 }
 
-const hasVotingRight = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.voice?.counts !== false;
+const hasVotingRight = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.voice.counts !== false;
 
 const hasTooFewVoters = (config: Config, { voicelessPeers }: ClusterStatus): boolean =>
   voicelessPeers.length > 0 &&

@@ -9,6 +9,7 @@ import { PASSWORDS } from '../config/own-passwords.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { deadline } from '../runtime/deadline.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
+import { migrateDataDir } from '../upgrade/data-dir/migrations.ts';
 import { tuneV8 } from '../runtime/v8-flags.ts';
 import { createLogger, type Logger } from '../runtime/log.ts';
 import { validateHbaRules } from '../proxy/access-check.ts';
@@ -111,6 +112,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup);
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
+    migrateDataDir(config.dataDir);
     process.on('SIGTERM', drainAndStop).on('SIGINT', stop);
     await refusePortInUse(config);
     refuseUnfinishedRestore(config.dataDir);

@@ -1,7 +1,7 @@
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as z from 'zod';
-import { UNKNOWN_OID, UNKNOWN_TABLES } from '../replication/decode/undecodable.ts';
+import { UNKNOWN_OID } from '../replication/decode/undecodable.ts';
 import { formatLsn, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { count, readStateFile } from '../runtime/state-file.ts';
@@ -45,7 +45,7 @@ interface State extends Bypasses {
   readonly proofs: readonly Proof[];
 }
 
-const NONE: Bypasses = { count: 0, last: null, unseen: [] };
+const NONE: State = { count: 0, last: null, unseen: [], tables: [], proofs: [] };
 
 const FILE = 'bypasses.json';
 /** Milliseconds before an increased count is written to disk. */
@@ -171,7 +171,9 @@ export class BypassRecord {
   }
 }
 
-export const readBypasses = (directory: string): Bypasses => readStateFile(join(directory, FILE), FILE_SCHEMA) ?? NONE;
+/** Reads the summary. This needs no lock on `data_dir`, so the file may not have been migrated yet. */
+export const readBypasses = (directory: string): Bypasses =>
+  readStateFile(join(directory, FILE), FILE_SCHEMA.partial({ listed: true })) ?? NONE;
 
 /** Describes the latest of the remaining bypasses, so that the status names no repaired table. */
 function lastOf(tables: readonly BypassedTable[], before: Bypass | null): Bypass | null {
@@ -184,14 +186,7 @@ function lastOf(tables: readonly BypassedTable[], before: Bypass | null): Bypass
 
 function readState(directory: string): State {
   const file = readStateFile(join(directory, FILE), FILE_SCHEMA);
-  const { count, last, unseen } = file ?? NONE;
-  if (file?.listed?.count === count) return { ...file.listed, last, unseen };
-  if (last === null) return { count, last, unseen, tables: [], proofs: [] };
-  // An earlier version has recorded bypasses, and kept only the tables of the last one.
-  const common = { key: null, oid: UNKNOWN_OID, xid: last.xid, at: last.at, lsn: null };
-  const earlier = count > 1 ? [{ ...common, database: null, table: UNKNOWN_TABLES }] : [];
-  const tables = [...earlier, ...last.tables.map((table) => ({ ...common, database: last.database, table }))];
-  return { count, last, unseen, tables, proofs: [] };
+  return file === undefined ? NONE : { ...file.listed, count: file.count, last: file.last, unseen: file.unseen };
 }
 
 function writeState(path: string, { tables, proofs, ...bypasses }: State): void {
@@ -218,7 +213,7 @@ export function forgetBypasses(directory: string): void {
 /** Replaces the file of recorded bypasses with the record that any write may have bypassed the proxy. */
 export function assumeBypasses(directory: string, database: string): void {
   const unseen: UnscannedWal[] = [{ database, from: null, at: new Date().toISOString() }];
-  replaceFile(join(directory, FILE), JSON.stringify({ ...NONE, unseen }));
+  writeState(join(directory, FILE), { ...NONE, unseen });
 }
 
 export function replaceFile(path: string, text: string): void {
@@ -241,8 +236,6 @@ export function replaceFile(path: string, text: string): void {
 const FILE_SCHEMA = z.looseObject({
   count,
   last: z.looseObject({ database: z.string(), xid: count, tables: z.array(z.string()), at: z.string() }).nullable(),
-  // Files written by the first version lack this field.
-  unseen: z.array(z.looseObject({ database: z.string(), from: z.string().nullable(), at: z.string() })).default([]),
-  // An earlier version preserves this field without updating it. Its `count` then differs from the count above.
-  listed: z.object({ count, tables: z.array(BYPASSED_TABLE), proofs: z.array(PROOF) }).optional(),
+  unseen: z.array(z.looseObject({ database: z.string(), from: z.string().nullable(), at: z.string() })),
+  listed: z.object({ count, tables: z.array(BYPASSED_TABLE), proofs: z.array(PROOF) }),
 });

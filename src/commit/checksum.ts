@@ -7,8 +7,7 @@ import { PgError } from '../runtime/errors.ts';
 import type { ErrorReport } from './core/types.ts';
 
 /**
- * The type byte of the checksum record. No pgoutput message has this type, so a client cannot forge the record. Older
- * proxies skip the record.
+ * The type byte of the checksum record. No pgoutput message has this type, so a client cannot forge the record.
  */
 export const CHECKSUM_RECORD = 0x5a; // Z
 

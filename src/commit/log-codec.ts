@@ -105,15 +105,8 @@ export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
       return { type: 'admit', node, previous, time, ...(lost !== undefined && { lost }) };
     }
     case EXCLUDE: {
-      const [, node, epoch, reason, time, slow] = fields as [
-        number,
-        NodeId,
-        Epoch,
-        string,
-        number,
-        boolean | undefined,
-      ];
-      return { type: 'exclude', node, epoch, reason, time, slow: slow === true };
+      const [, node, epoch, reason, time, slow] = fields as [number, NodeId, Epoch, string, number, boolean];
+      return { type: 'exclude', node, epoch, reason, time, slow };
     }
     case VOTER: {
       const [, node, memory, time] = fields as [number, NodeId, string, number];

@@ -263,10 +263,10 @@ export class Proxy {
   }
 
   #createVoter({ failed }: Supervisor): Voter {
-    const { identity, restored } = this.#disk;
+    const { identity } = this.#disk;
     return new Voter(this.#config, this.#log, {
       ...this.#disk,
-      state: identity.voterState(restored),
+      state: identity.voterState,
       isLogRefused: this.#identity.logRefusal !== undefined,
       peerLogs: new PeerLogs(identity.peers),
       metrics: this.#metrics,

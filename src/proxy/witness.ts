@@ -71,9 +71,8 @@ export class Witness {
     const known = lost === undefined ? identity.current : undefined;
     // Keep the recorded state of the peers' logs, which stays valid when this witness's own log is lost.
     const own = known ?? { ...newIdentity(config.cluster.name, config.node), peers: identity.current?.peers ?? {} };
-    const memory = voterStateOf(own, restored);
-    const { counts, founders } = memory;
-    await identity.save({ ...own, voice: { counts, founders } });
+    const memory = voterStateOf(own);
+    await identity.save(own);
     return new Witness(config, log, supervisor, { store, restored, identity, memory });
   }
 

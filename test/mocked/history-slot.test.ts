@@ -68,7 +68,7 @@ describe('the state file of a history slot', () => {
 
   it.each([
     ['{"from":3,"samples":[[1,4,"0/10"]]}', 3, 0],
-    ['{"from":3}', 3, 0],
+    ['{"from":3}', 3, 1],
     ['{"from":3,"samples":[[1,4,"x"]]}', 3, 1],
     ['{"from":-3}', 5, 1],
     ['{"from":', 5, 1],

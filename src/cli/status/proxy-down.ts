@@ -57,8 +57,7 @@ async function readFiles(config: Config): Promise<void> {
   const refusal = identity.logRefusal(log?.lastIndex ?? logIndex(0), log === undefined);
   // A witness replaces a lost log by itself.
   if (refusal !== undefined && !(isWitness(config) && refusal.code === 'log-lost')) throw new IdentityError(refusal);
-  if (log !== undefined && refusal === undefined)
-    refuseOtherNodes(config, identity.voterState(log.restored), log.restored);
+  if (log !== undefined && refusal === undefined) refuseOtherNodes(config, identity.voterState, log.restored);
   readBypasses(dataDir);
   readEarlyWrites(dataDir);
   if (config.referee !== undefined) new RefereeRecordFile(dataDir);

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import * as z from 'zod';
 import pLimit from 'p-limit';
 import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
-import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { FENCED } from '../../runtime/command-text.ts';
@@ -34,10 +33,9 @@ export interface Identity {
   readonly decided: LogIndex;
   /**
    * `counts` is whether this node has its voting right. If the node was among the voters that created the cluster,
-   * `founders` lists those voters, each with the random name of its log. `voice` is undefined if the file predates
-   * voting rights.
+   * `founders` lists those voters, each with the random name of its log.
    */
-  readonly voice?: { readonly counts: boolean; readonly founders: Founders | null };
+  readonly voice: { readonly counts: boolean; readonly founders: Founders | null };
   /** Read only by programs before SINCE_0_11. Without it, they admit clients that match no line of pg_hba.conf. */
   readonly judgesClients?: true;
   /** The last known state of each peer's decision log: its random name (see `log`) and its highest decided index. */
@@ -49,7 +47,7 @@ export interface Identity {
   readonly data?: 'unconfirmed' | 'outdated' | undefined;
   /**
    * Set from the first start with a new `data_dir` and a new server until the node has caught up, or has adopted a
-   * copy. Only in that time can the server be a founder's. Older versions ignore this field.
+   * copy. Only in that time can the server be a founder's.
    */
   readonly isFirstCatchUp?: true | undefined;
   /** The server and the data with which this node has founded the cluster, if it was compared with other founders'. */
@@ -85,8 +83,7 @@ const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, rea
 export function validateLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
   if (own.decided === SUPERSEDED) return refusal('superseded', FENCED);
-  if (isNew && own.voice?.counts === true)
-    return refusal('log-lost', 'data_dir contains no decision log, but this node had one');
+  if (isNew && own.voice.counts) return refusal('log-lost', 'data_dir contains no decision log, but this node had one');
   if (lastIndex >= own.decided) return undefined;
   return refusal(
     'log-lost',
@@ -201,24 +198,17 @@ export function newIdentity(cluster: string, node: NodeId): Identity {
   return { cluster, node, log: randomUUID(), postgres: null, decided: 0 as LogIndex, voice, judgesClients: true };
 }
 
-/**
- * Returns the name of this node's decision log, and whether the node has its voting right. Older versions let every
- * node vote, and did not store the right. So if identity.json lacks it, the node has the right provided that its log
- * has been used.
- */
-export function voterStateOf(own: Identity, { hardState, snapshot, entries }: Restored): VoterState {
-  const wasUsed = hardState.term > 0 || snapshot !== null || entries.length > 0;
-  return { name: own.log, ...(own.voice ?? { counts: wasUsed, founders: null }) };
-}
+/** Returns the name of this node's decision log, and whether the node has its voting right. */
+export const voterStateOf = ({ log, voice }: Identity): VoterState => ({ name: log, ...voice });
 
 /** Returns the names of the cluster's present and former decision logs, as far as this node has met them. */
 export function knownLogs({ log, voice, peers = {} }: Identity): string[] {
-  const founders = voice?.founders?.map(([, name]) => name) ?? [];
+  const founders = voice.founders?.map(([, name]) => name) ?? [];
   return [...new Set([log, ...founders, ...Object.values(peers).flatMap((peer) => [peer.log, ...peer.former])])];
 }
 
 const FOUNDERS = z.array(z.tuple([count, z.string()])).nullable();
-/** The format of identity.json. Older versions did not write the optional fields. */
+/** The format of identity.json. */
 const FILE_SCHEMA = z.looseObject({
   cluster: z.string(),
   node: count,
@@ -232,7 +222,7 @@ const FILE_SCHEMA = z.looseObject({
     })
     .nullable(),
   decided: count,
-  voice: z.looseObject({ counts: z.boolean(), founders: FOUNDERS }).optional(),
+  voice: z.looseObject({ counts: z.boolean(), founders: FOUNDERS }),
   data: z.enum(['unconfirmed', 'outdated']).optional(),
   isFirstCatchUp: z.literal(true).optional(),
   founding: z

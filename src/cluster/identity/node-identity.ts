@@ -1,5 +1,4 @@
 import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
-import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres } from '../../replication/postgres-identity.ts';
 import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
 import {
@@ -88,7 +87,7 @@ export class NodeIdentity {
   get origin(): 'founded' | 'joined' | undefined {
     const { voice } = this.#own;
     if (!this.isFirstCatchUp) return 'joined';
-    if (voice?.counts !== true) return undefined;
+    if (!voice.counts) return undefined;
     return voice.founders === null ? 'joined' : 'founded';
   }
 
@@ -114,9 +113,9 @@ export class NodeIdentity {
     return validateLog(this.#own, lastIndex, isNew);
   }
 
-  /** Returns the name of the decision log that was read from disk, and whether this node may vote with it. */
-  voterState(restored: Restored): VoterState {
-    return voterStateOf(this.#own, restored);
+  /** The name of the decision log, and whether this node may vote with it. */
+  get voterState(): VoterState {
+    return voterStateOf(this.#own);
   }
 
   /** The names and positions of the peers' logs, as last persisted. */

@@ -29,12 +29,12 @@ export interface LogSnapshot {
   readonly lastCommit: LogIndex;
   /**
    * For each voter, the random name that identifies its copy of the log. The name comes from the last VOTER entry that
-   * gave it the voting right. Absent in snapshots of older versions.
+   * gave it the voting right.
    */
-  readonly voters?: readonly (readonly [NodeId, string])[];
+  readonly voters: readonly (readonly [NodeId, string])[];
   /** The list of the last VOTERS entry. Absent if there is none. */
   readonly voterList?: readonly NodeId[];
-  /** The advisory lock table. Absent if it tracks no session, and in snapshots of older versions. */
+  /** The advisory lock table. Absent if it tracks no session. */
   readonly locks?: AdvisoryLocksSnapshot;
   /** The version of the last UPGRADE entry. Absent if there is none. */
   readonly version?: number;
@@ -46,8 +46,7 @@ export interface LogSnapshot {
   readonly parked?: ClientPreparedSnapshot;
   /**
    * For each node, the highest clock readings in the gids of the commits that compaction has removed from the log. They
-   * prove that a later gid is not among those commits (cluster/compacted-commits.ts). Proxies before protocol version
-   * 13 neither read nor write this field.
+   * prove that a later gid is not among those commits (cluster/compacted-commits.ts). Absent if they are unknown.
    */
   readonly commitClocks?: readonly (readonly [node: NodeId, epoch: number, highest: readonly number[]])[];
 }
@@ -432,7 +431,7 @@ export class LogState {
     if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);
     for (const [node, epoch] of snapshot.members) logState.#members.set(node, epoch);
     for (const [node, epoch] of snapshot.lastEpochs) logState.#lastEpochs.set(node, epoch);
-    for (const [node, memory] of snapshot.voters ?? []) logState.#logNames.set(node, memory);
+    for (const [node, memory] of snapshot.voters) logState.#logNames.set(node, memory);
     if (snapshot.home === undefined) logState.#leaseHolder = longestServingMember(logState.#members);
     else {
       const [node, epoch, term] = snapshot.home;

@@ -25,7 +25,7 @@ export interface VoterState {
   readonly counts: boolean;
   /**
    * The voters with which this voter first started the cluster, and the names of their logs. Null if it got its voting
-   * right from a VOTER entry, or first started under a version without such lists.
+   * right from a VOTER entry.
    */
   readonly founders: Founders | null;
 }

@@ -3,7 +3,7 @@ import type { NodeId } from '../../runtime/ids.ts';
 import type { JobStatement } from '../../sql/jobs/jobs.ts';
 import type { JobFailure, JobGoal, JobReport } from './core/next-step.ts';
 
-/** The command that every node runs. It is stored as JSON in multimaster.job, possibly by an older proxy. */
+/** The command that every node runs. It is stored as JSON in multimaster.job. */
 export interface JobCommand {
   readonly job: JobStatement;
   /** The client's text, with an index name added if the client gave none. */
@@ -13,7 +13,7 @@ export interface JobCommand {
   readonly settings: Readonly<Record<string, string>>;
   readonly finishes: boolean;
   readonly undoable: boolean;
-  /** Whether a failed index build leaves an invalid index, as in PostgreSQL. True only if all nodes support that. */
+  /** Whether a failed index build leaves an invalid index, as in PostgreSQL. */
   readonly keepsInvalid?: boolean;
 }
 

@@ -21,6 +21,7 @@ import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replic
 import { LOG_OF_COPY, markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { commandText, FENCED } from '../../runtime/command-text.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
+import { migrateDataDir } from '../../upgrade/data-dir/migrations.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { SavedSequencePositions } from '../../features/sequences/saved-positions.ts';
@@ -52,6 +53,7 @@ WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM p
 export async function adopt(config: Config, lostLog: boolean): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
+    migrateDataDir(config.dataDir);
     return await adoptLocked(config, lostLog, false, 'manual');
   } finally {
     release();

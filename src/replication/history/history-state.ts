@@ -19,8 +19,7 @@ export interface HistoryState {
  * could ask for it.
  */
 const SAMPLE = z.tuple([count, count, z.string().regex(/^[\dA-F]{1,8}\/[\dA-F]{1,8}$/i)]);
-/** Older proxies store no samples. */
-const SAMPLES = z.array(SAMPLE).default([]);
+const SAMPLES = z.array(SAMPLE);
 const STATE = z.looseObject({ from: count });
 
 export function writeHistoryState(file: string, { from, samples }: HistoryState): Promise<void> {

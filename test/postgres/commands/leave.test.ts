@@ -73,7 +73,14 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
     ];
     for (const client of [first, committer]) await installCatalog(client, { nodeId: 1, stride: 16 });
     await first.query(`INSERT INTO multimaster.membership (cluster, node, log) VALUES ('dev', 1, 'log')`);
-    const identity = { cluster: 'dev', node: 1, log: 'log', postgres: null, decided: 0 };
+    const identity = {
+      cluster: 'dev',
+      node: 1,
+      log: 'log',
+      postgres: null,
+      decided: 0,
+      voice: { counts: true, founders: null },
+    };
     writeFileSync(join(dir, 'identity.json'), JSON.stringify(identity));
     mkdirSync(join(dir, 'raft'));
     const value = async (client: typeof first, sql: string) =>

@@ -145,7 +145,7 @@ test('a node accepts writes only after it has caught up on the commits before it
 
 test('a snapshot that hides commits keeps the node out until a donor has listed them', () => {
   const story = new Story().join();
-  const snapshot = { index: logIndex(9), members: [], lastEpochs: [], lastCommit: logIndex(8) };
+  const snapshot = { index: logIndex(9), members: [], lastEpochs: [], voters: [], lastCommit: logIndex(8) };
   expect(types(story.step({ type: 'install', snapshot }))).toContain('recover');
   expect(story.postgresUp(0)).toContainEqual({ type: 'gap', from: 0, to: 8 });
   expect(story.core.state).toBe('recovering');
@@ -200,7 +200,7 @@ test('an answer from an origin is deferred until the commits that a snapshot hid
   story.step({ type: 'applied', gid: theirs });
   story.step({ type: 'postgres-down' });
   story.commit(theirs);
-  const snapshot = { index: logIndex(9), members: [], lastEpochs: [], lastCommit: logIndex(3) };
+  const snapshot = { index: logIndex(9), members: [], lastEpochs: [], voters: [], lastCommit: logIndex(3) };
   story.step({ type: 'install', snapshot });
   const over = { t: 'not-active', gid: theirs, asOf: logIndex(3) } as const;
   expect(types(story.step({ type: 'message', from: two, message: over }))).not.toContain('rollback-prepared');

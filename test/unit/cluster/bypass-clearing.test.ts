@@ -1,5 +1,3 @@
-import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { pino } from 'pino';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { BypassRecord, forgetRepairs } from '../../../src/cluster/bypass-record.ts';
@@ -69,15 +67,5 @@ describe('clearing recorded bypasses', () => {
     expect(record.isEmpty).toBe(false);
     clear('other');
     expect(record.isEmpty).toBe(true);
-  });
-
-  it('needs all databases for the bypasses that an earlier version has counted', () => {
-    open().add(bypass('t'), EARLIER);
-    const file = join(root, 'bypasses.json');
-    writeFileSync(file, JSON.stringify({ ...(JSON.parse(readFileSync(file, 'utf8')) as object), count: 3 }));
-    open().clear([proof(null)], [], ['app', 'other']);
-    expect(open().isEmpty).toBe(false);
-    open().clear([proof(null, 'other')], [], ['app', 'other']);
-    expect(open().isEmpty).toBe(true);
   });
 });

@@ -1,12 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import {
-  validateLog,
-  validatePostgres,
-  voterStateOf,
-  newIdentity,
-  type Identity,
-} from '../../../src/cluster/identity/identity.ts';
-import { EMPTY } from '../../../src/consensus/core/types.ts';
+import { validateLog, validatePostgres, newIdentity, type Identity } from '../../../src/cluster/identity/identity.ts';
 import type { FoundPostgres } from '../../../src/replication/postgres-identity.ts';
 import { logIndex, lsn, nodeId } from '../../../src/runtime/ids.ts';
 
@@ -36,15 +29,6 @@ describe('the log that belongs to a node', () => {
     const counting = { ...fresh, voice: { counts: true, founders: null } };
     expect(validateLog(counting, logIndex(0), false)).toBeUndefined();
     expect(validateLog(counting, logIndex(0), true)?.code).toBe('log-lost');
-  });
-
-  it('has the voting right at once if an earlier version has used it', () => {
-    const { voice, ...legacy } = newIdentity('dev', nodeId(2));
-    expect(voice?.counts).toBe(false);
-    expect(voterStateOf(legacy, EMPTY)).toEqual({ name: legacy.log, counts: false, founders: null });
-    const used = { ...EMPTY, hardState: { term: 1, votedFor: nodeId(1) } };
-    expect(voterStateOf(legacy, used).counts).toBe(true);
-    expect(voterStateOf(newIdentity('dev', nodeId(2)), used).counts).toBe(false);
   });
 });
 

@@ -268,11 +268,6 @@ describe('the record of writes that bypassed the proxy', () => {
     });
   });
 
-  it('of an earlier version is understood', () => {
-    writeFileSync(join(root, 'bypasses.json'), JSON.stringify({ count: 3, last: bypass }));
-    expect(new BypassRecord(root, LOG).current).toEqual({ count: 3, last: bypass, unseen: [] });
-  });
-
   it('is not mistaken for a clean one when it is damaged', () => {
     const record = new BypassRecord(root, LOG);
     record.add(bypass);

@@ -35,7 +35,12 @@ const STATE_FILES = [
   ],
   [
     'bypasses.json',
-    { count: 3, last: { database: 'shop', xid: 7, tables: ['public.t'], at: 'now' }, unseen: [] },
+    {
+      count: 3,
+      last: { database: 'shop', xid: 7, tables: ['public.t'], at: 'now' },
+      unseen: [],
+      listed: { count: 3, tables: [], proofs: [] },
+    },
     () => {
       const { count, unseen } = new BypassRecord(directory, log).current;
       return [count, unseen.length];
