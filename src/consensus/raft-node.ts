@@ -87,7 +87,7 @@ export class RaftNode {
   #effects: Effects[] = [];
   #carryingOut = false;
   /**
-   * The sequence number of the last storage request that has become durable, until the Raft core is told. Otherwise 0.
+   * The sequence number of the last storage request that has become durable and is not yet reported. Otherwise 0.
    */
   #confirmed = 0;
   #reads = new Map<number, PendingRead>();

@@ -449,8 +449,8 @@ export class LocalReplica {
     return this.#large.list();
   }
 
-  registerUnprepared(gid: Gid, database: string, held: UnpreparedTransaction): void {
-    this.#unprepared.register(gid, database, held);
+  registerUnprepared(gid: Gid, database: string, transaction: UnpreparedTransaction): void {
+    this.#unprepared.register(gid, database, transaction);
   }
 
   confirmUnprepared(gid: Gid, isOpen: () => void): void {

@@ -27,7 +27,7 @@ const FILE = 'pgmm.lock';
  * process is replaced. Throws DirectoryInUse if a live process holds the lock, or is acquiring it.
  *
  * Checking and replacing the lock file is not atomic. Each process therefore first writes a file `pgmm.lock.<PID>`, and
- * then looks for such files of other processes. Of two concurrent processes, at least one finds the other; both may be
+ * then scans for such files of other processes. Of two concurrent processes, at least one finds the other; both may be
  * refused.
  */
 export function lockDirectory(directory: string, { reloads = false } = {}): () => void {

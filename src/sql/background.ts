@@ -4,7 +4,7 @@ import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
 import type { LexicalSettings } from './text/reading.ts';
 
-/** Tells the background thread which functions and relations of a database may write or lock. */
+/** Reports to the background thread which functions and relations of a database may write or lock. */
 export interface NamesMessage {
   readonly type: 'names';
   readonly classifier: number;

@@ -86,7 +86,7 @@ export interface Description {
   readonly login?: Readonly<Record<string, LoginSetting>> | undefined;
 }
 
-/** Tells a proxy that the session has come from another node. */
+/** Reports to a proxy that the session has come from another node. */
 export interface Resumption {
   readonly t: 'resume';
   /** The process ID that the client got at login. */

@@ -6,7 +6,7 @@ type Calls<Side> = Record<keyof Side, Call>;
 type Result = readonly [isDone: true, value: unknown] | readonly [isDone: false, error: Error];
 
 type Message =
-  | readonly [type: 'tell' | 'ask', name: string, args: unknown[]]
+  | readonly [type: 'notify' | 'ask', name: string, args: unknown[]]
   | readonly [type: 'request', name: string, args: unknown[], number: number]
   | readonly [type: 'reply', number: number, result: Result];
 
@@ -46,7 +46,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
 
   /** Makes a one-way call, which has no reply. */
   notify<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): void {
-    this.#enqueue(['tell', name, args]);
+    this.#enqueue(['notify', name, args]);
   }
 
   /** Makes an asynchronous call. Rejects if the called function throws or the channel is closed. */
@@ -96,7 +96,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
   #dispatch(message: Message): void {
     if (this.#closed !== undefined) return;
     switch (message[0]) {
-      case 'tell':
+      case 'notify':
         this.#call(message[1], message[2]);
         return;
       case 'ask':

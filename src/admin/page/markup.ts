@@ -15,7 +15,7 @@ export const MARKUP = `<header>
 <th scope="col">Clients</th></tr></thead>
 <tbody id="nodes"></tbody></table></section>
 <section aria-labelledby="h-plots"><h2 id="h-plots">The last five minutes</h2><div id="plots"></div></section>
-<section aria-labelledby="h-work"><h2 id="h-work">Under way</h2><ul id="work" class="list"></ul></section>
+<section aria-labelledby="h-work"><h2 id="h-work">In progress</h2><ul id="work" class="list"></ul></section>
 <section aria-labelledby="h-doubt"><h2 id="h-doubt">Transactions in doubt</h2>
 <ul id="doubt" class="list"></ul></section>
 <section aria-labelledby="h-conflicts"><h2 id="h-conflicts">Conflicts by table</h2>

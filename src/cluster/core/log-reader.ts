@@ -75,7 +75,7 @@ export class LogReader {
     const { origin, peers, recovery } = this.#parts;
     for (const { gid, index, database } of this.#node.log.state.clientPrepared.list()) {
       if (!origin.coordinator.has(gid)) continue;
-      origin.step({ type: 'parked', gid, index });
+      origin.step({ type: 'client-prepared', gid, index });
       peers.step({ type: 'taken-over', gid, database });
       recovery.onClientPrepared(gid, database);
     }

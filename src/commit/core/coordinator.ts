@@ -97,7 +97,7 @@ export type CoordinatorEvent =
    * The log has the PARK entry of a client-prepared transaction. The session gets the outcome `committed`, which in
    * this case means that the client's PREPARE TRANSACTION has succeeded.
    */
-  | { readonly type: 'parked'; readonly gid: Gid; readonly index: LogIndex }
+  | { readonly type: 'client-prepared'; readonly gid: Gid; readonly index: LogIndex }
   /** Everything up to `index` is committed in that node's PostgreSQL. */
   | { readonly type: 'committed'; readonly node: NodeId; readonly index: LogIndex }
   /** One transaction of a group is committed on this node, while the rest of the group is still in progress. */
@@ -355,7 +355,7 @@ export class Coordinator {
         return this.#onRejected(t, event.term, event.attempt, event.reason);
       case 'decided':
         return this.#onDecided(t, event.index);
-      case 'parked':
+      case 'client-prepared':
         if (t.phase !== 'proposing') throw new Error(`I6 violated: PARK(${t.gid}) while ${t.phase}`);
         this.#answer(t, { type: 'committed', index: event.index });
         return this.#forget(t);

@@ -37,9 +37,9 @@ export interface DecoderHandlers {
    *
    * - `checksum` covers those changes, and the handler must append it to them.
    * - `end` is the LSN after the transaction's last WAL record.
-   * - `held` is true for an unprepared transaction, which is still open (docs/internals/unprepared.md).
+   * - `isUnprepared` is true for an unprepared transaction, which is still open (docs/internals/unprepared.md).
    */
-  prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
+  prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, isUnprepared: boolean): void;
   /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy, and committed at `end`. */
   bypass(xid: number, relations: ChangedTables, end: Lsn): void;
   /**

@@ -349,7 +349,7 @@ export class Decoder {
     if (streamed === undefined)
       throw new Error(`transaction ${xid} was prepared, but none of its changes were received`);
     if (this.#mayBeStale(streamed, gid as Gid)) return this.#decodeAgain(streamed, lsn(prepareLsn - 1n));
-    this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, held: false });
+    this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, isUnprepared: false });
     this.#advance(endLsn);
   }
 
@@ -402,7 +402,7 @@ export class Decoder {
     if (this.#streamed.end(streamed.xid) === undefined) return;
     if (this.#mayBeStale(streamed, gid)) return this.#onStaleUnprepared(streamed, gid);
     const position = readLsn(message, 2);
-    this.#complete(streamed, gid, { from: position, end: position, held: true });
+    this.#complete(streamed, gid, { from: position, end: position, isUnprepared: true });
   }
 
   #onStreamAbort(bytes: Buffer, at: number): void {
@@ -425,7 +425,11 @@ export class Decoder {
   /**
    * Reports a streamed transaction whose changes are complete. `at.from` is the LSN of the record that completed it.
    */
-  #complete(streamed: Streamed, gid: Gid, at: { readonly from: Lsn; readonly end: Lsn; readonly held: boolean }): void {
+  #complete(
+    streamed: Streamed,
+    gid: Gid,
+    at: { readonly from: Lsn; readonly end: Lsn; readonly isUnprepared: boolean },
+  ): void {
     const { handlers, streams } = this.#options;
     const changed = streamed.records.end();
     this.#records.copyRelationsFrom(streamed.records);
@@ -438,7 +442,7 @@ export class Decoder {
     reportDdl(handlers, gid, streamed);
     reportFeatures(handlers, gid, streamed.records);
     this.#needed.add(gid, lsn(at.from - 1n));
-    handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
+    handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.isUnprepared);
   }
 
   #onStreamCommit(xid: number, end: Lsn, time: number): void {

@@ -87,15 +87,14 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       decoding: () => events.decoding(key),
       large: (xid) => void offerIfPrepared(xid),
       ...commitEffects(options),
-      prepared: (gid, checksum, xid, to, held) => {
+      prepared: (gid, checksum, xid, to, isUnprepared) => {
         schema.prepared(gid);
         // Report an unsupported feature here. Normally a peer gets the error when it reads the spool, but there is no
         // such peer if this node is the only member.
         const failure = spool.failureOf(gid);
         if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
         const possible = own.possibleLocks(gid);
-        if (possible !== undefined)
-          return void locks.complete(gid, checksum, { ...possible, xid, to, isUnprepared: held });
+        if (possible !== undefined) return void locks.complete(gid, checksum, { ...possible, xid, to, isUnprepared });
         spool.append(gid, checksumRecord(gid, checksum));
         own.onDecoded(gid, key, spool.complete(gid));
       },

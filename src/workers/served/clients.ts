@@ -42,7 +42,7 @@ export class ServedClients {
         this.#count(name, -1);
         places.leave(name);
       },
-      victim: (pid, precedence, held, usesLease) => {
+      victim: (pid, precedence, unpreparedGid, usesLease) => {
         this.#backends.add(pid);
         const abort = (error: PgError) =>
           worker.request('abort', pid, error).catch((failure: unknown) => {
@@ -51,7 +51,7 @@ export class ServedClients {
               log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
             return false;
           });
-        ports.registry.add(pid, { precedence, unpreparedGid: held, usesLease, abort, isClient: true });
+        ports.registry.add(pid, { precedence, unpreparedGid, usesLease, abort, isClient: true });
       },
       removeVictim: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);

@@ -77,7 +77,7 @@ export class ServedCommits {
       prepared: (gid, error) => this.#transactions.get(gid)?.prepared(error),
       interrupt: (gid, error, after) => this.#transactions.get(gid)?.interrupt(error, after),
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
-      stillOpen: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
+      stillOpen: (gid, question) => this.#transactions.get(gid)?.stillOpen(question),
       beforePrepare: (database, pid) => commits.beforePrepare(database, pid),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
       releaseNotifications: (database, gid) => commits.releaseNotifications(database, gid),

@@ -77,7 +77,7 @@ export class ServedTransaction {
     this.#markClosed();
   }
 
-  stillHeld(question: number): void {
+  stillOpen(question: number): void {
     this.#confirmations[question]();
   }
 

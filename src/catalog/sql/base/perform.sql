@@ -10,7 +10,7 @@ BEGIN
 END
 $function$;
 
--- Like perform(), but for CREATE TABLE AS. The notice tells the proxy which command tag to send to the client.
+-- Like perform(), but for CREATE TABLE AS. The notice reports the command tag that the proxy sends to the client.
 CREATE OR REPLACE PROCEDURE multimaster.perform_counted(evaluated boolean)
 LANGUAGE plpgsql AS $function$
 BEGIN

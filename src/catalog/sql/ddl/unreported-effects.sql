@@ -18,7 +18,7 @@ BEGIN
   RETURN ARRAY(
     SELECT unnest(ARRAY[lower(w COLLATE "C")::name, lower(w)::name])
     FROM regexp_split_to_table(statement, '[\x01-#%-/:-@[-^`{-~]+') w
-    -- A quote can also stand in a comment or a string, so the text on both sides of it counts.
+    -- A quote can also appear in a comment or a string, so the text on both sides of it counts.
     UNION SELECT w::name FROM string_to_table(statement, '"') w
     UNION SELECT replace(m[1], '""', '"')::name
     FROM regexp_matches(statement, '"((?:[^"]|"")+)(?=")', 'g') m);

@@ -28,15 +28,15 @@ $do$;
 CREATE OR REPLACE FUNCTION multimaster.tell_large_object(change jsonb, content bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  told uuid := gen_random_uuid();
+  message_id uuid := gen_random_uuid();
 BEGIN
   -- PostgreSQL 15 lets a read-only transaction change large objects, so the change has to be refused here.
   IF current_setting('transaction_read_only') = 'on' THEN
     RAISE EXCEPTION 'cannot change large objects in a read-only transaction'
       USING ERRCODE = 'read_only_sql_transaction';
   END IF;
-  INSERT INTO multimaster.large_object VALUES (told, change, content);
-  DELETE FROM multimaster.large_object WHERE id = told;
+  INSERT INTO multimaster.large_object VALUES (message_id, change, content);
+  DELETE FROM multimaster.large_object WHERE id = message_id;
 END
 $function$;
 

@@ -243,7 +243,7 @@ DECLARE
   kept numrange;
   room numrange;
   is_idle boolean;
-  told jsonb;
+  reported jsonb;
 BEGIN
   FOREACH sequence_oid IN ARRAY relations LOOP
     BEGIN
@@ -265,12 +265,12 @@ BEGIN
       INSERT INTO multimaster.sequence_block VALUES (sequence_oid, own, nummultirange(kept, room), NOT is_idle)
       ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
       IF is_idle THEN PERFORM multimaster.put_sequence_to(sequence_oid, lower(room), true); END IF;
-      told := coalesce(told, '[]') || multimaster.told_values(sequence_oid, ARRAY[0, own], false);
+      reported := coalesce(reported, '[]') || multimaster.told_values(sequence_oid, ARRAY[0, own], false);
     -- The sequence is skipped for now. The next call of lagging_sequences() returns it again.
     EXCEPTION WHEN lock_not_available THEN NULL;
     END;
   END LOOP;
-  RETURN told::text;
+  RETURN reported::text;
 END
 $function$;
 

@@ -13,7 +13,7 @@ DECLARE
   run multimaster.sequence_run;
   now record;
   room numrange;
-  told jsonb;
+  reported jsonb;
 BEGIN
   -- SKIP LOCKED leaves the work to a session that is already extending the block.
   SELECT * INTO run FROM multimaster.sequence_run k
@@ -40,9 +40,9 @@ BEGIN
     PERFORM multimaster.leave_block(relation, run.first, lower(room));
     run.first := lower(room);
   END IF;
-  told := multimaster.take_values(relation, room, true, nodes, false);
+  reported := multimaster.take_values(relation, room, true, nodes, false);
   PERFORM multimaster.note_run(relation, run.first);
-  RETURN jsonb_build_array(told)::text;
+  RETURN jsonb_build_array(reported)::text;
 END
 $function$;
 
@@ -79,7 +79,7 @@ DECLARE
   owner regclass := to_regclass(format('%I.%I', schema, name));
   tables oid[] := owner::oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(owner));
   relation regclass;
-  told jsonb;
+  reported jsonb;
 BEGIN
   FOR relation IN
     SELECT k.sequence FROM multimaster.sequence_run k
@@ -91,9 +91,9 @@ BEGIN
       SELECT * FROM pg_depend d WHERE d.classid = a.tableoid AND d.objid = a.oid OFFSET 0) d, multimaster.sequence_run k
     WHERE a.adrelid = ANY (tables) AND d.refclassid = 'pg_class'::regclass AND k.sequence = d.refobjid
   LOOP
-    told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
+    reported := coalesce(reported, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
   END LOOP;
-  RETURN nullif(told, '[]')::text;
+  RETURN nullif(reported, '[]')::text;
 END
 $function$;
 

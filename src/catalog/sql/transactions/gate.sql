@@ -34,7 +34,7 @@ BEGIN
         RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex')
           USING ERRCODE = '{{GATE_SQLSTATE}}';
       END IF;
-      FOR look IN 1..200 LOOP
+      FOR poll IN 1..200 LOOP
         PERFORM pg_sleep(0.001);
         posted := string_to_array(pg_read_file({{mailbox_file}}, 0, (pg_stat_file({{mailbox_file}}, true)).size, true),
           ' ');

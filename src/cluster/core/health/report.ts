@@ -14,7 +14,7 @@ export interface HealthSettings {
   readonly slowThreshold: number;
   /** If false, impaired nodes are only reported. */
   readonly excludeImpaired: boolean;
-  /** Whether a node that stands still is excluded before `heartbeat.timeout`. */
+  /** Whether a node that has stalled is excluded before `heartbeat.timeout`. */
   readonly excludeEarly: boolean;
 }
 

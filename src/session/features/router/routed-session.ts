@@ -40,7 +40,7 @@ const RESUMPTION = z.object({
 
 const OUTDATED_ROUTER = new PgError('0A000', tooOld('the router', 'routers and proxies'));
 
-/** Tells a router what it needs to continue a session on another node; see docs/internals/router.md. */
+/** Sends a router what it needs to continue a session on another node; see docs/internals/router.md. */
 export class RoutedSession implements RouterHooks {
   readonly channel: RouterChannel;
   readonly #context: RoutedSessionContext;
