@@ -51,7 +51,7 @@ import { isTemporaryReleasing } from './advisory-locks/releasing-routines.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
 import { foreseeLocks } from './schema/table-locks.ts';
-import { copyOfPossibleTemporary } from './temporary/copy-to.ts';
+import { copyOfPossibleTemporary, temporarySchemaCheck } from './temporary/other-sessions.ts';
 import { temporaryFunction } from './temporary/temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary/temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
@@ -210,6 +210,8 @@ function classifyStatement(
   if (calling.type === 'write' && QUERIES.has(name) && asksReadOnly(textOf(statement, sql, charset)))
     return { ...calling, asksReadOnly: true };
   const mayCommit = name === 'CallStmt' || (name === 'DoStmt' && mayEndTransactions(textOf(statement, sql, charset)));
+  const prelude = QUERIES.has(name) ? temporarySchemaCheck(statement.node, textOf(statement, sql, charset)) : undefined;
+  if (prelude !== undefined && calling.type === 'write') return { prelude, ...calling, ...(instead && { instead }) };
   return { ...calling, ...(mayCommit && { mayCommit }), ...(instead !== undefined && { instead }) };
 }
 

@@ -45,6 +45,8 @@ const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
 /** Identifies queries that read this setting through current_setting() or pg_settings. */
 const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
+/** The start of a temporary schema's name. The schema may be another session's (temporary/other-sessions.ts). */
+const TEMPORARY_SCHEMA = Buffer.from('pg_temp_');
 /** The names that suggest a write to a system catalog if they follow a word in `BEFORE_TABLE`: `UPDATE pg_enum`. */
 const CATALOG = hashes('pg_catalog', ...CATALOGS, ...STATISTICS);
 const BEFORE_TABLE = hashes('update', 'into', 'from', 'only', 'set');
@@ -93,6 +95,7 @@ export function examine(
       do hash = Math.imul(hash ^ LOWER[bytes[at++]], FNV);
       while (at < end && WORD[bytes[at]] === 1);
       hash |= 0;
+      if (bytes[at] === 0x2e && startsWith(bytes, from, TEMPORARY_SCHEMA)) return 'parse';
       if (at < end && bytes[at] === QUOTE && at - from === 1 && LOWER[c] === 0x65) {
         at = skipEscapeString(bytes, at, end);
         if (at < 0 || first === 0) return 'parse';
@@ -142,6 +145,7 @@ export function examine(
       // A doubled quote inside a name is rare, so leave it to the parser.
       if (at >= end || bytes[at + 1] === DOUBLE_QUOTE) return 'parse';
       at++;
+      if (startsWith(bytes, from, TEMPORARY_SCHEMA)) return 'parse';
       if (!reading && CATALOG.has(hash | 0) && BEFORE_TABLE.has(name)) return 'parse';
       name = hash | 0;
       if (names.watched.has(name) || (inFrom && names.sequences.has(name))) return 'parse';
@@ -171,7 +175,10 @@ export function examine(
     } else if (c === QUOTE) {
       const from = at;
       at = skipString(bytes, at, end);
-      if (at < 0 || (at - from === READ_ONLY_CONSTANT.length && isReadOnlyConstant(bytes, from))) return 'parse';
+      if (at < 0 || (at - from === READ_ONLY_CONSTANT.length && startsWith(bytes, from, READ_ONLY_CONSTANT)))
+        return 'parse';
+      if (!reading && startsWith(bytes, from + (bytes[from + 1] === DOUBLE_QUOTE ? 2 : 1), TEMPORARY_SCHEMA))
+        return 'parse';
     } else if (c === 0x24) {
       at = skipDollar(bytes, at, end);
       if (at < 0) return 'parse';
@@ -195,8 +202,10 @@ export function examine(
   return locking ? 'locking' : 'plain';
 }
 
-const isReadOnlyConstant = (bytes: Uint8Array, from: number): boolean =>
-  READ_ONLY_CONSTANT.every((byte, i) => LOWER[bytes[from + i]] === byte);
+function startsWith(bytes: Uint8Array, from: number, lowerCase: Uint8Array): boolean {
+  for (let i = 0; i < lowerCase.length; i++) if (LOWER[bytes[from + i]] !== lowerCase[i]) return false;
+  return true;
+}
 
 /** Returns the offset after the string constant that opens at `from`, or -1 if it is unterminated. */
 export function skipString(bytes: Uint8Array, from: number, end: number): number {

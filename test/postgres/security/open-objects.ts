@@ -93,6 +93,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'has_temporary_parent()',
     'keep_private(oid,oid)',
     'note_filled(boolean,bigint)',
+    'refuse_naming_other_temporary(text)',
     'refuse_other_temporary(text)',
     'passing_functions()',
     'vacuums_without_workers(regclass)',

@@ -13,9 +13,17 @@ describe.each(BOTH_VERSIONS)('an object of the proxy, on $name', ({ postgresBin:
   /** A direct connection that imitates a superuser's session through the proxy. */
   let client: pg.Client;
 
+  const systemViews = async (): Promise<unknown[]> =>
+    (
+      await client.query<object>(`SELECT pg_get_viewdef(oid), reloptions FROM pg_class
+        WHERE relname IN ('pg_stats', 'pg_stats_ext', 'pg_stats_ext_exprs') ORDER BY oid`)
+    ).rows;
+  let originalViews: unknown[];
+
   beforeAll(async () => {
     server = await startPostgres({ bin, settings: { fsync: 'off' } });
     client = await server.connect();
+    originalViews = await systemViews();
     await installCatalog(client, OPTIONS);
     await client.query(`SET multimaster.proxy = 'on'`);
     await client.query('CREATE ROLE other SUPERUSER');
@@ -105,6 +113,7 @@ describe.each(BOTH_VERSIONS)('an object of the proxy, on $name', ({ postgresBin:
     expect(await members()).toBe(all);
     await uninstallCatalog(client);
     expect(await members()).toBe(0);
+    expect(await systemViews()).toEqual(originalViews);
     expect((await client.query(`SELECT FROM pg_namespace WHERE nspname = 'multimaster'`)).rowCount).toBe(0);
     expect((await client.query('SELECT FROM pg_publication')).rowCount).toBe(0);
     expect((await client.query('SELECT FROM pg_event_trigger')).rowCount).toBe(0);

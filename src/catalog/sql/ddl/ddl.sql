@@ -48,6 +48,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_caller() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
 BEGIN
+  {{refuse_other_temporary_at_start}}
   IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND {{runs_extension_script}}
     OR tg_event OPERATOR(pg_catalog.<>) 'ddl_command_start' AND {{is_unannounced}}
   THEN
@@ -214,6 +215,7 @@ BEGIN
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
   IF state = 'e' THEN RETURN; END IF;
+  PERFORM multimaster.refuse_changing_other_temporary();
   {{refuse_outdated_snapshot(ARRAY(
     SELECT c.objid FROM pg_event_trigger_ddl_commands() c
     WHERE (c.classid = 'pg_class'::regclass OR tg_tag = 'ALTER DOMAIN') AND c.schema_name <> 'pg_temp'))}}

@@ -95,7 +95,13 @@ DECLARE
   target integer;
   answer jsonb;
 BEGIN
-  IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN RETURN; END IF;
+  IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
+    -- PostgreSQL shows no position for a temporary sequence of another session.
+    IF pg_is_other_temp_schema((SELECT c.relnamespace FROM pg_class c WHERE c.oid = relation)) THEN
+      SELECT NULL, NULL INTO last_value, is_called;
+    END IF;
+    RETURN;
+  END IF;
   IF {{was_set(relation)}} OR {{may_read_position(relation)}} IS NOT TRUE THEN RETURN; END IF;
   -- TRUNCATE with RESTART IDENTITY replaces the blocks only at COMMIT.
   IF EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation

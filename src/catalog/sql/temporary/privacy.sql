@@ -4,8 +4,11 @@
 -- - The table has a statistics object on a call of an immutable function. PostgreSQL evaluates that call whenever it
 --   plans a scan of the table, for every role, and the function fails in other sessions.
 -- - A trigger does the same for INSERT, COPY FROM and TRUNCATE, which plan no scan.
--- - The proxy checks before COPY TO, which neither plans nor fires a trigger (sql/temporary/copy-to.ts).
--- - Autovacuum is off, as for a true temporary table, because it would show values in pg_stats.
+-- - The event triggers refuse another session's schema statements.
+-- - COPY TO and the use of a sequence run no code that SQL could supply, so the proxy checks the names in the statement
+--   (sql/temporary/other-sessions.ts).
+-- - Another session's ANALYZE cannot be made to skip the table, so pg_stats and its relatives omit it. Autovacuum is
+--   off, as for a true temporary table.
 --
 -- Row security would not stop superusers or roles with BYPASSRLS, and would take COPY FROM from the table's session.
 
@@ -88,18 +91,106 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF EXISTS (
     SELECT FROM regexp_matches(lower(schemas COLLATE "C"), '\mpg_temp_\d+\M', 'g') m
-    WHERE m[1] <> pg_my_temp_schema()::regnamespace::text
+    -- enter_temporary_schema() may have given the session's own schema a prefix.
+    WHERE pg_my_temp_schema()::regnamespace::text NOT IN (m[1], 'pgmm_' || m[1])
   ) THEN
     {{refuse_other_session}}
   END IF;
 END
 $function$;
 
+-- Fails if the running schema statement may name an object in the temporary schema of another session. At its start,
+-- PostgreSQL reveals only the text.
+CREATE OR REPLACE FUNCTION multimaster.refuse_naming_other_temporary(search_path text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  called text;
+BEGIN
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  IF concat(search_path, current_query(), called) !~* 'pg_temp_' THEN RETURN; END IF;
+  PERFORM multimaster.refuse_other_temporary(search_path);
+  PERFORM multimaster.refuse_other_temporary(m[1])
+  FROM regexp_matches(concat(current_query(), ' ', called), '\m(pg_temp_\d+)"?\s*\.', 'gi') m;
+END
+$function$;
+
+-- Fails if the finished schema statement has changed a temporary object of another session, or has attached an object,
+-- such as a child table, to a temporary relation of another session.
+CREATE OR REPLACE FUNCTION multimaster.refuse_changing_other_temporary() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+BEGIN
+  PERFORM multimaster.refuse_other_temporary(m[1])
+  FROM pg_event_trigger_ddl_commands() c, LATERAL (
+    SELECT c.object_identity
+    UNION ALL SELECT (pg_identify_object(d.refclassid, d.refobjid, 0)).identity
+    FROM (SELECT x.* FROM pg_depend x WHERE x.classid = c.classid AND x.objid = c.objid OFFSET 0) d
+    WHERE d.refclassid = 'pg_class'::regclass
+  ) o (identity), regexp_matches(o.identity, '^pg_temp_\d+(?=\.)') m;
+END
+$function$;
+
+-- A prepared transaction that has read one of the views cannot end during the installation, so it must not be awaited.
+DO $do$
+DECLARE
+  one record;
+BEGIN
+  FOR one IN {{statistics_views}} WHERE strpos(definition, '{{is_not_of_other_session}}') = 0 LOOP
+    IF EXISTS (
+      SELECT FROM pg_locks l JOIN pg_database d ON d.oid = l.database
+      WHERE l.relation = one.name AND l.pid IS NULL AND d.datname = current_database()
+    ) THEN
+      RAISE WARNING '% still shows the temporary tables of other sessions, because a prepared transaction uses it',
+        one.name;
+    ELSE
+      EXECUTE format('CREATE OR REPLACE VIEW %s WITH (security_barrier) AS %s %s {{is_not_of_other_session}}',
+        one.name, one.definition, CASE WHEN one.definition ~ '\n  WHERE ' THEN 'AND' ELSE 'WHERE' END);
+    END IF;
+  END LOOP;
+END
+$do$;
+
 -- @grants
 
 GRANT EXECUTE ON FUNCTION multimaster.keep_private(oid, oid) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.make_private(regclass) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_other_temporary(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_naming_other_temporary(text) TO PUBLIC;
+
+-- @uninstall
+
+DO $do$
+DECLARE
+  one record;
+BEGIN
+  FOR one IN {{statistics_views}} WHERE strpos(definition, '{{is_not_of_other_session}}') > 0 LOOP
+    EXECUTE format('CREATE OR REPLACE VIEW %s WITH (security_barrier) AS %s', one.name,
+      regexp_replace(replace(one.definition, '{{is_not_of_other_session}}', ''), '(AND|WHERE) $', ''));
+  END LOOP;
+END
+$do$;
+
+-- @define statistics_views
+-- A query for the views that show the values which ANALYZE has sampled. Each calls the table's pg_class row `c`.
+SELECT name, definition FROM unnest('{pg_stats,pg_stats_ext,pg_stats_ext_exprs}'::regclass[]) name,
+  rtrim(pg_get_viewdef(name, true), ';') definition
+
+-- @define is_not_of_other_session
+NOT pg_is_other_temp_schema(c.relnamespace)
+
+-- @define refuse_other_temporary_at_start
+-- PL/pgSQL for an event trigger that runs with the client's search path. It covers the statements for which
+-- refuse_changing_other_temporary() does not suffice:
+--
+-- - ALTER TABLE and CREATE INDEX can show rows, as in an error message, before they finish.
+-- - PostgreSQL does not report the objects of DROP, GRANT and REVOKE. These must not remove the table's protection, nor
+--   be sent to the other nodes, where the schema's name belongs to an unrelated session.
+IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND (
+    tg_tag OPERATOR(pg_catalog.~) '^(ALTER TABLE|CREATE INDEX|DROP TRIGGER|DROP STATISTICS|GRANT|REVOKE)$'
+    OR tg_tag OPERATOR(pg_catalog.^@) 'DROP '
+      AND pg_catalog.current_setting('multimaster.ddl', true) OPERATOR(pg_catalog.<>) '')
+  THEN
+    PERFORM multimaster.refuse_naming_other_temporary(pg_catalog.current_setting('search_path'));
+  END IF;
 
 -- @define refuse_other_session
 RAISE feature_not_supported USING MESSAGE = 'cannot access temporary tables of other sessions';
