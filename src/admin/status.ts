@@ -23,7 +23,7 @@ import type { Build } from '../cluster/build.ts';
  */
 export interface ClusterStatus extends Build {
   /** The protocol version that the decision log has reached. */
-  readonly clusterProtocolVersion?: number;
+  readonly clusterProtocolVersion: number;
   readonly cluster: string;
   readonly node: number;
   /** This node's Raft role. */
@@ -37,10 +37,10 @@ export interface ClusterStatus extends Build {
   /** The index of the last entry in this node's decision log, and of the last entry known to be decided. */
   readonly log: { readonly last: number; readonly committed: number };
   readonly nodes: readonly NodeStatus[];
-  /** The nodes that vote but hold no data, and whether each is reachable. Older proxies omit this field. */
-  readonly witnesses?: readonly Pick<NodeStatus, 'id' | 'reachable'>[];
-  /** The established peer links, including links to witnesses. Older proxies omit this field. */
-  readonly links?: readonly LinkStatus[];
+  /** The nodes that vote but hold no data, and whether each is reachable. */
+  readonly witnesses: readonly Pick<NodeStatus, 'id' | 'reachable'>[];
+  /** The established peer links, including links to witnesses. */
+  readonly links: readonly LinkStatus[];
   /** The Redis server that casts the third vote in a two-node cluster; null if none is configured. */
   readonly referee: RefereeStatus | null;
   /** The voters that the decision log has recorded, with 64 for a referee; null if it has recorded none yet. */
@@ -98,10 +98,10 @@ export interface ClusterStatus extends Build {
   /** Null unless the node is in maintenance or drains before a shutdown. Witnesses omit it. */
   readonly drain?: DrainStatus | null;
   readonly startedAt: string;
-  /** The path of the configuration, for suggested commands. Older proxies omit this field. */
-  readonly configFile?: string;
-  /** Further input of the diagnosis, whose form may change. Older proxies omit this field. */
-  readonly observed?: Observations;
+  /** The path of the configuration, for suggested commands. */
+  readonly configFile: string;
+  /** Further input of the diagnosis, whose form may change. */
+  readonly observed: Observations;
 }
 
 export interface ImpairmentStatus extends Impairment {
@@ -149,7 +149,8 @@ export interface NodeStatus {
   readonly report?: NodeDetails | undefined;
 }
 
-interface NodeDetails extends Omit<Build, 'protocolVersion'> {
+interface NodeDetails extends Pick<Build, 'version'> {
+  readonly commit?: string | undefined;
   readonly postgresVersion: string | null;
   readonly startedAt: string;
   readonly maintenance: string | null;
@@ -167,7 +168,7 @@ interface PostgresStatus {
   readonly address: string;
 }
 
-/** The response to `/status`. Older proxies send only the fields of ClusterStatus. */
+/** The response to `/status`. */
 export interface StatusAnswer extends ClusterStatus {
   /** What is wrong and what to do about it, causes first. */
   readonly findings: readonly Finding[];

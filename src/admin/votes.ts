@@ -2,7 +2,7 @@ import type { ClusterStatus } from './status.ts';
 
 /** Counts the votes that the cluster can rely on without this node, and names the voters that are unavailable. */
 export function otherVotes(status: ClusterStatus): { votes: number; missing: string[] } {
-  const { node, nodes, witnesses = [], referee, voicelessPeers } = status;
+  const { node, nodes, witnesses, referee, voicelessPeers } = status;
   const voters = [
     // Do not count on the vote of a node in maintenance, because it may be stopped at any time.
     ...nodes.map((one) => ({ ...one, isFit: one.state === 'member' && (one.report?.maintenance ?? null) === null })),

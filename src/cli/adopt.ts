@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
-import { findingsOf } from '../admin/diagnosis/diagnose.ts';
 import type { FindingCode } from '../admin/diagnosis/finding.ts';
 import { asParagraph } from '../admin/diagnosis/text.ts';
 import type { ClusterStatus } from '../admin/status.ts';
@@ -87,7 +86,7 @@ async function run(config: Config, options: Options, print: Print): Promise<void
   if (awaitsVoters || isWitness(config)) return controlService({ action: 'start' });
   await startProxy(config, print, (status) => {
     // A second accident, such as a refused log, would otherwise keep this command waiting forever.
-    const stuck = status && findingsOf(status).find(({ code }) => NEEDS_OPERATOR.includes(code));
+    const stuck = status?.findings.find(({ code }) => NEEDS_OPERATOR.includes(code));
     if (stuck !== undefined) return asParagraph(stuck);
     if (status?.reclone?.state === 'held') return status.reclone.problem ?? undefined;
     // Peers whose ports are open may have lost their logs too.

@@ -175,14 +175,12 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
 }
 
 function warnOfDifferences(config: Config, { invitation, proxySettings }: JoinInfo, file: string, print: Print): void {
-  if (invitation.offersTls === true && config.listen.tls === undefined)
+  if (invitation.offersTls && config.listen.tls === undefined)
     print(`warning: the cluster offers TLS to clients, but this node does not: set listen.tls in ${file}`);
-  if (invitation.usesProxyProtocol === true && config.listen.proxyProtocolFrom === undefined)
+  if (invitation.usesProxyProtocol && config.listen.proxyProtocolFrom === undefined)
     print(`warning: the cluster uses the PROXY protocol: set listen.proxy_protocol_from in ${file}`);
   if (proxySettings === undefined)
-    print(
-      `warning: a witness or an older proxy sends no settings such as access: compare ${file} with a member's file`,
-    );
+    print(`warning: a witness sends no settings such as access: compare ${file} with a member's file`);
   const differing = differingSettings(config, proxySettings ?? {});
   if (differing.length > 0) print(`warning: ${file} differs from the member's settings in ${differing.join(', ')}`);
 }

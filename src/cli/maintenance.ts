@@ -43,8 +43,6 @@ export function maintenanceCommand(print: (line: string) => void = console.log):
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients`);
       const running = await runningNode(config);
-      if (exclude && running !== undefined && running.keptOut === undefined)
-        throw new Error(`the proxy of node ${config.node} runs an earlier version without --exclude: restart it`);
       if (wanted === 'on') await refuseToBreakQuorum(config, options);
       await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, exclude, wait, print });
     });
@@ -127,11 +125,9 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
 async function runningNode(config: Config): Promise<ClusterStatus | undefined> {
   if (lockHolder(config.dataDir) === undefined) return undefined;
   // Retry, because a starting proxy locks `data_dir` before it listens on the admin port.
-  const status = await poll(`node ${config.node} reports its state`, () => askOwnStatus(config), {
+  return await poll(`node ${config.node} reports its state`, () => askOwnStatus(config), {
     timeoutMs: PROXY_TIMEOUT_MS,
   });
-  if (status.maintenance !== undefined) return status;
-  throw new Error(`the proxy of node ${config.node} runs an earlier version without maintenance mode: restart it`);
 }
 
 async function untilApplied(config: Config, isApplied: (since: string | null) => boolean): Promise<ClusterStatus> {

@@ -8,7 +8,7 @@ import type { ReloadAnswer } from '../proxy/operations/reload.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { nodeId, type NodeId } from '../runtime/ids.ts';
 import { rewriteConfig, withNode } from '../proxy/operations/config-file.ts';
-import { FatalProbeError, poll } from './dev/poll.ts';
+import { poll } from './dev/poll.ts';
 import type { Print } from './progress.ts';
 import { askToReload } from './reload.ts';
 import { configOption } from './config-option.ts';
@@ -113,9 +113,8 @@ async function untilAgreed(
 ): Promise<void> {
   let lastObjection: string | undefined;
   const isAgreed = async (): Promise<boolean> => {
-    const { objection } = await askToReload(config.dataDir, { dryRun: true, about: { node, leaves } });
-    if (objection === undefined)
-      throw new FatalProbeError(`the proxy of node ${config.node} runs an earlier version: restart it`);
+    const answer = await askToReload(config.dataDir, { dryRun: true, about: { node, leaves } });
+    const { objection = answer.problems.join('; ') } = answer;
     if (objection === null) return true;
     if (objection !== lastObjection) print(`waiting: ${objection}`);
     lastObjection = objection;

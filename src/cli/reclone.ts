@@ -85,7 +85,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
  */
 async function refuseUnfitNode(config: Config): Promise<void> {
   const isRunning = lockHolder(config.dataDir) !== undefined;
-  const code = (isRunning ? await tryAskOwnStatus(config) : undefined)?.observed?.failure?.code ?? '';
+  const code = (isRunning ? await tryAskOwnStatus(config) : undefined)?.observed.failure?.code ?? '';
   if (!isRunning || ['other-node', 'other-cluster'].includes(code)) await refuseServerInUse(config);
   if (['log-lost', 'other-log'].includes(code))
     throw new Error(

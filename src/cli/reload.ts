@@ -40,10 +40,7 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
 export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, 'id'>): Promise<ReloadAnswer> {
   const holder = lockHolder(dataDir);
   if (holder === undefined) throw new Error(`no proxy runs with data_dir ${dataDir}, so there is nothing to reload`);
-  if (holder.reloads !== true)
-    throw new Error(
-      `process ${holder.pid}, which uses ${dataDir}, cannot reload: it is not a proxy, or runs an earlier version`,
-    );
+  if (holder.reloads !== true) throw new Error(`process ${holder.pid}, which uses ${dataDir}, is not a proxy`);
   const request: ReloadRequest = { id: randomUUID(), ...wanted };
   const path = join(dataDir, RELOAD_REQUEST);
   writeFileSync(path, JSON.stringify(request));
@@ -55,7 +52,7 @@ export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, '
   });
 }
 
-/** Sends a request about the cluster's secret. An older proxy takes it for a reload, so it is marked as a dry run. */
+/** Sends a request about the cluster's secret. */
 export const askAboutSecret = (dataDir: string, secret: NonNullable<ReloadRequest['secret']>): Promise<ReloadAnswer> =>
   askToReload(dataDir, { dryRun: true, secret });
 

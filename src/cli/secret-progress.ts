@@ -32,7 +32,6 @@ export async function printSecretProgress(ask: () => Promise<ReloadAnswer>, prin
 }
 
 export function progressIn({ problems, secret }: ReloadAnswer): SecretProgress {
-  if (problems.length > 0) throw new Error(`nothing was changed: ${problems.join('\n')}`);
-  if (secret === undefined) throw new Error('the proxy runs an earlier version: restart it first');
+  if (secret === undefined || problems.length > 0) throw new Error(`nothing was changed: ${problems.join('\n')}`);
   return secret;
 }

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command, InvalidArgumentError } from 'commander';
-import { diagnose, findingsOf } from '../admin/diagnosis/diagnose.ts';
+import { diagnose } from '../admin/diagnosis/diagnose.ts';
 import type { Finding } from '../admin/diagnosis/finding.ts';
-import type { ClusterStatus } from '../admin/status.ts';
+import type { StatusAnswer } from '../admin/status.ts';
 import { PlaygroundDirectory } from './dev/directory.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { adminAddress, askStatus } from './status/ask.ts';
@@ -24,7 +24,7 @@ interface Target {
 
 interface Answer {
   readonly url: string;
-  readonly status?: ClusterStatus;
+  readonly status?: StatusAnswer;
   readonly failure?: string;
   readonly findings: readonly Finding[];
 }
@@ -68,7 +68,7 @@ function targets(urls: readonly string[], { config, dir }: Options): Target[] {
 async function ask({ url, file }: Target): Promise<Answer> {
   try {
     const status = await askStatus(url);
-    return { url, status, findings: findingsOf(status) };
+    return { url, status, findings: status.findings };
   } catch (error) {
     const failure = (error as Error).message;
     return file === undefined ? { url, failure, findings: [] } : await explainSilence(url, failure, file);

@@ -1,12 +1,12 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { PROTOCOL_VERSION } from '../commit/core/protocol-version.ts';
 
-/** Identifies a program. Version 0.1.0 reports neither its commit nor its protocol version. */
+/** Identifies a program. */
 export interface Build {
   readonly version: string;
-  readonly commit?: string | undefined;
+  readonly commit: string;
   /** The highest protocol version that the program can read. */
-  readonly protocolVersion?: number | undefined;
+  readonly protocolVersion: number;
 }
 
 /** packaging/record-commit.mjs writes this file. It is absent if the program runs from its sources. */
@@ -20,5 +20,5 @@ export const BUILD = {
 } as const satisfies Build;
 
 export function describeBuild({ version, commit, protocolVersion }: Build = BUILD): string {
-  return commit === undefined ? version : `${version} (commit ${commit}, protocol ${protocolVersion})`;
+  return `${version} (commit ${commit}, protocol ${protocolVersion})`;
 }

@@ -8,7 +8,7 @@ export interface NodeReportsOptions {
   readonly describe: () => Omit<NodeReport, 't' | 'profile'>;
   /** Reads the settings of the local PostgreSQL. Returns undefined while the server is down. */
   readonly readProfile: () => Promise<NamedValues> | undefined;
-  /** Returns the reachable peers whose version supports reports. */
+  /** Returns the reachable peers. */
   readonly peers: () => readonly NodeId[];
   readonly send: (to: NodeId, report: NodeReport) => void;
   readonly log: Logger;

@@ -1,5 +1,4 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { findingsOf } from '../../src/admin/diagnosis/diagnose.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { IdentityFile } from '../../src/cluster/identity/identity.ts';
 import { Machine } from '../support/machine.ts';
@@ -73,7 +72,7 @@ describe.runIf(has('postgresql-15', 'curl', 'mount namespaces (root)'))('the adv
       expect(isOk, output).toBe(true);
     }
     for (const { machine, dataDir } of nodes) {
-      const findings = async (): Promise<unknown> => findingsOf(await askStatus(machine.admin));
+      const findings = async (): Promise<unknown> => (await askStatus(machine.admin)).findings;
       await expect.poll(findings, { timeout: 30_000, interval: 200 }).toEqual([]);
       await waitFor('the node votes', () => new IdentityFile(dataDir).current?.voice?.counts);
     }

@@ -1,5 +1,4 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { findingsOf } from '../../src/admin/diagnosis/diagnose.ts';
 import { IdentityFile } from '../../src/cluster/identity/identity.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { copyDirectory } from '../support/data-copy.ts';
@@ -42,7 +41,7 @@ it.skipIf(installedBin === undefined)(
     await waitFor('node 1 gives up its log', () => one.log.includes('this node does not vote'), {
       describe: () => one.log.slice(-3000),
     });
-    await waitFor('node 1 listens again', async () => findingsOf(await askStatus(one.admin)).some(isLogLost));
+    await waitFor('node 1 listens again', async () => (await askStatus(one.admin)).findings.some(isLogLost));
     await expect(one.values('INSERT INTO t VALUES (1)')).rejects.toMatchObject({ code: '57P03' });
     await two.ready();
     expect(await two.values('INSERT INTO t VALUES (1) RETURNING seat')).toEqual([1]);

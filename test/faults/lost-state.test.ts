@@ -1,7 +1,7 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { diagnose, findingsOf } from '../../src/admin/diagnosis/diagnose.ts';
+import { diagnose } from '../../src/admin/diagnosis/diagnose.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { examineFiles } from '../../src/cli/status/proxy-down.ts';
 import { readBypasses } from '../../src/cluster/bypass-record.ts';
@@ -41,7 +41,7 @@ describe('lost state on two nodes and a witness', { timeout: 120_000 }, () => {
     await witness.pgmm('adopt', '--lost-log');
     await witness.startProxy();
     await waitFor('the witness votes', () => identityOf(witness).voice?.counts);
-    await expect.poll(async () => findingsOf(await askStatus(witness.admin)), { timeout: 30_000 }).toEqual([]);
+    await expect.poll(async () => (await askStatus(witness.admin)).findings, { timeout: 30_000 }).toEqual([]);
   });
 
   it('keeps the majority if the records of bypasses are damaged on both nodes', async () => {

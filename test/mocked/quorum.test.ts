@@ -1,5 +1,5 @@
 import { afterEach, expect, test, vi } from 'vitest';
-import type { ClusterStatus } from '../../src/admin/status.ts';
+import type { StatusAnswer } from '../../src/admin/status.ts';
 import { refuseToBreakQuorum } from '../../src/cli/quorum.ts';
 import { tryAskOwnStatus } from '../../src/cli/status/ask.ts';
 import type { Config } from '../../src/config/schema.ts';
@@ -11,14 +11,14 @@ afterEach(() => vi.restoreAllMocks());
 const config = { node: 3, nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] } as unknown as Config;
 
 /** Returns node 3's view of the cluster, with the given maintenance state for node 2. */
-function status(maintenance: string | null): ClusterStatus {
+function status(maintenance: string | null): StatusAnswer {
   const nodes = [1, 2, 3].map((id) => ({
     id,
     state: 'member',
     reachable: true,
     report: { maintenance: id === 2 ? maintenance : null },
   }));
-  return { node: 3, leader: 1, nodes, referee: null, voicelessPeers: [] } as unknown as ClusterStatus;
+  return { node: 3, leader: 1, nodes, witnesses: [], referee: null, voicelessPeers: [] } as unknown as StatusAnswer;
 }
 
 test("a node may stop when the end of a peer's maintenance is reported late", async () => {

@@ -6,7 +6,7 @@ import { readLog } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 
 export function diagnoseStall({ node, observed }: ClusterStatus): Finding[] {
-  const stall = observed?.catchUpStall;
+  const stall = observed.catchUpStall;
   if (stall === undefined) return [];
   return [
     finding(

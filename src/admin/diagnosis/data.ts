@@ -44,7 +44,7 @@ export function diagnoseUnscannedWal(status: ClusterStatus): Finding[] {
 }
 
 export function diagnoseStoredXids(status: ClusterStatus): Finding[] {
-  const objects = status.observed?.storedXids ?? [];
+  const objects = status.observed.storedXids ?? [];
   if (objects.length === 0) return [];
   const more = objects.length > 5 ? ` and ${objects.length - 5} more` : '';
   return [

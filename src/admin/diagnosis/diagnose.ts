@@ -1,6 +1,6 @@
 import { FENCED } from '../../runtime/command-text.ts';
 import { plural } from '../../runtime/plural.ts';
-import type { ClusterStatus, StatusAnswer } from '../status.ts';
+import type { ClusterStatus } from '../status.ts';
 import {
   diagnoseBypasses,
   diagnoseDifferences,
@@ -57,7 +57,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
   if ('proxy' in facts) return diagnoseProxyDown(facts);
   if (facts.reasons.some((reason) => reason.includes(FENCED))) return [fenced(facts)];
   const dataDir = diagnoseDataDir(facts);
-  const log = diagnoseLog(facts, facts.observed?.failure);
+  const log = diagnoseLog(facts, facts.observed.failure);
   // A node without its log takes no part in Raft and does not use its server, so it knows nothing about either.
   if (log.length > 0) return [...dataDir.filter(({ code }) => code !== 'data-dir-missing'), ...log];
   const peers = peersOf(facts);
@@ -78,10 +78,6 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...diagnoseStoredXids(facts),
   ];
 }
-
-/** Returns the findings in a proxy's answer. An older proxy sends none, so they are derived from its status. */
-export const findingsOf = (status: ClusterStatus & Partial<StatusAnswer>): readonly Finding[] =>
-  status.findings ?? diagnose(status);
 
 function diagnoseOwnServer(status: ClusterStatus): Finding[] {
   if (isWitness(status)) return diagnoseStale(status);

@@ -1,4 +1,4 @@
-import { commandText, DEFAULT_CONFIG_FILE } from '../../runtime/command-text.ts';
+import { commandText } from '../../runtime/command-text.ts';
 import type { ClusterStatus } from '../status.ts';
 import { command, type SuggestedCommand } from './finding.ts';
 import type { DiskSpace, Failure } from './observations.ts';
@@ -18,7 +18,7 @@ export const isWitness = ({ postgres }: ClusterStatus): boolean => postgres.addr
 
 /** Returns a pgmm command for the node that is being diagnosed. */
 export function runHere(here: Viewpoint, words: string, condition?: string): SuggestedCommand {
-  return command(here.node, commandText(words, here.configFile ?? DEFAULT_CONFIG_FILE), condition);
+  return command(here.node, commandText(words, here.configFile), condition);
 }
 
 /** Returns the command that shows a peer's own diagnosis. The path of the peer's configuration is not known here. */

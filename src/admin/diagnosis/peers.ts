@@ -20,12 +20,12 @@ export interface Peer extends PeerObservations {
   readonly data: NodeStatus | undefined;
 }
 
-export function peersOf({ node, nodes, witnesses = [], observed }: ClusterStatus): Peer[] {
+export function peersOf({ node, nodes, witnesses, observed }: ClusterStatus): Peer[] {
   return [...nodes, ...witnesses]
     .filter(({ id }) => id !== node)
     .map(({ id, reachable }) => {
-      const seen = observed?.peers.find((peer) => peer.id === id) ?? { id };
-      const contact = reachable ? 'reachable' : contactWith(seen, observed?.heartbeatTimeoutMs ?? 0);
+      const seen = observed.peers.find((peer) => peer.id === id) ?? { id };
+      const contact = reachable ? 'reachable' : contactWith(seen, observed.heartbeatTimeoutMs);
       return { ...seen, contact, data: nodes.find((one) => one.id === id) };
     });
 }
@@ -144,7 +144,7 @@ function majorityLost(status: ClusterStatus, peers: readonly Peer[], silent: rea
   const { node, nodes, observed } = status;
   const ids = idsOf(silent);
   const isAlone = peers.every(
-    ({ silentMs = observed?.uptimeMs ?? 0, handshake, regression, contact }) =>
+    ({ silentMs = observed.uptimeMs, handshake, regression, contact }) =>
       contact === 'silent' &&
       Math.min(silentMs, handshake?.ageMs ?? Infinity, regression?.ageMs ?? Infinity) >= LONG_SILENCE,
   );

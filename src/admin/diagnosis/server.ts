@@ -20,7 +20,6 @@ function reclone(status: ClusterStatus, ...steps: string[]): SuggestedCommand {
 
 /** Describes the server. `postgres.state` is also `down` for a running server that the proxy does not use. */
 export function serverState({ postgres, observed }: ClusterStatus): string {
-  if (observed === undefined) return postgres.state;
   if (postgres.state === 'up') return (observed.postgresConnections?.ageMs ?? 0) < STALE_AFTER ? 'up' : 'unknown';
   return SERVER_DOWN.test(observed.failure?.code ?? '') ? 'down' : 'not in use';
 }
@@ -28,13 +27,13 @@ export function serverState({ postgres, observed }: ClusterStatus): string {
 /** Explains why the proxy does not use its server. Full disks and used-up connections have their own findings. */
 export function diagnoseServer(status: ClusterStatus): Finding[] {
   const { node, postgres, observed, reclone: copy } = status;
-  const failure = observed?.failure;
+  const failure = observed.failure;
   if (postgres.state === 'up') {
-    const refusal = fresh(observed?.login);
+    const refusal = fresh(observed.login);
     return refusal?.code.startsWith('28') === true ? [refusedLogin(status, refusal)] : [];
   }
   if (failure?.code === '53300') return [];
-  if (failure === undefined ? observed === undefined && copy === null : SERVER_DOWN.test(failure.code))
+  if (failure !== undefined && SERVER_DOWN.test(failure.code))
     return [
       finding(
         'postgres-down',
@@ -106,7 +105,7 @@ export function diagnoseReturn(status: ClusterStatus): Finding[] {
   }
   if (copy !== null && copy.state !== 'held')
     return [finding('copying', [node], `Node ${node} is copying another node's data`, 'Wait.')];
-  if (copy !== null || observed?.isHistoryLost === true)
+  if (copy !== null || observed.isHistoryLost === true)
     return [
       finding(
         'retention-exceeded',
@@ -117,7 +116,7 @@ export function diagnoseReturn(status: ClusterStatus): Finding[] {
         [reclone(status)],
       ),
     ];
-  const replay = observed?.replayFailure;
+  const replay = observed.replayFailure;
   if (replay === undefined) return diagnoseStall(status);
   const needsCopy = !NOT_ABOUT_DATA.test(replay.code);
   return [
@@ -134,7 +133,7 @@ export function diagnoseReturn(status: ClusterStatus): Finding[] {
 
 /** Reports the databases that refuse writes while the node accepts them in others. */
 export function diagnoseSlots({ node, writable, observed }: ClusterStatus): Finding[] {
-  const unready = observed?.unreadyDatabases ?? [];
+  const unready = observed.unreadyDatabases ?? [];
   if (!writable || unready.length === 0) return [];
   return [
     finding(
@@ -150,8 +149,8 @@ export function diagnoseSlots({ node, writable, observed }: ClusterStatus): Find
 
 export function diagnoseConnections({ node, observed, postgres }: ClusterStatus): Finding[] {
   const findings: Finding[] = [];
-  const server = postgres.state === 'up' ? fresh(observed?.postgresConnections) : undefined;
-  const refusal = observed?.failure?.code === '53300' ? observed.failure.message : undefined;
+  const server = postgres.state === 'up' ? fresh(observed.postgresConnections) : undefined;
+  const refusal = observed.failure?.code === '53300' ? observed.failure.message : undefined;
   const evidence = server && server.used >= server.limit ? `${server.used} of ${server.limit} are in use` : refusal;
   if (evidence !== undefined)
     findings.push(
@@ -163,7 +162,7 @@ export function diagnoseConnections({ node, observed, postgres }: ClusterStatus)
           'pg_stat_activity lists, or raise the limit and restart PostgreSQL.',
       ),
     );
-  const proxy = observed?.proxyConnections;
+  const proxy = observed.proxyConnections;
   if (proxy !== undefined && proxy.used >= proxy.limit)
     findings.push(
       finding(
@@ -180,8 +179,8 @@ export function diagnoseConnections({ node, observed, postgres }: ClusterStatus)
 /** Reports the measurements that no longer complete, as happens when a disk or PostgreSQL hangs. */
 export function diagnoseStale({ node, observed, postgres }: ClusterStatus): Finding[] {
   const measurements = [
-    ['data_dir', observed?.dataDir],
-    ['PostgreSQL', postgres.state === 'up' ? observed?.postgresConnections : undefined],
+    ['data_dir', observed.dataDir],
+    ['PostgreSQL', postgres.state === 'up' ? observed.postgresConnections : undefined],
   ] as const;
   return measurements.flatMap(([name, dated]) => {
     if (dated === undefined || fresh<unknown>(dated) !== undefined) return [];

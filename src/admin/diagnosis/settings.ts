@@ -18,7 +18,7 @@ function shown(name: string, text: string): string {
 }
 
 export const diagnoseSettings = ({ observed }: ClusterStatus): Finding[] =>
-  (observed?.settingDifferences ?? []).map(describe);
+  (observed.settingDifferences ?? []).map(describe);
 
 function describe({ name, recorded, files }: SettingDifference): Finding {
   const nodesWith = (wanted: (value: string) => boolean): number[] =>

@@ -14,8 +14,8 @@ const FIXES: Readonly<Record<Need, string>> = {
 
 /** A lock table without any room also keeps the proxy from connecting. */
 function shortagesOf({ observed, postgres }: ClusterStatus): readonly Shortage[] {
-  if (postgres.state === 'up') return observed?.shortages ?? [];
-  const evidence = observed?.failure?.message;
+  if (postgres.state === 'up') return observed.shortages ?? [];
+  const evidence = observed.failure?.message;
   if (evidence !== 'out of shared memory') return [];
   return [{ need: 'locks', description: 'has a full lock table', evidence, probation: undefined }];
 }

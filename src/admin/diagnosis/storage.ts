@@ -60,10 +60,10 @@ function dataDirFull(node: number, evidence: string): Finding {
 
 export function diagnoseDataDir(status: ClusterStatus): Finding[] {
   const { node, observed } = status;
-  const found = fresh(observed?.dataDir);
+  const found = fresh(observed.dataDir);
   if (found !== undefined && 'code' in found) return [unusableDataDir(status, found)];
   if (found !== undefined && isFull(found)) return [dataDirFull(node, describeSpace(found))];
-  return observed?.failure && isNoSpace(observed.failure) ? [dataDirFull(node, observed.failure.message)] : [];
+  return observed.failure && isNoSpace(observed.failure) ? [dataDirFull(node, observed.failure.message)] : [];
 }
 
 function unusableDataDir(status: ClusterStatus, { code, message }: Failure): Finding {
@@ -86,8 +86,8 @@ function unusableDataDir(status: ClusterStatus, { code, message }: Failure): Fin
 }
 
 export function diagnosePostgresDisk({ node, observed, postgres }: ClusterStatus): Finding[] {
-  const disk = fresh(observed?.postgresDisk);
-  const error = [observed?.failure, observed?.replayFailure].find((failure) => failure?.code === '53100');
+  const disk = fresh(observed.postgresDisk);
+  const error = [observed.failure, observed.replayFailure].find((failure) => failure?.code === '53100');
   const evidence = disk !== undefined && isFull(disk) ? describeSpace(disk) : error?.message;
   if (evidence === undefined) return [];
   return [
@@ -102,7 +102,7 @@ export function diagnosePostgresDisk({ node, observed, postgres }: ClusterStatus
 }
 
 export function diagnoseLowDisks({ node, observed }: ClusterStatus): Finding[] {
-  const low = [fresh(observed?.dataDir), fresh(observed?.postgresDisk)].flatMap((disk) =>
+  const low = [fresh(observed.dataDir), fresh(observed.postgresDisk)].flatMap((disk) =>
     disk !== undefined && 'free' in disk && isLow(disk) && !isFull(disk) ? [describeSpace(disk)] : [],
   );
   if (low.length === 0) return [];

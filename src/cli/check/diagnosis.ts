@@ -1,4 +1,4 @@
-import { diagnose, findingsOf } from '../../admin/diagnosis/diagnose.ts';
+import { diagnose } from '../../admin/diagnosis/diagnose.ts';
 import type { Finding } from '../../admin/diagnosis/finding.ts';
 import { commandLines } from '../../admin/diagnosis/text.ts';
 import type { Config } from '../../config/schema.ts';
@@ -13,8 +13,7 @@ import { failed, ok, warning, type CheckResult } from './result.ts';
 export async function checkDiagnosis(config: Config, file: string): Promise<CheckResult[]> {
   const fromFiles = async (): Promise<Finding[]> => diagnose(await examineFiles(config, file));
   const findings = await askOwnStatus(config).then(
-    (status) =>
-      status.node === config.node && status.cluster === config.cluster.name ? findingsOf(status) : fromFiles(),
+    (status) => (status.node === config.node && status.cluster === config.cluster.name ? status.findings : fromFiles()),
     fromFiles,
   );
   const results = findings

@@ -32,10 +32,9 @@ export async function fetchJoinInfo({ member, secretFile, token, config }: JoinO
   if (secretFile !== undefined) {
     const secret = readValue('--secret-file', secretFile, secretIn);
     const invitation = await fetchInvitation(member, secret);
-    return { secret, settings: [], hostLines: [], ...(await fetchWelcome(member, joinToken(secret))), invitation };
+    return { ...(await fetchWelcome(member, joinToken(secret))), invitation };
   }
   const welcome = await fetchWelcome(member, token!);
-  if (welcome === undefined) throw new Error(`${member} runs an earlier version: use --secret-file`);
   return { ...welcome, invitation: await fetchInvitation(member, welcome.secret) };
 }
 
@@ -106,7 +105,7 @@ function newId({ nodes, cluster }: Invitation, { node }: JoinOptions): number {
 function formerId({ nodes, hasReferee }: Invitation, { node, config }: JoinOptions): number {
   const ids: number[] = nodes.filter(({ witness }) => !witness).map(({ id }) => id);
   if (!ids.includes(Number(node))) throw new Error(`--node: expected the node to replace, one of ${ids.join(', ')}`);
-  if (hasReferee === true)
+  if (hasReferee)
     throw new Error(`the referee settings are not sent to new nodes: write ${config} based on the other node's file`);
   if (nodes.length < 3)
     throw new Error('the other nodes are not a majority that could admit it: use "pgmm nodes remove" and "pgmm join"');

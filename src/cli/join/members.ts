@@ -52,11 +52,9 @@ async function get(member: string, path: string): Promise<Response> {
 
 /**
  * Fetches the cluster secret, the PostgreSQL settings and the pg_hba.conf host lines from the node at the URL `member`.
- * Returns undefined if that node's pgmm is too old for this request.
  */
-export async function fetchWelcome(member: string, token: string): Promise<Welcome | undefined> {
+export async function fetchWelcome(member: string, token: string): Promise<Welcome> {
   const response = await get(member, `/handover?${welcomeQuery(token)}`);
-  if (response.status === 404 || response.status === 401) return undefined;
   if (response.status === 403)
     throw new Error(`${member} refuses the token, which is wrong or has expired: run "pgmm token --join" there`);
   if (!response.ok) throw new Error(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
@@ -67,8 +65,6 @@ export async function fetchInvitation(member: string, secret: string): Promise<I
   const nonce = randomBytes(16).toString('hex');
   const response = await get(member, `/invitation?${invitationQuery(secret, nonce)}`);
   if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
-  if (response.status === 404)
-    throw new Error(`${member} runs an earlier version, which does not support this request`);
   if (!response.ok) throw new Error(`${member} answers ${response.status}`);
   return acceptInvitation(secret, nonce, (await response.json()) as SignedInvitation);
 }
@@ -107,7 +103,7 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   const admin = adminOf(other);
   const invitation = await fetchInvitation(admin, cluster.secret).catch((error: unknown) => (error as Error).message);
   if (typeof invitation === 'string') return invitation;
-  if ((invitation.node ?? id) !== id) return `${admin} belongs to another node`;
+  if (invitation.node !== id) return `${admin} belongs to another node`;
   const [known, own] = [invitation, config].map(({ nodes }) => nodes.find((one) => one.id === node)?.peer);
   if (isDeepStrictEqual(known, own)) return true;
   if (known !== undefined)

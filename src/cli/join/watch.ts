@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ClusterStatus } from '../../admin/status.ts';
+import type { StatusAnswer } from '../../admin/status.ts';
 import { REQUEST_FILE } from '../../features/reclone/recloner.ts';
 import type { Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
@@ -20,7 +20,7 @@ const POLL_INTERVAL_MS = 1000;
 const MIN_MESSAGE_INTERVAL_MS = 20_000;
 
 /** Returns the last message to print if the node cannot become a member without the operator. */
-type Obstacle = (status: ClusterStatus | undefined) => string | undefined;
+type Obstacle = (status: StatusAnswer | undefined) => string | undefined;
 
 /** Starts the proxy's systemd service, and waits until the node accepts writes. */
 export async function startProxy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
@@ -81,7 +81,7 @@ async function startAfterCopy({ reclone: { dataDirectory } }: Config): Promise<v
   if (server?.isRunning === false) await startPostgres(server);
 }
 
-function describe({ reasons, reclone, catchUp }: ClusterStatus): string {
+function describe({ reasons, reclone, catchUp }: StatusAnswer): string {
   if (reclone !== null)
     return `copy of the data: ${reclone.state}${reclone.problem === null ? '' : `: ${reclone.problem}`}`;
   if (catchUp === null) return reasons.join('; ') || 'the copy has not started yet';

@@ -28,7 +28,7 @@ export function refuseForeignStandby({ systemIdentifier }: Receiver, { server }:
   if (server?.systemIdentifier === systemIdentifier) return;
   throw new Error(
     server === undefined
-      ? 'this server is a standby, which cannot join through a witness or an earlier version of pgmm'
+      ? 'this server is a standby, which cannot join through a witness'
       : "this server is a standby, but not of the member's server: name the node of its primary with --member",
   );
 }

@@ -1,5 +1,5 @@
 import { isIPv6 } from 'node:net';
-import type { ClusterStatus } from '../../admin/status.ts';
+import type { StatusAnswer } from '../../admin/status.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import { httpGet } from '../http-get.ts';
@@ -24,7 +24,7 @@ export const adminOf = ({ peer }: NodeConfig): string => httpAddress(peer.host, 
 /**
  * Fetches a node's status. Errors are fragments such as "does not answer", to which the caller prefixes the address.
  */
-export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<ClusterStatus> {
+export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<StatusAnswer> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
   const { status, body } = await httpGet('/status', url, headers, AbortSignal.timeout(TIMEOUT)).catch(
     (error: unknown) => {
@@ -37,11 +37,14 @@ export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOK
   if (status === 401) throw new Error('requires a token: set PGMM_ADMIN_TOKEN to the output of "pgmm token"');
   if (status === 403) throw new Error(`refuses: ${body.trim()}`);
   if (status !== 200) throw new Error(`answers ${status}`);
-  return JSON.parse(body) as ClusterStatus;
+  const answer = JSON.parse(body) as StatusAnswer;
+  if (/^0\.\d\./.test(answer.version))
+    throw new Error(`runs release ${answer.version}: stop it, and start this version`);
+  return answer;
 }
 
 /** Fetches the status of the local proxy. Error messages include the node and its address. */
-export async function askOwnStatus(config: Config): Promise<ClusterStatus> {
+export async function askOwnStatus(config: Config): Promise<StatusAnswer> {
   const url = adminAddress(config);
   return askStatus(url).catch((error: unknown) => {
     throw new Error(`the proxy of node ${config.node} at ${url} ${(error as Error).message}`, { cause: error });
@@ -52,7 +55,7 @@ export async function askOwnStatus(config: Config): Promise<ClusterStatus> {
  * Like `askOwnStatus`, but returns undefined if the proxy is running and does not answer. This happens while it starts
  * or installs a copy of the data.
  */
-export function tryAskOwnStatus(config: Config): Promise<ClusterStatus | undefined> {
+export function tryAskOwnStatus(config: Config): Promise<StatusAnswer | undefined> {
   return askOwnStatus(config).catch((error: unknown) => {
     if (lockHolder(config.dataDir) === undefined) throw error;
     return undefined;

@@ -1,5 +1,4 @@
-import type { ClusterStatus, NodeStatus } from '../../admin/status.ts';
-import { findingsOf } from '../../admin/diagnosis/diagnose.ts';
+import type { ClusterStatus, NodeStatus, StatusAnswer } from '../../admin/status.ts';
 import type { Finding } from '../../admin/diagnosis/finding.ts';
 import { commandLines, named } from '../../admin/diagnosis/text.ts';
 import { serverState } from '../../admin/diagnosis/server.ts';
@@ -7,24 +6,23 @@ import { headcount } from '../../admin/votes.ts';
 import { describeBuild } from '../../cluster/build.ts';
 
 /** Formats the status of one node as lines of text for the operator. */
-export function formatStatus(status: ClusterStatus): string[] {
+export function formatStatus(status: ClusterStatus & Pick<StatusAnswer, 'findings'>): string[] {
   const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
-  const reached = status.clusterProtocolVersion;
-  const findings = findingsOf(status);
+  const { findings, clusterProtocolVersion } = status;
   const reasons = status.reasons.join('; ');
   const cause = status.writable || postgres.address === 'none' ? undefined : findings.at(0)?.headline;
   const writes = status.writable ? 'accepts writes' : `does not accept writes: ${cause ?? reasons}`;
   return [
     `node ${node} of cluster "${cluster}" (${headcount(status)}): ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
-    `  pgmm           ${describeBuild(status)}${reached === undefined ? '' : `; the cluster uses protocol ${reached}`}`,
+    `  pgmm           ${describeBuild(status)}; the cluster uses protocol ${clusterProtocolVersion}`,
     '  PostgreSQL     ' +
       (postgres.address === 'none' ? 'none' : `${serverState(status)} (${postgres.address}), ${clients} clients`),
     ...describeLease(status.lease).map((line) => `  write lease    ${line}`),
     ...describeVotes(status).map((line) => `  votes          ${line}`),
-    ...(status.witnesses ?? []).map(describeWitness),
-    ...describeLinks(status.links ?? []).map((line) => `  links          ${line}`),
+    ...status.witnesses.map(describeWitness),
+    ...describeLinks(status.links).map((line) => `  links          ${line}`),
     ...(status.insecurePeers ?? []).map(
       (id) => `  security       node ${id} runs an older proxy with known gaps: upgrade it`,
     ),
@@ -130,14 +128,14 @@ function describeVotes({ voiceless, voicelessPeers }: ClusterStatus): string[] {
   ];
 }
 
-const describeWitness = ({ id, reachable }: NonNullable<ClusterStatus['witnesses']>[number]): string =>
+const describeWitness = ({ id, reachable }: ClusterStatus['witnesses'][number]): string =>
   `  witness        node ${id}, ${reachable ? 'reachable' : 'unreachable'}`;
 
 /**
  * Describes the encryption of the peer links. Certificate problems are listed too, because they would lock the node out
  * once TLS is required.
  */
-function describeLinks(links: NonNullable<ClusterStatus['links']>): string[] {
+function describeLinks(links: ClusterStatus['links']): string[] {
   const all = links.map(({ id, encrypted }) => `node ${id} ${encrypted ? 'encrypted' : 'unencrypted'}`).join(', ');
   return [...(links.length === 0 ? [] : [all]), ...links.flatMap(({ problem }) => problem ?? [])];
 }

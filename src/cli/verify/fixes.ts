@@ -12,7 +12,7 @@ export function fixesFor(differences: readonly Difference[], playground?: string
   if (of('connection').length > 0)
     return [
       `${where(of('connection'))}: start the proxy and PostgreSQL, and verify again before you repair anything; ` +
-        "with a stopped or older proxy, the server's listen_addresses and pg_hba.conf must allow a direct connection",
+        "with a stopped proxy, the server's listen_addresses and pg_hba.conf must allow a direct connection",
     ];
   if (of('commit index').length > 0)
     return [

@@ -6,7 +6,6 @@ import type { Credentials, TlsFiles } from '../../runtime/tls-files.ts';
 import { HANDSHAKE_TIMEOUT } from './handshake.ts';
 import { connectTls } from './start-tls.ts';
 
-/** Every version of the proxy that supports TLS between nodes supports TLS 1.3. */
 export const LINK_TLS = { minVersion: 'TLSv1.3' } as const;
 
 export interface LinkTlsOptions {

@@ -14,19 +14,18 @@ export interface Invitation {
   readonly databases: readonly string[];
   readonly advisoryLocks: Config['advisoryLocks'];
   readonly stride: number;
-  /** Older proxies omit this field and all that follow. */
   readonly peerTls?: NonNullable<Config['peerTls']>['mode'] | undefined;
   /** Omitted for `metrics`, the default, which programs before SINCE_0_11 would refuse. */
   readonly adminAccess?: Exclude<Config['admin']['access'], 'metrics'>;
-  readonly guard?: Config['guard'];
-  readonly hasReferee?: boolean;
+  readonly guard: Config['guard'];
+  readonly hasReferee: boolean;
   readonly supersedes?: readonly string[] | undefined;
-  readonly maxConnections?: number;
-  readonly poolTimes?: PoolTimes;
-  readonly offersTls?: boolean;
-  readonly usesProxyProtocol?: boolean;
+  readonly maxConnections: number;
+  readonly poolTimes: PoolTimes;
+  readonly offersTls: boolean;
+  readonly usesProxyProtocol: boolean;
   /** The node that sent the invitation. */
-  readonly node?: number;
+  readonly node: number;
   /**
    * A single-use value that the new node must sign in its request to be added. Present only if `admin.join` is
    * `automatic`.

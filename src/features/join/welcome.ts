@@ -8,13 +8,13 @@ export interface Welcome {
   readonly settings: NamedValues;
   /** The lines of pg_hba.conf for TCP connections. */
   readonly hostLines: readonly string[];
-  /** The lines of pg_ident.conf that `hostLines` use. Witnesses and older proxies omit this field. */
+  /** The lines of pg_ident.conf that `hostLines` use. Witnesses omit this field. */
   readonly maps?: readonly { readonly map: string; readonly text: string }[];
-  /** Whether the member's server has `ssl` on. Witnesses and older proxies omit this field. */
+  /** Whether the member's server has `ssl` on. Witnesses omit this field. */
   readonly hasSsl?: boolean;
-  /** The member's pgmm settings. Witnesses and older proxies omit this field. */
+  /** The member's pgmm settings. Witnesses omit this field. */
   readonly proxySettings?: CopiedSettings;
-  /** What a standby of the member's server needs to know of it. Witnesses and older proxies omit this field. */
+  /** What a standby of the member's server needs to know of it. Witnesses omit this field. */
   readonly server?: { readonly systemIdentifier: string; readonly limits: Readonly<Record<string, number>> };
 }
 

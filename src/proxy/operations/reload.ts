@@ -46,11 +46,10 @@ export interface ReloadAnswer {
   /** The errors that prevented the reload; empty on success. */
   readonly problems: readonly string[];
   /**
-   * If the request asked whether a node can be added or removed: the reason why not, or null if it can. Older proxies
-   * omit this field.
+   * If the request asked whether a node can be added or removed: the reason why not, or null if it can.
    */
   readonly objection?: string | null;
-  /** The answer to a request about the cluster's secret. Older proxies omit this field. */
+  /** The answer to a request about the cluster's secret. */
   readonly secret?: SecretProgress;
 }
 

@@ -2,7 +2,6 @@ import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { findingsOf } from '../../../src/admin/diagnosis/diagnose.ts';
 import { checkPostgres } from '../../../src/cli/check.ts';
 import { askStatus } from '../../../src/cli/status/ask.ts';
 import { loadConfig } from '../../../src/config/load.ts';
@@ -73,7 +72,7 @@ describe("changing the proxy's password under writes", { timeout: 120_000 }, () 
 
   it('shows a refused password in the status until it is accepted again', async () => {
     const [, , three] = all;
-    const codes = async (): Promise<string[]> => findingsOf(await askStatus(three.admin)).map(({ code }) => code);
+    const codes = async (): Promise<string[]> => (await askStatus(three.admin)).findings.map(({ code }) => code);
     const set = (password: string): Promise<unknown> => three.values(`ALTER ROLE pgmm PASSWORD '${password}'`, DIRECT);
     await inserters.advance(5);
     await set('unknown');

@@ -33,6 +33,7 @@ describe('advice', () => {
       ...HEALTHY,
       ...REFUSES,
       postgres: { ...HEALTHY.postgres, state: 'down' },
+      observed: { ...HEALTHY.observed, failure: { code: 'ECONNREFUSED', message: 'connection refused' } },
       nodes: [node(1, { state: 'excluded' }), node(2), node(3)],
     });
     expect(advice[0]).toContain('PostgreSQL at /run/postgresql:5432 does not answer');

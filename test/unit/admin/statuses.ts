@@ -1,4 +1,5 @@
 import type { ClusterStatus, NodeStatus } from '../../../src/admin/status.ts';
+import { DEFAULT_CONFIG_FILE } from '../../../src/runtime/command-text.ts';
 
 export const node = (id: number, change: Partial<NodeStatus> = {}): NodeStatus => ({
   id,
@@ -13,7 +14,10 @@ export const node = (id: number, change: Partial<NodeStatus> = {}): NodeStatus =
 export const away = { state: 'excluded', reachable: false } as const;
 
 export const HEALTHY: ClusterStatus = {
-  version: '0.1.0',
+  version: '0.10.0',
+  commit: 'unknown',
+  protocolVersion: 18,
+  clusterProtocolVersion: 18,
   cluster: 'dev',
   node: 1,
   role: 'leader',
@@ -23,6 +27,8 @@ export const HEALTHY: ClusterStatus = {
   reasons: [],
   log: { last: 10, committed: 9 },
   nodes: [node(1), node(2), node(3)],
+  witnesses: [],
+  links: [],
   advisoryLocks: [],
   inDoubt: [],
   catchUp: null,
@@ -34,5 +40,7 @@ export const HEALTHY: ClusterStatus = {
   clients: 3,
   voicelessPeers: [],
   startedAt: '2025-01-01T00:00:00.000Z',
+  configFile: DEFAULT_CONFIG_FILE,
+  observed: { uptimeMs: 60_000, heartbeatTimeoutMs: 2000, peers: [] },
 };
 export const REFUSES = { writable: false, reasons: ['something'] };

@@ -21,6 +21,7 @@ it('follows a redirect', async () => {
 
 it.each<[string, RequestListener]>([
   ['refuses: use HTTPS', (_, response) => response.writeHead(403).end('use HTTPS')],
+  ['runs release 0.9.0: stop it', (_, response) => response.end('{"version":"0.9.0"}')],
   ['does not answer: socket hang up', ({ socket }) => socket.end()],
   ['does not answer: aborted', ({ socket }, response) => response.write('{', () => socket.end())],
 ])('reports that a node %s', (message, listener) => expect(askServer(listener)).rejects.toThrow(message));

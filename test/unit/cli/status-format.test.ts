@@ -1,7 +1,10 @@
 import { expect, it } from 'vitest';
 import type { ClusterStatus } from '../../../src/admin/status.ts';
-import { formatStatus } from '../../../src/cli/status/format.ts';
+import { diagnose } from '../../../src/admin/diagnosis/diagnose.ts';
+import { formatStatus as format } from '../../../src/cli/status/format.ts';
 import { HEALTHY } from '../admin/statuses.ts';
+
+const formatStatus = (status: ClusterStatus): string[] => format({ ...status, findings: diagnose(status) });
 
 const STATUS: ClusterStatus = {
   ...HEALTHY,

@@ -125,7 +125,7 @@ function eventItem({ kind, node, reason, at }) {
 
 /** @type {(status: Status) => Generator<Item>} */
 function* factItems(status) {
-  const { version, startedAt, clients, postgres, leader, log, witnesses = [], links = [], referee, bypasses } = status;
+  const { version, startedAt, clients, postgres, leader, log, witnesses, links, referee, bypasses } = status;
   const { commit = 'unknown', protocolVersion = 'unknown' } = status;
   const build = `pgmm ${version} (commit ${commit}, protocol ${protocolVersion})`;
   yield { text: build, detail: `since ${time(startedAt)}, ${plural(clients, 'client')}` };

@@ -33,16 +33,16 @@ export interface CopyHeader {
   /** The copy contains exactly the commits up to this log index, in all databases. */
   readonly index: LogIndex;
   readonly databases: readonly string[];
-  /** The keys of `databases` in the decision log, in the same order. If absent, the keys equal the names. */
-  readonly keys?: readonly string[];
+  /** The keys of `databases` in the decision log, in the same order. */
+  readonly keys: readonly string[];
   /** Databases that the configuration may still list, but that are no longer part of the cluster. */
-  readonly former?: readonly string[];
+  readonly former: readonly string[];
   readonly extensions: readonly { readonly name: string; readonly version: string }[];
   readonly roles: readonly CopiedRole[];
   readonly memberships: readonly Membership[];
-  /** The same with a row for each grantor, from PostgreSQL 16 on. Older proxies neither send nor read these fields. */
+  /** The same with a row for each grantor, from PostgreSQL 16 on. */
   readonly grants?: readonly Membership[];
-  readonly parameters?: readonly ParameterAcl[];
+  readonly parameters: readonly ParameterAcl[];
   readonly settings: readonly RoleSetting[];
 }
 
@@ -54,8 +54,8 @@ export interface DatabaseDefinition {
   readonly acl: Acl;
   readonly comment: string | null;
   readonly hasPublic: boolean;
-  /** The types with their OIDs on the donor. Older proxies neither send nor read this field. */
-  readonly types?: readonly UserType[];
+  /** The types with their OIDs on the donor. */
+  readonly types: readonly UserType[];
 }
 
 export interface CopiedTable {

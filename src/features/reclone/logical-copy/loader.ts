@@ -132,7 +132,7 @@ export class CopyLoader {
     this.#data = await this.#connect(name);
   }
 
-  #typesToRenumber({ types = [] }: DatabaseDefinition): readonly UserType[] {
+  #typesToRenumber({ types }: DatabaseDefinition): readonly UserType[] {
     return this.#target.typeOids === 'local' ? [] : types;
   }
 

@@ -80,7 +80,7 @@ export async function dropCopies(server: TargetServer): Promise<void> {
  * halfway, this node's proxy finds another node's identity, and refuses to use the partly replaced server.
  */
 export async function swapDatabases(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
-  const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
+  const { index, roles, memberships, settings, databases, keys, former } = header;
   const { maintenance } = server;
   await withClient(server, maintenance, async (client) => {
     const obsolete = await findObsolete(server, client, header);
@@ -114,10 +114,8 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
     await client.ask('BEGIN');
     for (const statement of alignRoles(roles, header.grants ?? memberships, settings, await findRoles(client)))
       await client.ask(statement);
-    if (header.parameters !== undefined) {
-      const { rows: found } = await client.ask<ParameterAcl>(PARAMETER_ACLS);
-      for (const statement of alignParameters(header.parameters, found)) await client.ask(statement);
-    }
+    const { rows: found } = await client.ask<ParameterAcl>(PARAMETER_ACLS);
+    for (const statement of alignParameters(header.parameters, found)) await client.ask(statement);
     const { user, passwords } = server.server;
     for (const statement of await alignOwnPassword(roles, user, passwords?.refresh())) await client.ask(statement);
     await client.ask('COMMIT');
@@ -141,7 +139,7 @@ SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1
 async function findObsolete(
   { cluster, supersedes = [] }: TargetServer,
   client: ControlClient,
-  { databases, keys = [], former = [] }: CopyHeader,
+  { databases, keys, former }: CopyHeader,
 ): Promise<string[]> {
   const { rows } = await client.ask<{ name: string }>(REPLICATED, [[...keys, ...former]]);
   const keyed = (await findDatabases(client)).present.filter(({ key }) => key !== undefined);

@@ -18,7 +18,7 @@ export function validateHeader(
     return `the donor sent a logical copy of format ${header.format}, but this version supports ${COPY_FORMAT}`;
   if (header.major > major)
     return `the donor runs PostgreSQL ${header.major}, whose contents PostgreSQL ${major} may not support`;
-  const { keys = header.databases, former = [] } = header;
+  const { keys, former } = header;
   const missing = databases.filter((name) => !keys.includes(name) && !former.includes(name));
   if (missing.length > 0) return `the donor does not send database ${missing.join(', ')}`;
   const unknown = header.extensions.map(({ name }) => name).filter((name) => !extensions.has(name));
