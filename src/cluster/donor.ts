@@ -7,7 +7,7 @@ type Request = Extract<PeerMessage, { t: 'fetch' | 'history' | 'clone' }>;
 
 export interface DonorOptions {
   readonly self: NodeId;
-  readonly replica: Pick<Replica, 'readChanges' | 'readHistory' | 'forgetHistory'>;
+  readonly replica: Pick<Replica, 'readChanges' | 'readHistory'>;
   readonly cloneServer: CloneSender;
   readonly sendBulk: (to: NodeId, message: BulkMessage) => Promise<boolean>;
 }
@@ -51,11 +51,7 @@ export class Donor {
     const { replica, sendBulk } = this.#options;
     const { id } = request;
     try {
-      const isSent = await sendBulk(to, { id, ...(await replica.readHistory(to, request)) });
-      // If the reply was not sent, the peer will repeat its request. Reading has already advanced the peer's position
-      // in the history, so reset it. An older proxy does not request that reset itself, and would miss the transactions
-      // of the lost reply.
-      if (!isSent) replica.forgetHistory(to, request.database);
+      await sendBulk(to, { id, ...(await replica.readHistory(to, request)) });
     } catch (error) {
       const { name, message, committed: dropped } = error as Error & { committed?: LogIndex };
       const answer = { id, pieces: [], end: true, error: message, gone: name === 'HistoryGone' };

@@ -81,8 +81,6 @@ export interface Replica {
     reader: NodeId,
     request: Extract<PeerMessage, { t: 'history' }>,
   ): Promise<Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>>;
-  /** Discards a peer's read position after a reply was lost, so that the next request reads that history again. */
-  forgetHistory(reader: NodeId, database: string): void;
 }
 
 /**
@@ -118,7 +116,6 @@ export interface CloneRequest {
   readonly from: number;
   /** The approximate size of the piece, in bytes. */
   readonly limit: number;
-  /** The kind of copy. Versions that know only physical copies leave it empty. */
   readonly copy: Partial<CopyRequest>;
 }
 

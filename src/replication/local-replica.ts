@@ -503,10 +503,6 @@ export class LocalReplica {
     return headersOnly ? { ...answer, databases: this.databases } : answer;
   }
 
-  forgetHistory(reader: NodeId, database: string): void {
-    this.#history.forget(reader, database);
-  }
-
   /** The bytes of WAL that each of the proxy's slots retains, by slot name. */
   get retainedWal(): ReadonlyMap<string, number> {
     return this.#housekeeping.retainedWal;

@@ -16,7 +16,7 @@ export interface Holder {
   readonly began: string | null;
   /** The kernel's boot ID. After a reboot, another process may have the same process ID and the same start time. */
   readonly boot?: string | undefined;
-  /** Whether the process reloads its configuration on SIGHUP. If not, as with older proxies, SIGHUP would kill it. */
+  /** Whether the process reloads its configuration on SIGHUP. SIGHUP would kill any other process. */
   readonly reloads?: boolean;
 }
 

@@ -9,7 +9,6 @@ export interface HistoryRequest {
   readonly headersOnly: boolean;
   /**
    * Whether to restart reading at `after`, because the requesting node has restarted or may have missed an answer.
-   * Older proxies do not send this field.
    */
   readonly fresh?: boolean;
 }
@@ -265,13 +264,6 @@ export class HistoryServer {
       this.#end(key, cursor);
       throw error;
     }
-  }
-
-  /** Closes a node's history reader after an answer to it was lost, so that its next request reads the data again. */
-  forget(reader: NodeId, database: string): void {
-    const key = keyOf(reader, database);
-    const cursor = this.#cursors.get(key);
-    if (cursor !== undefined) this.#end(key, cursor);
   }
 
   /** Closes all readers of a database's history. */

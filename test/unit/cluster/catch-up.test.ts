@@ -79,8 +79,8 @@ describe('a node that catches up', () => {
   interface Setting {
     /** Whether the n-th answer gets lost on its way. */
     readonly isLost?: (n: number) => boolean;
-    /** Whether the donor is an older version, which ignores a request to restart the read. */
-    readonly isOld?: boolean;
+    /** Whether the donor is faulty, and ignores a request to restart the read. */
+    readonly ignoresFresh?: boolean;
     /** A hook that each replay awaits before it begins. */
     readonly before?: (gid: Gid) => Promise<void>;
     /** Whether transactions must be replayed in order, as when a job is pending. */
@@ -92,7 +92,13 @@ describe('a node that catches up', () => {
   async function startReader(
     server: HistoryServer,
     log: readonly (readonly [database: string, Committed])[],
-    { isLost = () => false, isOld = false, before = () => Promise.resolve(), inOrder = false, overrides }: Setting = {},
+    {
+      isLost = () => false,
+      ignoresFresh = false,
+      before = () => Promise.resolve(),
+      inOrder = false,
+      overrides,
+    }: Setting = {},
   ) {
     const spool = await TransactionSpool.open({ directory: `${directory}/spool`, inline: PART, memory: 1 << 20 });
     const replayed = new Map<Gid, Buffer>();
@@ -108,7 +114,7 @@ describe('a node that catches up', () => {
       timeout: 100,
     });
     const answer = async (request: Extract<PeerMessage, { t: 'history' }>) => {
-      const found = await server.read(reader, { ...request, ...(isOld && { fresh: false }) });
+      const found = await server.read(reader, { ...request, ...(ignoresFresh && { fresh: false }) });
       if (!isLost(answers++)) history.onAnswer(donor, { id: request.id, ...found });
     };
     const catchUp: CatchUp = new CatchUp({
@@ -181,9 +187,9 @@ describe('a node that catches up', () => {
       expect(proxy.hasAll()).toBe(true);
     });
 
-    it.each([0, 1, 2, 3])('recovers if it is answer %d from a donor of an earlier version', async (lost) => {
+    it.each([0, 1, 2, 3])('recovers if it is answer %d from a donor that does not read again', async (lost) => {
       const proxy = await startReader(startDonor({ a: history }), inOne(history), {
-        isOld: true,
+        ignoresFresh: true,
         isLost: (n) => n === lost,
       });
       await waitFor('everything is replayed', proxy.isDone);
@@ -260,7 +266,7 @@ describe('a node that catches up', () => {
   it('gets a row of any size in answers of the size that it asked for', async () => {
     const row = Buffer.from('a row that is too large for one answer');
     const server = startDonor({ a: [{ ...transaction(101, 0), parts: [row] }] });
-    const request = { database: 'a', after: START, limit: 10, headersOnly: false };
+    const request = { database: 'a', after: START, limit: 10, headersOnly: false, fresh: false };
     const pieces: HistoryPiece[] = [];
     while (pieces.at(-1)?.last !== true) pieces.push(...(await server.read(reader, request)).pieces);
     expect(pieces.map(({ offset, bytes }) => [offset, Buffer.from(bytes).toString()])).toEqual([
@@ -270,15 +276,6 @@ describe('a node that catches up', () => {
       [30, 'e answer'],
       [38, ''],
     ]);
-  });
-
-  it('receives a piece again if the donor knows that it was lost', async () => {
-    const server = startDonor({ a: [transaction(101, 3 * PART)] });
-    const request = { database: 'a', after: START, limit: PART, headersOnly: false };
-    const offset = async () => (await server.read(reader, request)).pieces.at(0)?.offset;
-    expect([await offset(), await offset()]).toEqual([0, PART]);
-    server.forget(reader, 'a');
-    expect([await offset(), await offset()]).toEqual([0, PART]);
   });
 
   it('does not resume in the middle of a transaction after a restart', async () => {

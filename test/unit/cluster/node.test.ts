@@ -13,7 +13,7 @@ import { logIndex, nodeId, type Epoch, type NodeId } from '../../../src/runtime/
 const [self, peer] = [nodeId(1), nodeId(2)];
 
 /** Creates one node of a two-node cluster. Its dependencies are fakes that record their calls in `done`. */
-function setUp({ isBulkUp = true } = {}) {
+function setUp() {
   const done: unknown[][] = [];
   const note =
     (what: string) =>
@@ -47,7 +47,6 @@ function setUp({ isBulkUp = true } = {}) {
     release: () => undefined,
     apply: note('apply'),
     readHistory: () => Promise.resolve({ pieces: [], end: true }),
-    forgetHistory: note('forget'),
   };
   const broadcast = vi.fn();
   const links = {
@@ -55,7 +54,7 @@ function setUp({ isBulkUp = true } = {}) {
     broadcast,
     sendBulk: (to: NodeId, message: BulkMessage) => {
       note('bulk')(to, message);
-      return Promise.resolve(isBulkUp);
+      return Promise.resolve(true);
     },
   };
   const node: ClusterNode = new ClusterNode({
@@ -188,19 +187,13 @@ describe('a node as a donor', () => {
     after: logIndex(3),
     limit: 1000,
     headersOnly: false,
+    fresh: false,
   };
 
-  it('continues reading for a peer that has received the previous answer', async () => {
+  it('sends a peer its history over the bulk link', async () => {
     const { node, done } = setUp();
     node.onMessage(peer, request);
     await settle();
     expect(done).toEqual([['bulk', peer, { id: 7, pieces: [], end: true }]]);
-  });
-
-  it('reads again the changes that a peer cannot have received', async () => {
-    const { node, done } = setUp({ isBulkUp: false });
-    node.onMessage(peer, request);
-    await settle();
-    expect(done.at(-1)).toEqual(['forget', peer, 'app']);
   });
 });
