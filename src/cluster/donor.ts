@@ -7,7 +7,7 @@ type Request = Extract<PeerMessage, { t: 'fetch' | 'history' | 'clone' }>;
 
 export interface DonorOptions {
   readonly self: NodeId;
-  readonly replica: Pick<Replica, 'readChanges' | 'readHistory'>;
+  readonly replica: Pick<Replica, 'readChanges' | 'history'>;
   readonly cloneServer: CloneSender;
   readonly sendBulk: (to: NodeId, message: BulkMessage) => Promise<boolean>;
 }
@@ -51,7 +51,7 @@ export class Donor {
     const { replica, sendBulk } = this.#options;
     const { id } = request;
     try {
-      await sendBulk(to, { id, ...(await replica.readHistory(to, request)) });
+      await sendBulk(to, { id, ...(await replica.history.read(to, request)) });
     } catch (error) {
       const { name, message, committed: dropped } = error as Error & { committed?: LogIndex };
       const answer = { id, pieces: [], end: true, error: message, gone: name === 'HistoryGone' };

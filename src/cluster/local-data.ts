@@ -123,15 +123,15 @@ export class LocalData implements ReplicaEvents {
       case 'commit':
         commits().mark(effect.entry, 'decided');
         faultPoint(`${roleIn(effect.entry.gid, self)}.commit.before-send`);
-        return replica.commit(effect.entry);
+        return replica.requests.commit(effect.entry);
       case 'apply':
         return this.#apply(effect.gid, effect.database);
       case 'cancel-apply':
         observer.conflict('replay_refused');
         catchUp.drop(effect.gid);
-        return replica.cancelApply(effect.gid);
+        return replica.requests.cancelApply(effect.gid);
       case 'rollback-prepared':
-        return replica.rollbackPrepared(effect.gid, effect.database);
+        return replica.requests.rollbackPrepared(effect.gid, effect.database);
       case 'overrule-backend':
         return void replica.abortBackend(effect.pid, effect.error).then((hasEnded) => {
           if (hasEnded)
@@ -166,7 +166,7 @@ export class LocalData implements ReplicaEvents {
         error: { sqlstate: 'XX000', message: `the changes of "${gid}" are not available on this node` },
       });
     } else {
-      this.#options.replica().apply(gid, database, source);
+      this.#options.replica().requests.apply(gid, database, source);
     }
   }
 

@@ -21,7 +21,27 @@ export interface OpenLocks {
   list(isComplete: boolean): Promise<LockList>;
 }
 
-/** The operations on this node's PostgreSQL. Commits, replays and rollbacks report their results as NodeCore events. */
+/** Commits, replays and rollbacks, which report their results as NodeCore events. */
+interface ReplicaRequests {
+  /** Runs COMMIT PREPARED, strictly in the order of the calls. */
+  commit(entry: DueCommit): void;
+  apply(gid: Gid, database: string, source: RecordSource): void;
+  cancelApply(gid: Gid): void;
+  rollbackPrepared(gid: Gid, database: string): void;
+}
+
+interface ReplicaHistory {
+  /**
+   * Reads the transactions committed after an index, for a node that catches up. Rejects if this node cannot supply
+   * them.
+   */
+  read(
+    reader: NodeId,
+    request: Extract<PeerMessage, { t: 'history' }>,
+  ): Promise<Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>>;
+}
+
+/** The operations on this node's PostgreSQL. */
 export interface Replica {
   /** The reason why PostgreSQL is unusable, for operators. Undefined while it is usable. */
   readonly problem: string | undefined;
@@ -29,11 +49,8 @@ export interface Replica {
   readonly unready: ReadonlyMap<string, string>;
   /** The keys (permanent identifiers) of the databases that belong to the cluster. */
   readonly databases: readonly string[];
-  /** Runs COMMIT PREPARED, strictly in the order of the calls. */
-  commit(entry: DueCommit): void;
-  apply(gid: Gid, database: string, source: RecordSource): void;
-  cancelApply(gid: Gid): void;
-  rollbackPrepared(gid: Gid, database: string): void;
+  readonly requests: ReplicaRequests;
+  readonly history: ReplicaHistory;
   /**
    * Waits until all of this proxy's statements on the server have ended. Then reports the server's committed index and
    * prepared transactions.
@@ -73,14 +90,6 @@ export interface Replica {
   release(gid: Gid): void;
   /** Reads a piece of a local transaction's changes. */
   readChanges(gid: Gid, offset: number, limit: number, reader: NodeId): Promise<Pick<Chunk, 'bytes' | 'last'>>;
-  /**
-   * Reads the transactions committed after an index, for a node that catches up. Rejects if this node cannot supply
-   * them.
-   */
-  readHistory(
-    reader: NodeId,
-    request: Extract<PeerMessage, { t: 'history' }>,
-  ): Promise<Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>>;
 }
 
 /**

@@ -364,7 +364,7 @@ export class Databases implements ServerObjects {
       await this.#withClient(async (client) => {
         const known = this.#known;
         const found = await findDatabases(client);
-        await dropUnusedOrigins(client, this.#options.config.commit.committers, replica.historyFrom);
+        await dropUnusedOrigins(client, this.#options.config.commit.committers, replica.history.from);
         // A job has changed the databases during the queries above, or is about to, so `found` may be stale.
         if (known !== this.#known || this.#blocked.size > 0) return;
         const chosen = this.#choose(found);

@@ -120,7 +120,7 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
       // would not advance the sequences, which would then return the same values again.
       const isOwn = parseGid(gid)?.node === config.node;
       if (isOwn && identity.doubtsData) void identity.onDataOutdated();
-      else replica().apply(gid, database, source);
+      else replica().requests.apply(gid, database, source);
     },
     inOrder: (database) => replica().hasJobs(database),
     caughtUp: (gid, index, database) => parts.node().step({ type: 'caught-up', gid, index, database }),

@@ -251,8 +251,8 @@ export class NodeStatusSource implements StatusSource {
 
   /** The replica's value is infinite while it has no databases, which a report must not contain. */
   get #historyFrom(): number {
-    const { historyFrom } = this.#parts.replica;
-    return Number.isSafeInteger(historyFrom) ? historyFrom : 0;
+    const { from } = this.#parts.replica.history;
+    return Number.isSafeInteger(from) ? from : 0;
   }
 
   /** Returns the data for the cluster views in PostgreSQL; see catalog/sql/monitoring/cluster-views.sql. */

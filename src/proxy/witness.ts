@@ -320,4 +320,4 @@ const noData = () => Promise.reject(new Error('a witness holds no data'));
  * Rejects every request for data. A peer may ask for data if its configuration does not yet mark this node as a
  * witness. It then gets an immediate error, and can try another donor.
  */
-const NO_DATA: DonorOptions['replica'] = { readChanges: noData, readHistory: noData };
+const NO_DATA: DonorOptions['replica'] = { readChanges: noData, history: { read: noData } };

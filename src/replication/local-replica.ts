@@ -1,12 +1,10 @@
 import { Committer } from '../commit/committer.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
-import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { PossibleLocks, UnpreparedTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import { PgError } from '../runtime/errors.ts';
-import type { RecordSource } from './apply/pieces.ts';
 import { BlockingBackends } from './apply/locks/blocking-backends.ts';
 import { CommitPauses, type PausedRead, type PausePoint } from './commit/commit-pauses.ts';
 import { Connector, type NewDatabaseOptions } from './databases/connector.ts';
@@ -14,16 +12,16 @@ import type { DatabaseReplica } from './database-replica.ts';
 import type { DatabaseReplicaOptions } from './databases/database-options.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
 import { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
-import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
+import { LocalHistory } from './history/local-history.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
 import { LargeTransactions, type LargeTransaction } from './large-transactions.ts';
 import { Notifications } from './notifications.ts';
-import { OpenRequests, type ServerCommitState } from './commit/open-requests.ts';
+import { OpenRequests } from './commit/open-requests.ts';
 import { OwnTransactions } from './decode/own-transactions.ts';
 import { ProvenCommits } from './commit/proven-commits.ts';
 import { Replays } from './apply/replays.ts';
-import { Rollbacks } from './commit/rollbacks.ts';
+import { Requests } from './requests.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
 import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts';
 import type { ResolvedLocks } from './apply/locks/table-users.ts';
@@ -42,6 +40,8 @@ const STOP_LIMIT = 5000;
  */
 export class LocalReplica {
   readonly standIns: StandIns;
+  readonly history: LocalHistory;
+  readonly requests: Requests;
   readonly #options: LocalReplicaOptions;
   readonly #committer: Committer;
   readonly #connector: Connector;
@@ -49,7 +49,7 @@ export class LocalReplica {
     isUp: () => this.#connector.isUp && !this.#connector.isStopped,
     connect: (database) => this.#connector.reconnect(database),
   });
-  readonly #requests = new OpenRequests();
+  readonly #open = new OpenRequests();
   readonly #own: OwnTransactions;
   readonly #large: LargeTransactions;
   readonly #unprepared = new UnpreparedTransactions();
@@ -57,9 +57,7 @@ export class LocalReplica {
   readonly #readiness = new SlotReadiness();
   readonly #recovery: Recovery;
   readonly #pauses: CommitPauses;
-  readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
   readonly #replays: Replays;
-  readonly #rollbacks: Rollbacks;
   /** The pending notifications, by database key. */
   readonly #notifications = new Map<string, Notifications>();
   readonly #commits: ProvenCommits;
@@ -71,7 +69,7 @@ export class LocalReplica {
     this.standIns = new StandIns(async (key) => (await this.#connected(key)).pool.standInSessions, options.log);
     const victim: LocalReplicaOptions['victim'] = (pid) => options.victim(pid) ?? this.standIns.victim(pid);
     this.#connector = new Connector(options, this.#databases, {
-      commits: this.#requests.commits,
+      commits: this.#open.commits,
       databaseOptions: (known, generation) => this.#databaseOptions(known, generation),
       isBusy: (replica) => this.#isBusy(replica),
       isRecovering: () => this.#recovery.current !== undefined,
@@ -80,7 +78,7 @@ export class LocalReplica {
       resolveInterrupted: (opening) => this.#recovery.resolveInterrupted(opening),
       connected: (found) => {
         if (found === undefined) this.recover();
-        else this.#resumeRequests(found);
+        else this.requests.resume(found);
         void this.#housekeeping.fixGuards();
       },
       readinessChanged: () => this.#onReadiness(),
@@ -88,7 +86,7 @@ export class LocalReplica {
     });
     this.#committer = new Committer({
       connection: (database, lane) => this.#databases.committer(database, lane),
-      committed: (index) => this.#onCommitted(index),
+      committed: (index) => this.requests.onCommitted(index),
       memberCommitted: (gid) => options.events.memberCommitted(gid),
       failed: (error) => this.#onCommitFailed(error),
     });
@@ -98,6 +96,11 @@ export class LocalReplica {
         const [database] = this.#databases.values();
         await database.committers.persistCommitted(index);
       },
+    });
+    this.history = new LocalHistory({
+      databases: this.#databases,
+      isDropped: (database) => this.#connector.isUp && options.isDropped(database),
+      committed: () => this.#commits.last,
     });
     this.#pauses = new CommitPauses({
       committer: this.#committer,
@@ -113,7 +116,7 @@ export class LocalReplica {
       mayBeAwaited: (pid) => options.victim(pid)?.isClient === true && !options.waitsForAdvisoryLock(pid),
       events: options.events,
       log: options.log,
-      open: this.#requests.replays,
+      open: this.#open.replays,
       databases: this.#databases,
       isUp: () => this.#connector.isUp,
       generation: () => this.#connector.generation,
@@ -128,31 +131,28 @@ export class LocalReplica {
       databases: this.#databases,
       spool: options.spool,
       own: this.#own,
-      replays: this.#requests.replays,
+      replays: this.#open.replays,
     });
-    this.#rollbacks = new Rollbacks({
-      rollBack: (gid, database) => this.#rollBack(gid, database),
-      watchReset: () => {
-        const { generation } = this.#connector;
-        // A requested rollback becomes obsolete after a reconnect, or when a new recovery begins. A recovery that is
-        // already running does not make it obsolete, because rollbacks are requested during a recovery's last step.
-        const recovery = this.#recovery.current;
-        return () =>
-          generation !== this.#connector.generation || ![undefined, recovery].includes(this.#recovery.current);
-      },
-      done: (gid) => {
-        this.#requests.rollbacks.delete(gid);
-        options.events.rolledBack(gid);
-      },
-      log: options.log,
+    this.requests = new Requests(options, {
+      open: this.#open,
+      connector: this.#connector,
+      databases: this.#databases,
+      committer: this.#committer,
+      commits: this.#commits,
+      pauses: this.#pauses,
+      replays: this.#replays,
+      large: this.#large,
+      unprepared: this.#unprepared,
+      notifications: this.#notifications,
+      recovery: () => this.#recovery.current,
     });
     this.#recovery = new Recovery(options, {
       connector: this.#connector,
       databases: this.#databases,
       committer: this.#committer,
       commits: this.#commits,
-      requests: this.#requests,
-      rollbacks: this.#rollbacks,
+      requests: this.#open,
+      rollbacks: this.requests.rollbacks,
       unprepared: this.#unprepared,
     });
     this.#housekeeping = new Housekeeping({
@@ -226,11 +226,6 @@ export class LocalReplica {
     return this.#databases.lastKnown(key);
   }
 
-  /** The lowest log index at which any database's history begins; 0 if that is unknown. */
-  get historyFrom(): LogIndex {
-    return Math.min(...this.#databases.allKnown.map(({ history }) => history.source?.from ?? 0)) as LogIndex;
-  }
-
   get databases(): readonly string[] {
     return this.#databases.allKnown.map(({ key }) => key);
   }
@@ -301,33 +296,16 @@ export class LocalReplica {
 
   // ---- Handling lost connections
 
-  #resumeRequests({ progress }: ServerCommitState): void {
-    this.#commits.resumeFrom(progress);
-    const { commits, replays, rollbacks } = this.#requests;
-    this.#options.log.info(
-      { commits: commits.size, replays: replays.size, rollbacks: rollbacks.size },
-      'resuming the requests that were in progress when connections were lost',
-    );
-    this.#committer.reset(this.#connector.lanes);
-    for (const index of [...commits.keys()].sort((a, b) => a - b)) this.#commit(commits.get(index)!);
-    for (const [gid, database] of [...rollbacks]) this.#rollbacks.begin(gid, database);
-    for (const gid of [...replays.keys()]) this.#replays.begin(gid);
-    // An update of a job queue may have committed without being reported while the connections were lost.
-    for (const database of this.#databases.all.keys()) this.#options.events.jobsChanged(database);
-  }
-
   #reportDown(): void {
     this.#databases.replace(new Map());
-    this.#requests.clear();
+    this.#open.clear();
     this.#readiness.reset();
     this.#own.forgetDecoded();
     this.#options.events.down();
   }
 
   #isBusy({ key, pool, unready }: DatabaseReplica): boolean {
-    return (
-      pool.busy + pool.queued > 0 || unready !== undefined || this.#own.hasAnyIn(key) || this.#requests.hasAnyIn(key)
-    );
+    return pool.busy + pool.queued > 0 || unready !== undefined || this.#own.hasAnyIn(key) || this.#open.hasAnyIn(key);
   }
 
   // ---- Adding and removing databases
@@ -347,7 +325,7 @@ export class LocalReplica {
     const replica = this.#databases.get(key);
     this.#databases.delete(key);
     this.#notifications.delete(key);
-    this.#history.leave(key);
+    this.history.leave(key);
     if (replica === undefined) return;
     await replica.pool.quiesce();
     replica.close();
@@ -355,44 +333,6 @@ export class LocalReplica {
   }
 
   // ---- Requests from the cluster node
-
-  commit(entry: DueCommit): void {
-    this.#requests.commits.set(entry.index, entry);
-    if (this.#connector.reconnectWindow === undefined) this.#commit(entry);
-  }
-
-  #commit(entry: DueCommit): void {
-    this.#databases.get(entry.database)?.onCommitting(entry.gid);
-    this.#pauses.beforeCommit(entry.index);
-    this.#committer.commit(entry);
-  }
-
-  apply(gid: Gid, database: string, changes: RecordSource): void {
-    const source = this.#large.followReplay(database, changes);
-    this.#requests.replays.set(gid, { database, source, since: performance.now(), isCancelled: false });
-    if (this.#connector.reconnectWindow === undefined) this.#replays.begin(gid);
-  }
-
-  cancelApply(gid: Gid): void {
-    const replay = this.#requests.replays.get(gid);
-    if (replay !== undefined) replay.isCancelled = true;
-    this.#replays.release(gid);
-    if (this.#connector.reconnectWindow === undefined)
-      for (const { pool } of this.#databases.values()) pool.cancel(gid);
-  }
-
-  rollbackPrepared(gid: Gid, database: string): void {
-    this.#requests.rollbacks.set(gid, database);
-    if (this.#connector.reconnectWindow === undefined) this.#rollbacks.begin(gid, database);
-  }
-
-  async #rollBack(gid: Gid, database: string): Promise<void> {
-    if (await this.#unprepared.rollBack(gid)) return this.#databases.get(database)?.forget(gid);
-    await this.#databases.lost.need(database);
-    const replica = this.#databases.getOrFirst(database);
-    if (replica === undefined) throw new Error('the local PostgreSQL is not connected');
-    await replica.rollbackPrepared(gid);
-  }
 
   async lockWaits(): Promise<ReadonlyMap<number, readonly number[]>> {
     const [database] = this.#databases.values();
@@ -491,26 +431,9 @@ export class LocalReplica {
     return this.#large.read(gid, offset, limit, reader);
   }
 
-  async readHistory(
-    reader: NodeId,
-    request: HistoryRequest,
-  ): Promise<HistoryAnswer & { readonly databases?: readonly string[] }> {
-    const { database, headersOnly } = request;
-    await this.#databases.lost.need(database);
-    if (this.#connector.isUp && this.#databases.get(database) === undefined && this.#options.isDropped(database))
-      throw new DatabaseDropped(database, this.#commits.last);
-    const answer = await this.#history.read(reader, request);
-    return headersOnly ? { ...answer, databases: this.databases } : answer;
-  }
-
   /** The bytes of WAL that each of the proxy's slots retains, by slot name. */
   get retainedWal(): ReadonlyMap<string, number> {
     return this.#housekeeping.retainedWal;
-  }
-
-  /** Returns the approximate number of bytes of WAL that this server has written since it committed a log entry. */
-  walSince(index: LogIndex): number {
-    return Math.max(0, ...[...this.#databases.values()].map((database) => database.history.walSince(index)));
   }
 
   /**
@@ -530,33 +453,6 @@ export class LocalReplica {
     return this.#pauses.runAt(point, limit, read);
   }
 
-  // ---- Results from PostgreSQL
-
-  #onCommitted(index: LogIndex): void {
-    this.#commits.onCommitted(index);
-    const entry = this.#requests.commits.get(index);
-    this.#requests.commits.delete(index);
-    if (entry !== undefined) {
-      const { gid } = entry;
-      const database = this.#databases.get(entry.database);
-      this.#queueNotifications(entry);
-      database?.onCommitted(gid).catch((error: unknown) => {
-        this.#options.log.error({ err: error, gid }, 'could not read the changed schema');
-      });
-    }
-    this.#options.events.committed(index, entry?.gid);
-  }
-
-  /** A listener may read a transaction's rows on any node, so its notifications wait for as long as its client does. */
-  #queueNotifications({ gid, members, index, database, notify: waitsForAll }: DueCommit): void {
-    const whenVisible = (release: () => void): void =>
-      void this.#options.events.awaitAllMembers(index).then(() => {
-        release();
-        this.#databases.get(database)?.notify();
-      });
-    this.#notifications.get(database)?.committed(gid, members, waitsForAll ? whenVisible : undefined);
-  }
-
   #onCommitFailed(error: Error): void {
     this.#options.log.error({ err: error }, 'COMMIT PREPARED failed');
     this.#connector.onClosed(error, this.#connector.generation, false);
@@ -567,7 +463,7 @@ export class LocalReplica {
     this.#housekeeping.stop();
     this.#replays.stop();
     this.standIns.dropAll();
-    this.#history.stop();
+    this.history.stop();
     const late = deadline(STOP_LIMIT, 'PostgreSQL does not answer');
     try {
       await Promise.race([this.#committer.stop(), late.passed]);

@@ -70,7 +70,7 @@ export class Gauges {
       metrics.setMember(id, node.core.logState.members.has(id));
       const committed = id === config.node ? node.core.committed : node.lastHeartbeatOf(id)?.committed;
       if (committed === undefined) continue;
-      metrics.setNode(id, committed, Math.max(0, commitIndex - committed), replica.walSince(committed));
+      metrics.setNode(id, committed, Math.max(0, commitIndex - committed), replica.history.walSince(committed));
     }
   }
 }

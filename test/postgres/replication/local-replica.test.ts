@@ -135,7 +135,15 @@ describe('the local PostgreSQL', () => {
     process.kill(pid, 'SIGSTOP');
     onTestFinished(() => void process.kill(pid, 'SIGCONT'));
     const dependsOn = logIndex(0);
-    replica.commit({ index: logIndex(1), gid, names: [gid], database: 'postgres', time: 1, dependsOn, notify: false });
+    replica.requests.commit({
+      index: logIndex(1),
+      gid,
+      names: [gid],
+      database: 'postgres',
+      time: 1,
+      dependsOn,
+      notify: false,
+    });
     // The commit is sent within one event-loop iteration.
     await new Promise(setImmediate);
     await replica.stop();
@@ -149,7 +157,7 @@ describe('the local PostgreSQL', () => {
     const rolledBack: string[] = [];
     const replica = await open({
       up: (_committed, _progress, prepared) => {
-        for (const [one, database] of prepared) replica.rollbackPrepared(one, database);
+        for (const [one, database] of prepared) replica.requests.rollbackPrepared(one, database);
       },
       rolledBack: (one) => rolledBack.push(one),
     });
@@ -181,7 +189,7 @@ describe('the local PostgreSQL', () => {
       formatGid({ cluster: 'test', node: NODE, epoch: epoch(2), sequence, clock: sequence });
     const commit = (index: number) => {
       const gid = name(index);
-      replica.commit({
+      replica.requests.commit({
         index: logIndex(index),
         gid,
         names: [gid],
@@ -212,7 +220,7 @@ describe('the local PostgreSQL', () => {
     await waitFor('it has noticed', () => !replica.isUp);
     commit(13);
     const other = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(2), sequence: 1, clock: 1 });
-    replica.apply(other, 'postgres', { type: 'inline', data: checksumRecord(other, EMPTY_CHECKSUM) });
+    replica.requests.apply(other, 'postgres', { type: 'inline', data: checksumRecord(other, EMPTY_CHECKSUM) });
     await waitFor('all is done', () => committed.length === 3 && applied.length === 1);
     expect(committed).toEqual([11, 12, 13]);
     expect(applied).toEqual([[other, undefined]]);
@@ -247,7 +255,7 @@ describe('the local PostgreSQL', () => {
     await holder.query('BEGIN');
     await holder.query('UPDATE locked SET v = 2');
     const other = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(2), sequence: 2, clock: 1 });
-    replica.apply(other, 'postgres', { type: 'inline', members: [own], data: changes! });
+    replica.requests.apply(other, 'postgres', { type: 'inline', members: [own], data: changes! });
     const waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND application_name = 'pgmm apply'";
     await waitFor('the replay waits', async () => (await client.query(waits)).rowCount === 1);
     await client.query(
@@ -284,7 +292,7 @@ describe('the local PostgreSQL', () => {
     const prepared = preparing.query(`PREPARE TRANSACTION '${gid}'`);
     const waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     await waitFor('it waits for a standby', async () => (await client.query(waits)).rowCount === 1);
-    replica.rollbackPrepared(gid, 'postgres');
+    replica.requests.rollbackPrepared(gid, 'postgres');
     const refused =
       "SELECT 1 FROM pg_stat_activity WHERE query LIKE 'ROLLBACK PREPARED%' AND state = 'idle' AND pid <> pg_backend_pid()";
     await waitFor('it has been tried', async () => (await client.query(refused)).rowCount === 1);
@@ -332,11 +340,11 @@ describe('the local PostgreSQL', () => {
       await second.query(`PREPARE TRANSACTION '${name(sequence)}'`);
     }
     await end();
-    replica.rollbackPrepared(name(101), 'second');
+    replica.requests.rollbackPrepared(name(101), 'second');
     await waitFor('the first is rolled back', () => rolledBack.length === 1);
     await waitFor('it is ready', () => isReady() && replica.database('second') !== undefined);
     await end();
-    replica.commit({
+    replica.requests.commit({
       index: logIndex(102),
       gid: name(102),
       names: [name(102)],
@@ -377,12 +385,12 @@ describe('the local PostgreSQL', () => {
     await client.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'pgmm %'");
     await waitFor('it goes on', () => events.length > 1 || (replica.isUp && replica.database('postgres') !== lost));
     const gid = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(5), sequence: 1, clock: 1 });
-    replica.apply(gid, 'second', { type: 'inline', data: checksumRecord(gid, EMPTY_CHECKSUM) });
+    replica.requests.apply(gid, 'second', { type: 'inline', data: checksumRecord(gid, EMPTY_CHECKSUM) });
     await waitFor('it is replayed', () => events.length > 1);
     expect(events).toEqual(['up', 'applied']);
     expect((await client.query('SELECT database FROM pg_prepared_xacts')).rows).toEqual([{ database: 'second' }]);
     expect([replica.database('slow'), replica.databases.toSorted()]).toEqual([undefined, names.toSorted()]);
-    replica.rollbackPrepared(gid, 'second');
+    replica.requests.rollbackPrepared(gid, 'second');
     await waitFor('it is rolled back', () => events.length > 2);
     // recover() reports PostgreSQL's commit state only when all databases are connected.
     replica.recover();
@@ -431,15 +439,15 @@ describe('the local PostgreSQL', () => {
       else await client.query('SELECT pg_logical_emit_message(true, $1, $2::text)', [DDL_PREFIX, message]);
       const [decoded] = await Promise.all([once(events, 'decoded'), client.query(`PREPARE TRANSACTION '${gid}'`)]);
       if (isReplayed) {
-        replica.rollbackPrepared(gid, 'postgres');
+        replica.requests.rollbackPrepared(gid, 'postgres');
         await once(events, 'rolled back');
         replica.release(gid);
-        replica.apply(gid, 'postgres', { type: 'inline', data: decoded[0] as Buffer });
+        replica.requests.apply(gid, 'postgres', { type: 'inline', data: decoded[0] as Buffer });
         expect(await once(events, 'applied')).toEqual([undefined]);
       }
       const before = safety();
       const [index, dependsOn] = [logIndex(sequence), logIndex(0)];
-      replica.commit({ index, gid, names: [gid], database: 'postgres', time: 1, dependsOn, notify: false });
+      replica.requests.commit({ index, gid, names: [gid], database: 'postgres', time: 1, dependsOn, notify: false });
       return (await once(events, 'committed'))[0] !== before;
     }
     for (const isReplayed of [false, true]) {

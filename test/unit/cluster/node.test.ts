@@ -25,9 +25,7 @@ function setUp() {
     problem: undefined,
     unready: new Map(),
     databases: [],
-    commit: unused,
-    cancelApply: unused,
-    rollbackPrepared: unused,
+    requests: { commit: unused, apply: note('apply'), cancelApply: unused, rollbackPrepared: unused },
     recover: unused,
     abortBackend: unused,
     lockWaits: unused,
@@ -45,8 +43,7 @@ function setUp() {
     confirmUnprepared: unused,
     notificationsOf: unused,
     release: () => undefined,
-    apply: note('apply'),
-    readHistory: () => Promise.resolve({ pieces: [], end: true }),
+    history: { read: () => Promise.resolve({ pieces: [], end: true }) },
   };
   const broadcast = vi.fn();
   const links = {
