@@ -33,3 +33,41 @@ describe('a job', () => {
     expect(await c.refusal(1, 'CREATE INDEX CONCURRENTLY ON big (i)')).toMatchObject({ code: '0A000' });
   });
 });
+
+describe('REFRESH MATERIALIZED VIEW CONCURRENTLY', () => {
+  const c = useDatabase({ asSuperuser: true });
+  const REFRESH = 'REFRESH MATERIALIZED VIEW CONCURRENTLY "V"';
+
+  it('fires event triggers once, and leaves the same rows on all nodes', async () => {
+    await c.run(
+      'CREATE TABLE log (what text)',
+      'CREATE MATERIALIZED VIEW "V" AS SELECT 1 AS id, random() AS r',
+      'CREATE UNIQUE INDEX ON "V" (id)',
+      `CREATE FUNCTION e() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN
+        IF tg_event = 'ddl_command_start' THEN INSERT INTO public.log VALUES ('start');
+        ELSE INSERT INTO public.log SELECT object_identity FROM pg_event_trigger_ddl_commands(); END IF; END$$`,
+      ...['start', 'end'].map(
+        (at) => `CREATE EVENT TRIGGER e_${at} ON ddl_command_${at} WHEN TAG IN ('REFRESH MATERIALIZED VIEW')
+          EXECUTE FUNCTION e()`,
+      ),
+    );
+    const client = await c.connect(2);
+    const prepared = { name: 'refresh', text: REFRESH };
+    for (const query of [REFRESH, prepared, `BEGIN; ${REFRESH}; COMMIT`, `BEGIN; ${REFRESH}; ROLLBACK`]) {
+      const before = await c.rows('TABLE "V"');
+      await client.query(query);
+      const after = await c.rows('TABLE "V"');
+      expect(after[0][1] === before[0][1]).toBe(typeof query === 'string' && query.endsWith('ROLLBACK'));
+    }
+    const counts = 'SELECT what, count(*) FROM log GROUP BY 1 ORDER BY 1';
+    const fired = [
+      ['public."V"', '3'],
+      ['start', '3'],
+    ];
+    expect(await c.rows(counts)).toEqual(fired);
+
+    await c.run('ALTER EVENT TRIGGER e_start DISABLE', 'ALTER EVENT TRIGGER e_end DISABLE');
+    expect((await client.query(prepared)).command).toBe('REFRESH');
+    expect(await c.rows(counts)).toEqual(fired);
+  });
+});

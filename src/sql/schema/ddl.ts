@@ -23,7 +23,7 @@ import { alterEventTrigger } from './event-triggers.ts';
 import { createIndexJob, detachJob, dropIndexJob } from '../jobs/jobs.ts';
 import { asJob, DDL, LOCAL_COMMIT, TRUNCATE, unsupported, WRITE } from '../kinds.ts';
 import { skipDropOfOwnObjects } from './own-objects.ts';
-import { perform } from '../perform.ts';
+import { executeNested, perform } from '../perform.ts';
 import { alterSubscription, createSubscription, dropSubscription } from '../jobs/subscriptions.ts';
 import { callsTemporary } from '../temporary/temporary-tables.ts';
 import {
@@ -176,13 +176,19 @@ export const DDL_RULES = {
 /**
  * Classifies REFRESH MATERIALIZED VIEW. PostgreSQL implements CONCURRENTLY with a temporary table, which prevents
  * PREPARE TRANSACTION, so that form becomes a call of the proxy's own implementation (catalog/sql/ddl/refresh.sql).
+ * That fires no event trigger, so if a user has one, PostgreSQL's own statement runs, as it would in a function.
  */
 function refresh(node: RefreshMatViewStmt): StatementKind {
   if (!node.concurrent || node.skipData) return FILLING_DDL;
+  const [tag, name] = ['REFRESH MATERIALIZED VIEW', quotedName(node.relation)];
   // The cast through text makes a prepared statement resolve the name at every execution.
-  const relation = `${plainLiteral(quotedName(node.relation))}::pg_catalog.text::pg_catalog.regclass`;
-  const sql = perform(`multimaster.refresh_concurrently(${relation}, pg_catalog.current_setting('search_path'))`);
-  return { ...TRUNCATE, fills: true, instead: { sql, tag: 'REFRESH MATERIALIZED VIEW' } };
+  const relation = `${plainLiteral(name)}::pg_catalog.text::pg_catalog.regclass`;
+  const sql = perform(
+    `CASE WHEN multimaster.event_trigger_for('${tag}') IS NULL ` +
+      `THEN multimaster.refresh_concurrently(${relation}, pg_catalog.current_setting('search_path')) ` +
+      `ELSE ${executeNested(plainLiteral(`${tag} CONCURRENTLY ${name}`))} END`,
+  );
+  return { ...TRUNCATE, fills: true, instead: { sql, tag } };
 }
 
 const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
