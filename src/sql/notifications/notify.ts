@@ -5,7 +5,7 @@ import { parse, scan } from '../text/parser.ts';
 import type { RawStatement, Token } from '../text/parser.ts';
 import { perform } from '../perform.ts';
 import { partsOfBody } from '../text/plpgsql.ts';
-import { bodyIn } from '../text/tree.ts';
+import { bodyIn, descendants } from '../text/tree.ts';
 
 const MAY_NOTIFY = /\bnotify\b/i;
 const MAY_HOLD_NOTIFY = ['notify', 'execute', 'do', 'create'];
@@ -125,11 +125,22 @@ function asCall(statement: string, language: string): string | undefined {
       ? undefined
       : `EXECUTE pg_catalog.regexp_replace(${statement.slice('execute'.length)}, ${BUILT_AS_CALL})`;
   }
+  if (language === 'plpgsql' && /^execute\b/i.test(statement)) return executeWithoutNotify(statement);
   const parsed = parse(statement)?.at(0);
   if (parsed === undefined) return undefined;
   if (parsed.name !== 'NotifyStmt') return withoutNotify(parsed, () => statement)?.sql;
   // In PL/pgSQL, call the function in an empty IF. PERFORM would change the variable FOUND.
   return language === 'sql' ? `SELECT ${callOf(parsed.node)}` : `IF ${callOf(parsed.node)} IS NULL THEN END IF`;
+}
+
+/** Rewrites a PL/pgSQL EXECUTE of a constant, such as one that creates a function. */
+function executeWithoutNotify(statement: string): string | undefined {
+  const query = parse(`SELECT ${statement.slice('execute'.length)}`);
+  const isConstant = scan(statement).filter(({ tokenName }) => !tokenName.endsWith('COMMENT')).length === 2;
+  const text = isConstant && query !== undefined ? [...descendants(query, 'A_Const')].at(0)?.sval?.sval : undefined;
+  if (text === undefined) return undefined;
+  const calling = withNotifyCalls(text, 'sql');
+  return calling === text ? undefined : `EXECUTE ${plainLiteral(calling)}`;
 }
 
 /** Returns a token in lower case. Positions outside the text count as a semicolon. */

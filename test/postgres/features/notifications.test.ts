@@ -165,6 +165,38 @@ describe('notifications', () => {
     await all([`jobs it's \\`, `Grüße ');\n\\1`, 'jobs ', 'Grüße ', 'jobs do', 'jobs inner']);
   });
 
+  it('come from functions, rules and blocks that EXECUTE has made from a constant', async () => {
+    await nodes[0].query(`DO $do$ BEGIN
+      EXECUTE 'CREATE FUNCTION made() RETURNS void LANGUAGE plpgsql AS ''BEGIN NOTIFY jobs, ''''function''''; END''';
+      EXECUTE $x$CREATE TABLE made (a int); CREATE RULE r AS ON INSERT TO made DO ALSO NOTIFY jobs, 'rule'$x$;
+      EXECUTE $x$CREATE PROCEDURE made_too() LANGUAGE sql AS $$NOTIFY jobs, 'procedure'$$ $x$;
+      EXECUTE $x$DO $$BEGIN NOTIFY jobs, 'block'; END$$ $x$;
+    END $do$`);
+    for (const sql of ['SELECT made()', 'INSERT INTO made VALUES (1)', 'CALL made_too()']) await nodes[1].query(sql);
+    await all(['jobs block', 'jobs function', 'jobs rule', 'jobs procedure']);
+  });
+
+  const assembled = (rest: string): string => `DO $do$ BEGIN EXECUTE 'CREATE OR REPLACE ' || $x$${rest}$x$; END $do$`;
+  const routine = (body: string): string => `FUNCTION assembled() RETURNS void LANGUAGE plpgsql AS $$${body}$$ `;
+
+  it.each([
+    routine('BEGIN NOTIFY jobs; END'),
+    routine(`DECLARE n int; BEGIN IF true THEN /* it's due */ notify "Grüße", 'a'; END IF; END`),
+    `PROCEDURE assembled() LANGUAGE sql AS 'NOTIFY jobs'`,
+    'RULE assembled AS ON DELETE TO jobs DO ALSO NOTIFY jobs',
+  ])('are refused in a definition that is assembled at run time: %s', (rest) =>
+    expect(nodes[0].query(assembled(rest))).rejects.toMatchObject({ code: '0A000', hint: 'Use pg_notify().' }),
+  );
+
+  it('are not suspected in an assembled definition that only has the word', async () => {
+    for (const body of [
+      'DECLARE a int; notify boolean; BEGIN notify := true; END',
+      'BEGIN PERFORM CASE WHEN true THEN notify END, 1 FROM t; END',
+      `BEGIN RAISE '; NOTIFY a;'; /* ; NOTIFY a; */ PERFORM pg_notify('a', ''); END -- ; NOTIFY a`,
+    ])
+      await expect(nodes[0].query(assembled(routine(body)))).resolves.toMatchObject({ command: 'DO' });
+  });
+
   it('come from rules, with no result of their own, and also where no row is changed', async () => {
     await nodes[0].query('CREATE TABLE ruled (a int); CREATE TABLE copied (a int)');
     await nodes[0].query(

@@ -238,6 +238,9 @@ BEGIN
     END IF;
     RETURN;
   END IF;
+  IF tg_tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'CREATE RULE') AND {{is_client}} THEN
+    PERFORM multimaster.refuse_stored_notify();
+  END IF;
   -- A concurrent refresh uses true temporary tables internally, which prevents PREPARE TRANSACTION. No event trigger
   -- fires for those tables, so record their use here.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN

@@ -49,6 +49,33 @@ BEGIN
 END
 $function$;
 
+-- Called by an event trigger after a function or DO block has created a routine or rule. The proxy cannot rewrite a
+-- NOTIFY in a statement that is assembled at run time, and it would reach only the listeners of one node.
+CREATE OR REPLACE FUNCTION multimaster.refuse_stored_notify() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $function$
+DECLARE
+  created record;
+BEGIN
+  FOR created IN SELECT c.classid, c.objid, c.object_type, c.object_identity FROM pg_event_trigger_ddl_commands() c LOOP
+    CONTINUE WHEN NOT CASE created.classid WHEN 'pg_rewrite'::regclass THEN EXISTS (
+      SELECT FROM pg_rewrite r WHERE r.oid = created.objid AND NOT r.is_instead AND r.ev_action::text ~ '[{]NOTIFY'
+    ) ELSE EXISTS (
+      -- Comments and strings are blanked first. A variable or column can be named notify, and END or a type follows it.
+      SELECT FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang, regexp_matches(
+        regexp_replace(p.prosrc COLLATE "C", $re$--[^\n]*|/\*([^*]|\*+[^*/])*\*+/|'[^']*'$re$, ' ', 'g'),
+        '(?:^|;|\m(?:begin|then|else|loop))\s*notify\s+(\w+|"[^"]+")\s*(?:[,;]|$)', 'gi') m
+      WHERE p.oid = created.objid AND l.lanname IN ('sql', 'plpgsql') AND lower(m[1]) <> 'end'
+        AND p.prosrc COLLATE "C" !~* '\mdeclare\M((?!\mbegin\M).)*\mnotify\s'
+    ) END;
+    RAISE feature_not_supported USING
+      MESSAGE = format('NOTIFY in %s %s is not supported in a coordinated database', created.object_type,
+        created.object_identity),
+      DETAIL = 'It would reach only one node, because the statement that creates it is assembled at run time.',
+      HINT = 'Use pg_notify().';
+  END LOOP;
+END
+$function$;
+
 -- @uninstall
 
 {{restore_built_in(pg_notify, (text, text))}}

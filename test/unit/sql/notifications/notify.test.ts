@@ -12,6 +12,7 @@ it.each([
   'BEGIN CREATE RULE r AS ON INSERT TO t DO INSERT INTO u (notify) SELECT notify a FROM v; END',
   "BEGIN EXECUTE 'NOTIFY a, $1' USING 1; END",
   "BEGIN NOTIFY a, 'no end; END",
+  "BEGIN EXECUTE 'SELECT notify FROM t'; EXECUTE 'SELECT 1; NOTIFY a' || b; END",
 ])('leaves %s as it is', (body) => {
   expect(withNotifyCalls(body, 'plpgsql')).toBe(body);
 });
