@@ -173,6 +173,42 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await app.query('DROP TABLE fresh; DROP FUNCTION planned');
   });
 
+  it('refuses setval() on a permanent sequence, and commits no value twice after direct calls of nextval()', async () => {
+    const clients = [await proxied(1), await proxied(2)];
+    await clients[0].query('CREATE TABLE counted (id serial)');
+    const insertOnEach = async (): Promise<void> => {
+      // A node whose sequence has entered another node's block fails with 40001, and moves to a new block.
+      for (const client of [...clients, ...clients])
+        await waitFor('an INSERT commits', () =>
+          client.query('INSERT INTO counted SELECT FROM generate_series(1, 50)'),
+        );
+    };
+    await insertOnEach();
+    const [app, root] = [await direct(), await connect(cluster.node(1).postgresUri)];
+    for (const client of [app, root])
+      for (const sql of [
+        `SELECT setval('counted_id_seq', 1)`,
+        `DO $$ BEGIN PERFORM setval('counted_id_seq', 1, false); END $$`,
+      ])
+        await expect(client.query(sql)).rejects.toMatchObject({
+          code: '25006',
+          message: 'cannot execute setval() on "counted_id_seq" while bypassing the proxy',
+        });
+    await app.query(`CREATE TEMP SEQUENCE own; SELECT setval('own', 5)`);
+    await root.query(`SET multimaster.guard = off; SELECT setval('counted_id_seq', last_value) FROM counted_id_seq`);
+
+    for (const count of [1, 60, 5000, 100_000])
+      for (const node of [1, 2]) {
+        await (await direct(node)).query(`SELECT max(nextval('counted_id_seq')) FROM generate_series(1, ${count})`);
+        await insertOnEach();
+      }
+    const { rows } = await clients[0].query(
+      'SELECT count(*)::int AS rows, count(DISTINCT id)::int AS ids FROM counted',
+    );
+    expect(rows).toEqual([{ rows: 1800, ids: 1800 }]);
+    await clients[0].query('DROP TABLE counted');
+  });
+
   it('refuses COPY FROM STDIN', async () => {
     const app = await direct();
     await expect(app.query('COPY old FROM STDIN')).rejects.toMatchObject({ code: '25006' });

@@ -55,6 +55,15 @@ BEGIN
 END
 $function$;
 
+-- Called by the wrapper of setval(). A sequence that is set back on one server would return its values again. nextval()
+-- needs no guard, because it only skips values, and each COMMIT checks that the node owns the ones that it has used.
+CREATE OR REPLACE FUNCTION multimaster.refuse_direct_setval(sequence regclass) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.refuse_bypass(format('setval() on "%s"', c.relname)) FROM pg_class c
+  WHERE c.oid = sequence AND c.relkind = 'S' AND c.relpersistence = 'p'
+    AND current_setting('session_replication_role') <> 'replica'
+$function$;
+
 -- Returns the tables whose guard trigger must be created or dropped. "only_this" limits the check to one table. Every
 -- schema statement uses that form, so it has a separate query whose cost does not grow with the number of tables.
 CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
@@ -98,6 +107,21 @@ BEGIN
   END;
 END
 $function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.refuse_direct_setval(regclass) TO PUBLIC;
+
+-- @define guard_setval
+-- PL/pgSQL for the wrapper of setval(). That wrapper can outlive the proxy's schema, whose name any role may then take.
+-- So it first looks for the proxy's event triggers, which only a superuser can create.
+IF coalesce(pg_catalog.current_setting('multimaster.proxy', true), '') OPERATOR(pg_catalog.<>) 'on' THEN
+  IF EXISTS (SELECT FROM pg_catalog.pg_event_trigger e
+    WHERE e.evtname OPERATOR(pg_catalog.=) ANY (ARRAY[{{TRIGGER_NAMES}}]::pg_catalog.name[]))
+  THEN
+    PERFORM multimaster.refuse_direct_setval($1);
+  END IF;
+END IF;
 
 -- @define may_pass_guard
 -- Whether multimaster.guard has an effect in this session. It has none in pg_cron and in background workers, which run

@@ -64,6 +64,7 @@ pg_catalog.concat(' ', {{sequence}}::pg_catalog.oid, ' ')
 CREATE OR REPLACE FUNCTION pg_catalog.setval{{parameters}} RETURNS bigint
 LANGUAGE plpgsql STRICT AS $function$
 BEGIN
+  {{guard_setval}}
   IF NOT {{was_set($1)}} THEN
     PERFORM pg_catalog.set_config('multimaster.set_sequences',
       pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), {{setval_entry($1)}}), true);
