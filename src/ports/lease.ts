@@ -86,7 +86,7 @@ export interface Claims {
   /** Returns the next changes to the lock schema, or undefined if they cannot be read. Never rejects. */
   schema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges | undefined>;
   /** Records a request in the metrics and the log. */
-  reportWide?(scope: WideScope): void;
+  reportWide(scope: WideScope): void;
   /** Opens a transaction's claim. `listener` may be called synchronously from `ClaimHandle.step`. */
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
 }
@@ -96,18 +96,14 @@ export interface Claims {
  * holder acts as the arbiter, and grants scopes to the transactions of every node.
  */
 export interface Lease {
-  readonly schemaWaits?: SchemaWaits;
+  readonly schemaWaits: SchemaWaits;
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
   readonly isDefault: boolean;
   /** False if this node is the only member. SERIALIZABLE transactions use the lease even then. */
   readonly isAvailable: boolean;
-  /** Without this, migrations do not wait for the users of their tables. */
-  readonly migrations?: Migrations | undefined;
-  /**
-   * Transactions claim scopes through this, and only SERIALIZABLE transactions call `request`. Without it, all
-   * transactions call `request`.
-   */
-  readonly claims?: Claims | undefined;
+  readonly migrations: Migrations;
+  /** Transactions claim scopes through this. Only SERIALIZABLE transactions also call `request`. */
+  readonly claims: Claims;
   /**
    * Checks whether a SERIALIZABLE transaction that has written may commit on this node. Returns the lease term for
    * `CommitRequest.serializable`, or the client's error. `after` is a reading of performance.now() from before the

@@ -49,7 +49,7 @@ export interface MirroredState {
   readonly canCommitUnprepared: boolean;
   readonly hasLease: boolean;
   /** The databases with pending migrations. */
-  readonly migrating: readonly string[] | undefined;
+  readonly migrating: readonly string[];
 }
 
 export interface Settings {

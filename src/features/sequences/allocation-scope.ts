@@ -17,8 +17,6 @@ export async function withAllocationScope<Result>(
   database: string,
   allocate: () => Promise<Result>,
 ): Promise<Result> {
-  const { claims } = commits.lease;
-  if (claims === undefined) return await allocate();
   // Claim the scope under a made-up database name. The real name could cause a deadlock: a client may have claimed that
   // whole database, and be waiting for this allocation.
   const request = { gid: commits.allocate(database), database: `${database}\0sequences`, backend: 0 };
@@ -29,7 +27,7 @@ export async function withAllocationScope<Result>(
     begin();
   }, LONGEST_WAIT);
   // `begin` is called when the scope is granted. Recalls are ignored, so the scope is kept until `claim.end()`.
-  const claim = claims.open(request, begin);
+  const claim = commits.lease.claims.open(request, begin);
   try {
     claim.step({ type: 'ask', request: 1, scopes: [BLOCKS] });
     await granted;

@@ -50,9 +50,8 @@ function* afterCatalogs(
   text: Buffer,
 ): Coroutine<Classified> {
   const { classifier, commits, database, hooks, wake } = context;
-  const { claims } = commits.lease;
-  if (claims !== undefined && classifier.isIncomplete && watchedIn(state, statements, text).length > 0) {
-    const analysis = Analysis.of(classifier, claims, database, hooks.log);
+  if (classifier.isIncomplete && watchedIn(state, statements, text).length > 0) {
+    const analysis = Analysis.of(classifier, commits.lease.claims, database, hooks.log);
     const cancelled = yield* waitFor(context, 'parser thread', { isOver: () => analysis.isReady(wake) });
     if (cancelled !== undefined) return { type: 'refused', error: cancelled };
   }

@@ -176,7 +176,7 @@ export function routeLease(
   isOptimistic = false,
   inBlock = context.link.status === 'T',
 ): LeaseNeed {
-  const { transaction, link, commits, usesLease, isSerializable } = context;
+  const { transaction, link, usesLease, isSerializable } = context;
   const { kind } = demand;
   if (link.status === 'E') return 'nothing';
   const writes = mayWrite(context, demand);
@@ -186,15 +186,15 @@ export function routeLease(
     transaction.lease.ticket?.state !== 'granted' && !(transaction.lease.needsOneTerm && transaction.hasRun);
   if (mayAsk && isSerializable && !transaction.hasRun && (writes || (usesLease && locksTables(kind)))) return 'whole';
   if (!usesLease) return 'nothing';
-  const need = commits.lease.claims !== undefined ? 'scopes' : mayAsk ? 'whole' : 'nothing';
-  if (locksTables(kind)) return need;
+  if (locksTables(kind)) return 'scopes';
   // A statement may skip the lease only if the proxy can retry it. A retry is impossible once the result has overflowed
   // the reply buffer. An overflow is likely if the session has had one before, or if the statement takes locks: SELECT
   // FOR UPDATE on a queue table, for example, may return many rows.
-  const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
+  const mayReturnMuch = demand.locks || context.client.hasOverflowed;
   if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
-  if (writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind)))) return need;
-  return inBlock && need === 'scopes' && mayBeOutdatedRead(context, demand) ? need : 'nothing';
+  if (writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind))))
+    return 'scopes';
+  return inBlock && mayBeOutdatedRead(context, demand) ? 'scopes' : 'nothing';
 }
 
 /** Whether a statement was classified as a read before the proxy knew of a schema change that may make it write. */
@@ -222,7 +222,7 @@ function mayWrite(context: BaseContext, { kind, locks }: Demand): boolean {
  * then be unable to write to that table.
  */
 export function readsBeforeMigration(context: BaseContext, kind: StatementKind): boolean {
-  if (context.commits.lease.migrations?.databases.includes(context.database) !== true) return false;
+  if (!context.commits.lease.migrations.databases.includes(context.database)) return false;
   return (kind.type === 'read' || onlyReads(kind)) && !isReadOnly(context);
 }
 

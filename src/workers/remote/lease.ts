@@ -49,7 +49,7 @@ export class RemoteLease implements Lease {
     };
     this.migrations = {
       get databases() {
-        return mirror.state.migrating ?? [];
+        return mirror.state.migrating;
       },
       wait: (migration) => core.request('awaitTables', migration),
       contested: (gid) => core.request('awaitContest', gid),

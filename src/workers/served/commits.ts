@@ -42,21 +42,21 @@ export class ServedCommits {
       requestLease: (request) => this.#requestLease(request),
       useTicket: (gid, action) => this.#useTicket(gid, action),
       lockSchema: async (database, after) => {
-        const changes = await commits.lease.claims!.schema(database, after);
+        const changes = await commits.lease.claims.schema(database, after);
         return changes && JSON.stringify(changes);
       },
       stepClaim: (transaction, step) => (this.#claims.get(transaction.gid) ?? this.#openClaim(transaction)).step(step),
-      reportWide: (scope) => commits.lease.claims?.reportWide?.(scope),
+      reportWide: (scope) => commits.lease.claims.reportWide(scope),
       endClaim: (gid) => {
         this.#claims.get(gid)?.end();
         this.#claims.delete(gid);
       },
-      awaitTables: (migration) => commits.lease.migrations!.wait(migration),
-      awaitContest: (gid) => commits.lease.migrations!.contested(gid),
-      enterSchemaChange: (statement, mayWait) => commits.lease.schemaWaits!.enter(statement, mayWait),
-      awaitSchemaChanges: (statement, limit) => commits.lease.schemaWaits!.wait(statement, limit),
-      leaveSchemaChange: (gid) => commits.lease.schemaWaits!.leave(gid),
-      stopMigration: (gid) => commits.lease.migrations!.stop(gid),
+      awaitTables: (migration) => commits.lease.migrations.wait(migration),
+      awaitContest: (gid) => commits.lease.migrations.contested(gid),
+      enterSchemaChange: (statement, mayWait) => commits.lease.schemaWaits.enter(statement, mayWait),
+      awaitSchemaChanges: (statement, limit) => commits.lease.schemaWaits.wait(statement, limit),
+      leaveSchemaChange: (gid) => commits.lease.schemaWaits.leave(gid),
+      stopMigration: (gid) => commits.lease.migrations.stop(gid),
       awaitRetrySlot: (turn, senior) => this.#awaitRetrySlot(turn, senior),
       endRetrySlot: (turn, how) => this.#retrySlots.get(turn)?.(how),
       awaitRead: (read, needs) => this.#awaitRead(read, needs),
@@ -110,7 +110,7 @@ export class ServedCommits {
 
   #openClaim(transaction: LeaseRequest): ClaimHandle {
     const { gid } = transaction;
-    const claim = this.#commits.lease.claims!.open(transaction, (notice) =>
+    const claim = this.#commits.lease.claims.open(transaction, (notice) =>
       this.#worker.notify('claimNotice', gid, notice),
     );
     this.#claims.set(gid, claim);

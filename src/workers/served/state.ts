@@ -47,7 +47,7 @@ export class ServedState {
       epoch: commits.epoch,
       canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,
-      migrating: commits.lease.migrations?.databases,
+      migrating: commits.lease.migrations.databases,
     };
     this.#state = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();

@@ -1,6 +1,7 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { Socket } from 'node:net';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import type { Claims, ClaimStep } from '../../../src/ports/lease.ts';
 import type pg from 'pg';
 import { RetryQueue, type RetrySlot, type RetryResult } from '../../../src/commit/retry-queue.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';
@@ -274,27 +275,37 @@ describe('a client whose transaction conflicts with another node', () => {
     raw.destroy();
   });
 
-  it('can still prepare a statement that waits for the lease, and gets the error when it runs it', async () => {
+  it('gets the error at a Parse that waits for its scopes, and can repeat that Parse afterwards', async () => {
     const { lease } = proxy.commits;
     const original = { ...lease };
     onTestFinished(() => void Object.assign(lease, original));
-    const ticket = { state: 'granted', renew: () => (ticket.state = 'waiting'), hurry: vi.fn(), end: vi.fn() };
-    Object.assign(lease, { isAvailable: true, request: () => ticket });
+    let recall!: () => void;
+    let arbiter: 'grants' | 'is busy' | 'was asked' = 'grants';
+    const open: Claims['open'] = (request, listener) => {
+      recall = () => listener({ type: 'recalled' });
+      const handle = original.claims.open(request, listener);
+      const step = (one: ClaimStep): void => {
+        if (arbiter === 'grants') handle.step(one);
+        else if (one.type === 'ask') arbiter = 'was asked';
+      };
+      return { ...handle, step };
+    };
+    Object.assign(lease, { isAvailable: true, claims: { ...original.claims, open } });
     const raw = await RawClient.connect(proxy.port);
     raw.send(send.query('BEGIN'), send.query('UPDATE t SET b = 1 WHERE a = 1'));
     await raw.ready(2);
 
-    ticket.state = 'revoked';
+    arbiter = 'is busy';
+    recall();
     raw.send(send.parse('INSERT INTO t VALUES (3, 0)', 'next'), send.sync());
-    await waitFor('the wait for the lease', () => ticket.state === 'waiting');
+    await waitFor('the wait for the lease', () => arbiter === 'was asked');
     void proxy.victims.get(raw.backendPid)!.abort(LOST);
-    expect(lines(await raw.ready())).toEqual(['1', 'Z T']);
+    expect(lines(await raw.ready())).toEqual(['E ERROR 40001 another node was first', 'Z E']);
     await expectFree();
 
+    arbiter = 'grants';
+    raw.send(send.query('ROLLBACK'), send.parse('INSERT INTO t VALUES (3, 0)', 'next'));
     raw.send(send.bind([], 'next'), send.execute(), send.sync());
-    expect(lines(await raw.ready())).toEqual(['E ERROR 40001 another node was first', 'Z E']);
-    ticket.state = 'granted';
-    raw.send(send.query('ROLLBACK'), send.bind([], 'next'), send.execute(), send.sync());
     expect(lines(await raw.ready(2))).toContain('C INSERT 0 1');
     raw.destroy();
   });

@@ -11,6 +11,7 @@ import type { Listener, ListenerOptions } from '../../../src/session/frontend/li
 import type { CommitOutcome, CommitRequest, Commits } from '../../../src/ports/commits.ts';
 import type { ConflictVictim } from '../../../src/ports/conflicts.ts';
 import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../../src/ports/reads.ts';
+import { idleLease } from '../../support/idle-lease.ts';
 import type { AnnouncedDdl } from '../../../src/ports/schema.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { RetryQueue, type RetrySlot } from '../../../src/commit/retry-queue.ts';
@@ -78,10 +79,8 @@ class LocalCommits implements Commits {
   readonly reads = new PausableReads();
   readonly defaultLevel = 'on';
   readonly lease: Lease = {
-    isDefault: true,
-    isAvailable: false,
+    ...idleLease(),
     admit: () => this.refusingSerializable ?? logIndex(1),
-    request: () => ({ state: 'granted', renew: () => undefined, hurry: () => undefined, end: () => undefined }),
   };
   turns: Pick<RetryQueue, 'enter'> = new RetryQueue(60_000);
   refusing: PgError | undefined;

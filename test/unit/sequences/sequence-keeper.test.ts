@@ -1,5 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
+import { idleLease } from '../../support/idle-lease.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { Databases } from '../../../src/proxy/databases.ts';
 import { SequenceKeeper } from '../../../src/features/sequences/sequence-keeper.ts';
@@ -24,7 +25,7 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     reportUnordered: () => Promise.resolve(undefined),
     safety: () => undefined,
     carry: unused,
-    commits: { lease: {} as never, refusal: () => undefined, allocate: unused, begin: unused },
+    commits: { lease: idleLease(), refusal: () => undefined, allocate: unused, begin: unused },
     connect: (database) => {
       tried.push(database);
       return Promise.reject(new Error('no server'));

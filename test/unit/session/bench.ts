@@ -1,4 +1,4 @@
-import type { TicketState } from '../../../src/ports/lease.ts';
+import type { ClaimHandle, ClaimNotice, TicketState } from '../../../src/ports/lease.ts';
 import pino from 'pino';
 import type { ReadWait } from '../../../src/ports/reads.ts';
 import { formatLsn, logIndex, lsn } from '../../../src/runtime/ids.ts';
@@ -15,6 +15,7 @@ import { Classifier } from '../../../src/sql/classifier.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { describe as lines } from '../../postgres/session/session-raw.ts';
 import type { Received } from '../../postgres/session/session-raw.ts';
+import { idleLease } from '../../support/idle-lease.ts';
 import { FakeServer } from './fake-server.ts';
 import type { TimeSlice } from '../../../src/session/time-slice.ts';
 
@@ -58,6 +59,8 @@ export class Bench {
   /** The state of a ticket that is requested or renewed now. */
   lease: TicketState = 'granted';
   readonly tickets: { state: TicketState; readonly calls: string[] }[] = [];
+  /** The claims for scopes. They are granted at once if `lease` is `granted`. */
+  readonly claims: { grant: () => void; isEnded: boolean }[] = [];
   /** The errors with which the engine has ended the session. */
   readonly terminations: PgError[] = [];
   wake: () => void = () => undefined;
@@ -81,6 +84,20 @@ export class Bench {
   cancelArrives: () => void = () => undefined;
   /** Whether the session still needs another cancel request. */
   cancels: () => boolean = () => false;
+
+  #openClaim(listener: (notice: ClaimNotice) => void): ClaimHandle {
+    let request = 0;
+    const claim = { grant: () => listener({ type: 'granted', request, isHeld: true }), isEnded: false };
+    this.claims.push(claim);
+    return {
+      step: (step) => {
+        if (step.type !== 'ask') return;
+        request = step.request;
+        if (this.lease === 'granted') claim.grant();
+      },
+      end: () => void (claim.isEnded = true),
+    };
+  }
 
   constructor({
     cut = (length) => length,
@@ -112,9 +129,9 @@ export class Bench {
         readRefusal: () => this.readRefusal(),
         defaultLevel: 'on',
         lease: {
-          isDefault: true,
+          ...idleLease(),
           isAvailable: hasLease,
-          admit: () => logIndex(1),
+          claims: { ...idleLease().claims, open: (_request, listener) => this.#openClaim(listener) },
           request: (_request, wake) => {
             this.wake = wake;
             const ticket = {

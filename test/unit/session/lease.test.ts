@@ -1,4 +1,4 @@
-import { beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it, vi } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 import { send } from '../../postgres/session/session-raw.ts';
@@ -13,7 +13,7 @@ const PROTOCOLS: [string, Buffer][] = [
   ['a batch', Buffer.concat([send.run(INSERT), send.sync()])],
 ];
 
-/** A session on a node that does not hold the lease. */
+/** A session whose requests for scopes have to wait. */
 function withoutTheLease(): Bench {
   const bench = new Bench({ hasLease: true, statementRetries: 3 });
   bench.retrySlot = { granted: true, end: () => undefined };
@@ -22,8 +22,7 @@ function withoutTheLease(): Bench {
 }
 
 function grant(bench: Bench): Promise<string[]> {
-  bench.tickets.at(-1)!.state = 'granted';
-  bench.wake();
+  bench.claims.at(-1)!.grant();
   return bench.say();
 }
 
@@ -42,7 +41,7 @@ describe.each(PROTOCOLS)('the first write of a block, as %s', (_name, write) => 
     const bench = await waiting();
     expect((await grant(bench)).slice(-2)).toEqual(['C INSERT 0 1', 'Z T']);
     expect(await bench.say(send.query('COMMIT'))).toEqual(['C COMMIT', 'Z I']);
-    expect(bench.tickets.map(({ calls }) => calls.at(-1))).toEqual(['end']);
+    expect(bench.claims).toMatchObject([{ isEnded: true }]);
   });
 
   it('can be cancelled during the wait', async () => {
@@ -63,7 +62,7 @@ describe.each(PROTOCOLS)('a single statement, as %s', (_name, write) => {
   it('does not wait for the lease', async () => {
     const bench = withoutTheLease();
     expect((await bench.say(write)).slice(-2)).toEqual(['C INSERT 0 1', 'Z I']);
-    expect(bench.tickets).toEqual([]);
+    expect(bench.claims).toEqual([]);
   });
 
   it('is run again under the lease after a conflict', async () => {
@@ -79,7 +78,10 @@ it('runs a batch again that was aborted before its Bind', async () => {
   const bench = withoutTheLease();
   bench.outcomes.push({ type: 'aborted', error: LOST });
   expect(await bench.say(send.run(INSERT), send.sync())).toEqual([]);
-  bench.lease = bench.tickets[0].state = 'granted';
+  bench.lease = 'granted';
+  // The abort arrives before the session has acted on the grant.
+  vi.spyOn(bench.engine, 'wake').mockReturnValueOnce(undefined);
+  bench.claims[0].grant();
   expect(bench.engine.abort(LOST)).toBe(true);
   expect(await bench.say()).toEqual(['1', '2', 'C INSERT 0 1', 'Z I']);
 });
@@ -88,6 +90,7 @@ it('does not ask again for a SERIALIZABLE transaction from which the lease has m
   const bench = withoutTheLease();
   bench.lease = 'granted';
   await bench.say(send.query('BEGIN ISOLATION LEVEL SERIALIZABLE'), send.query('SELECT 1'));
-  [bench.lease, bench.tickets[0].state] = ['waiting', 'revoked'];
+  bench.tickets[0].state = 'revoked';
   expect(await bench.say(send.query(INSERT))).toEqual(['C INSERT 0 1', 'Z T']);
+  expect(bench.tickets).toMatchObject([{ state: 'revoked' }]);
 });

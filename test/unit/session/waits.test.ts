@@ -104,16 +104,13 @@ const CASES: Record<WaitReason, Case> = {
   },
   'whole lease': {
     endsBy: ['cancel', 'timeout'],
-    queries: ['BEGIN', INSERT],
+    queries: ['BEGIN', 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE'],
     arrange: (bench) => (bench.lease = 'waiting'),
   },
   'lease scopes': {
     endsBy: ['cancel', 'timeout'],
     queries: ['BEGIN', INSERT],
-    arrange: ({ options }) => {
-      const claims = { schema: async () => undefined, open: () => ({ step: nothing, end: nothing }) };
-      Object.assign(options.commits.lease, { claims });
-    },
+    arrange: (bench) => (bench.lease = 'waiting'),
   },
   'removal check': {
     endsBy: ['cancel'],

@@ -103,7 +103,7 @@ export function* checkOptimistic(context: RemovedKeysContext, { source }: Demand
 export function* mayMeetRemoval(context: RemovedKeysContext, source: StatementSource): Coroutine<boolean | PgError> {
   const { commits, classifier, database, link } = context;
   const { claims } = commits.lease;
-  if (claims === undefined || !context.usesLease) return false;
+  if (!context.usesLease) return false;
   const analysis = Analysis.of(classifier, claims, database, context.hooks.log);
   const cancelled = yield* waitFor(context, 'removal check', { isOver: () => analysis.isReady(context.wake) });
   if (cancelled !== undefined) return cancelled;

@@ -92,7 +92,7 @@ function scopesOf(context: LeaseContext, claims: Claims, demand: Demand): readon
 export function takeScopes(context: LeaseContext, demand: Demand): boolean {
   const { transaction, commits } = context;
   const { claims } = commits.lease;
-  if (claims === undefined || !context.usesLease) return true;
+  if (!context.usesLease) return true;
   if (transaction.lease.claim?.isWaiting === true) return false;
   transaction.searchPath.resetAnalysis();
   if (transaction.lease.claim === undefined && commits.refusal(context.database) !== undefined) return true;

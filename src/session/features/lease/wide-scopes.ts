@@ -24,7 +24,7 @@ export function reportIfWide(
   // These texts may have syntax errors, in which a wrongly quoted password looks like a name. So show only the command.
   const maxWords = reason === 'schema_change' || reason === 'too_complex' ? 2 : Infinity;
   const statement = demand.source === undefined ? '' : withoutConstants(demand.source.text, context.link, maxWords);
-  context.commits.lease.claims?.reportWide?.({ database: context.database, table: scope.table, reason, statement });
+  context.commits.lease.claims.reportWide({ database: context.database, table: scope.table, reason, statement });
 }
 
 function reasonOf({ transaction, link }: BaseContext, { kind, source }: Demand, { mode, isWeak }: Scope): WideReason {

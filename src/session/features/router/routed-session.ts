@@ -245,8 +245,7 @@ export class RoutedSession implements RouterHooks {
 
   #pollSchema(): void {
     const { classifier, commits, database, hooks } = this.#context;
-    const { claims } = commits.lease;
-    if (classifier.isDeferred && claims !== undefined) Analysis.of(classifier, claims, database, hooks.log);
+    if (classifier.isDeferred) Analysis.of(classifier, commits.lease.claims, database, hooks.log);
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined;
       this.#context.wake();

@@ -30,7 +30,6 @@ const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
  */
 export const isMigration = (context: MigrationContext, kind: StatementKind): boolean =>
   kind.tables !== undefined &&
-  context.commits.lease.migrations !== undefined &&
   context.transaction.lease.hasPriority &&
   !context.transaction.lease.needsOneTerm &&
   !locksOnlyTemporary(context, kind);
@@ -42,7 +41,7 @@ export const isMigration = (context: MigrationContext, kind: StatementKind): boo
 export function* awaitTables(context: MigrationContext, style: Style, demand: Demand): Coroutine<Buffer | undefined> {
   if (!isMigration(context, demand.kind)) return undefined;
   context.takeConflictPriority();
-  const error = yield* new TableWait(context, style, context.commits.lease.migrations!, demand).run();
+  const error = yield* new TableWait(context, style, context.commits.lease.migrations, demand).run();
   return error === undefined ? takeAbort(context) : failureOf(context, errorResponse(error));
 }
 

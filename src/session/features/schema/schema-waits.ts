@@ -22,7 +22,7 @@ export function* awaitSchemaChanges(
 ): Coroutine<PgError | undefined> {
   const { commits, transaction, database, backend } = context;
   const waits = commits.lease.schemaWaits;
-  if (waits === undefined || !(context.reads.usesLease ?? commits.lease.isDefault)) return undefined;
+  if (!(context.reads.usesLease ?? commits.lease.isDefault)) return undefined;
   const gid = context.ensureGid();
   const names = nameUse(ddl.statement, ddl.role, ddl.settings['search_path'] ?? 'public');
   const statement = { gid, database, backend: backend.pid, ...names };

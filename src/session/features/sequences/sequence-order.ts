@@ -66,7 +66,6 @@ function sequencesOf(context: SequenceOrderContext, demand: Demand): readonly Na
   const { type, fills } = demand.kind;
   if (type === 'commit') return transaction.sequenceTurn.deferred;
   const { claims } = commits.lease;
-  if (claims === undefined) return [];
   const writes = type === 'write' || type === 'locking' || fills === true;
   const source = writes ? expandExecute(context, demand).source : outdatedRead(context, claims, demand);
   if (source === undefined || isReadOnly(context) || commits.refusal(database) !== undefined) return [];
