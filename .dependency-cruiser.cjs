@@ -11,6 +11,9 @@ const LAYERS = [
 ];
 const pathOf = (layers) => `^src/(${layers.flat().join('|')})`;
 
+/** The packages that a core may import, because they use no I/O, clock or random number. */
+const PURE_PACKAGES = 'node_modules/tinyqueue/';
+
 /**
  * The dependency rules of CONTRIBUTING.md. `npm run lint:dependencies` runs them, and also fails when no module was
  * read, which a version mismatch with the compiler would otherwise turn into success.
@@ -36,6 +39,7 @@ module.exports = {
           '^src/(features/)?[^/]+/core/',
           '^src/runtime/(ids|assert|errors|hybrid-clock)\\.ts$',
           '^src/commit/gid\\.ts$',
+          PURE_PACKAGES,
           '^src/wire/(codes|backend-messages|frontend-fields|message-splitter|server-stream|router-messages)\\.ts$',
           '^src/wire/(frontend|statement-messages)\\.ts$',
         ],
@@ -47,7 +51,10 @@ module.exports = {
       comment: 'A core must not import even a type from net or pg, which would make I/O part of its interface.',
       severity: 'error',
       from: { path: '^src/(features/)?[^/]+/core/' },
-      to: { dependencyTypes: ['core', 'npm', 'npm-dev', 'npm-optional', 'npm-peer', 'npm-unknown'] },
+      to: {
+        dependencyTypes: ['core', 'npm', 'npm-dev', 'npm-optional', 'npm-peer', 'npm-unknown'],
+        pathNot: PURE_PACKAGES,
+      },
     },
     {
       name: 'leaves',

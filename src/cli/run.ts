@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 import { Command } from 'commander';
+import pTimeout from 'p-timeout';
 import { diagnose } from '../admin/diagnosis/diagnose.ts';
 import { asParagraph } from '../admin/diagnosis/text.ts';
 import { Invitations } from '../features/join/invitation.ts';
@@ -7,7 +8,6 @@ import { copiedSettings } from '../config/copied-settings.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { PASSWORDS } from '../config/own-passwords.ts';
 import { isWitness, type Config } from '../config/schema.ts';
-import { deadline } from '../runtime/deadline.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
 import { migrateDataDir } from '../upgrade/data-dir/migrations.ts';
 import { tuneV8 } from '../runtime/v8-flags.ts';
@@ -73,10 +73,8 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     if (life.isOver) return;
     life.isOver = true;
     log.info(`stopping on ${signal}`);
-    Promise.race([
-      proxy?.stop(),
-      deadline(STOP_LIMIT, 'shutdown timed out, probably on a connection that did not close').passed,
-    ]).then(
+    const message = 'shutdown timed out, probably on a connection that did not close';
+    pTimeout(Promise.resolve(proxy?.stop()), { milliseconds: STOP_LIMIT, message }).then(
       () => process.exit(0),
       (error: unknown) => {
         log.error({ err: error }, 'could not stop cleanly');

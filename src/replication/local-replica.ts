@@ -1,9 +1,9 @@
+import pTimeout from 'p-timeout';
 import { Committer } from '../commit/committer.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { PossibleLocks, UnpreparedTransaction } from '../ports/commits.ts';
-import { deadline } from '../runtime/deadline.ts';
 import { PgError } from '../runtime/errors.ts';
 import { BlockingBackends } from './apply/locks/blocking-backends.ts';
 import { CommitPauses, type PausedRead, type PausePoint } from './commit/commit-pauses.ts';
@@ -464,14 +464,11 @@ export class LocalReplica {
     this.#replays.stop();
     this.standIns.dropAll();
     this.history.stop();
-    const late = deadline(STOP_LIMIT, 'PostgreSQL does not answer');
     try {
-      await Promise.race([this.#committer.stop(), late.passed]);
+      await pTimeout(this.#committer.stop(), { milliseconds: STOP_LIMIT, message: 'PostgreSQL does not answer' });
     } catch (error) {
       // The next start recovers the outcome of these commits.
       this.#options.log.warn(`stopping while commits are in progress: ${(error as Error).message}`);
-    } finally {
-      late.clear();
     }
     for (const database of this.#databases.values()) database.close();
   }

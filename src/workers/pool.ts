@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { deadline } from '../runtime/deadline.ts';
+import pTimeout from 'p-timeout';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { Lifecycle } from '../runtime/lifecycle.ts';
@@ -235,13 +235,12 @@ export class WorkerPool implements Listener {
   }
 
   async #stopWorker(worker: WorkerProcess, drain: number): Promise<void> {
-    const limit = deadline(drain + STOP_MARGIN, 'the worker did not stop in time');
+    const limit = { milliseconds: drain + STOP_MARGIN, message: 'the worker did not stop in time' };
     try {
-      await Promise.race([worker.isReady && worker.stop(drain), limit.passed]);
+      if (worker.isReady) await pTimeout(worker.stop(drain), limit);
     } catch (error) {
       this.#options.log.warn({ err: error, pid: worker.pid }, 'a worker did not end its sessions');
     }
-    limit.clear();
     worker.kill();
     await worker.ended;
   }

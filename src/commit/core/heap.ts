@@ -1,6 +1,11 @@
+import TinyQueue from 'tinyqueue';
+
 /** A priority queue that returns the lowest key first. Items with equal keys are returned in insertion order. */
 export class Heap<T> {
-  readonly #items: { readonly key: number; readonly order: number; readonly value: T }[] = [];
+  readonly #items = new TinyQueue<{ key: number; order: number; value: T }>(
+    [],
+    (a, b) => a.key - b.key || a.order - b.order,
+  );
   #order = 0;
 
   get size(): number {
@@ -8,42 +13,12 @@ export class Heap<T> {
   }
 
   push(key: number, value: T): void {
-    const items = this.#items;
-    const item = { key, order: this.#order++, value };
-    let at = items.push(item) - 1;
-    while (at > 0) {
-      const parent = (at - 1) >> 1;
-      if (!isBefore(item, items[parent])) break;
-      items[at] = items[parent];
-      at = parent;
-    }
-    items[at] = item;
+    this.#items.push({ key, order: this.#order++, value });
   }
 
   /** Removes and returns the first item if its key is at most `key`. Otherwise returns undefined. */
   popUpTo(key: number): T | undefined {
-    const items = this.#items;
-    const first = items.at(0);
-    if (first === undefined || first.key > key) return undefined;
-    const last = items.pop()!;
-    if (items.length === 0) return first.value;
-    let at = 0;
-    for (;;) {
-      let child = 2 * at + 1;
-      if (child >= items.length) break;
-      if (child + 1 < items.length && isBefore(items[child + 1], items[child])) child += 1;
-      if (!isBefore(items[child], last)) break;
-      items[at] = items[child];
-      at = child;
-    }
-    items[at] = last;
-    return first.value;
+    const first = this.#items.peek();
+    return first === undefined || first.key > key ? undefined : this.#items.pop()?.value;
   }
 }
-
-interface Ordered {
-  readonly key: number;
-  readonly order: number;
-}
-
-const isBefore = (a: Ordered, b: Ordered): boolean => a.key < b.key || (a.key === b.key && a.order < b.order);

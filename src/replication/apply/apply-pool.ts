@@ -1,3 +1,4 @@
+import pTimeout from 'p-timeout';
 import type { Gid } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { CommitHelper } from '../commit/commit-connection.ts';
@@ -215,10 +216,7 @@ export class ApplyPool {
         if (!hasFailed) this.#options.onCancelFailed?.(error, running.gid);
         hasFailed = true;
       });
-      let timer: NodeJS.Timeout | undefined;
-      const later = new Promise((resolve) => (timer = setTimeout(resolve, pause)));
-      await Promise.race([running.finished, later]);
-      clearTimeout(timer);
+      await pTimeout(Promise.resolve(running.finished), { milliseconds: pause, message: false });
     }
   }
 

@@ -1,7 +1,7 @@
 import pLimit from 'p-limit';
+import pTimeout from 'p-timeout';
 import type { CommitPause, Committer } from '../../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../../commit/core/commit-progress.ts';
-import { deadline } from '../../runtime/deadline.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { highestPositions } from './commit-origins.ts';
 
@@ -71,14 +71,14 @@ export class CommitPauses {
     const before = generation();
     if (before === undefined) throw new Error('the local PostgreSQL is not connected');
     const pause = point === undefined ? committer.pause() : await this.#pauseAt(point);
-    const late = deadline(limit, 'could not pause commits for long enough');
+    const end = performance.now() + limit;
+    const message = 'could not pause commits for long enough';
     let seen: T;
     let wasPaused = false;
     try {
-      await Promise.race([pause.idle, late.passed]);
-      seen = await Promise.race([read(committed()), late.passed]);
+      await pTimeout(pause.idle, { milliseconds: Math.max(limit, 1), message });
+      seen = await pTimeout(read(committed()), { milliseconds: Math.max(end - performance.now(), 1), message });
     } finally {
-      late.clear();
       wasPaused = pause.release();
     }
     if (!wasPaused || generation() !== before) throw new Error('the connection to PostgreSQL was reset meanwhile');

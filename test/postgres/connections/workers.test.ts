@@ -2,7 +2,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
-import { deadline } from '../../../src/runtime/deadline.ts';
+import pTimeout from 'p-timeout';
 import { cancelOnServer } from '../../../src/session/backend/cancel.ts';
 import { startCluster, type TestCluster } from '../../support/cluster.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
@@ -111,13 +111,12 @@ test('reads continue while the core is paused', async () => {
   // The read is retried, because a worker does wait for the core if the core's state has just changed.
   const read = async (): Promise<unknown> => {
     await client.query('SELECT 1');
-    const limit = deadline(1000, 'the read waits for the core');
+    const limit = { milliseconds: 1000, message: 'the read waits for the core' };
     process.kill(proxy(), 'SIGSTOP');
     try {
-      return (await Promise.race([client.query('SELECT $1::int AS n', [7]), limit.passed])).rows;
+      return (await pTimeout(client.query('SELECT $1::int AS n', [7]), limit)).rows;
     } finally {
       process.kill(proxy(), 'SIGCONT');
-      limit.clear();
     }
   };
   expect(await waitFor('a read is answered', read, PATIENT)).toEqual([{ n: 7 }]);

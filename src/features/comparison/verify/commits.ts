@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import type pg from 'pg';
+import pTimeout from 'p-timeout';
 import { PUBLICATION } from '../../../catalog/install.ts';
 import { FLUSH_WAL } from '../../../postgres/flush-wal.ts';
 import { APPLICATION_NAME } from '../../../replication/commit/origins.ts';
 import { HistoryReader } from '../../../replication/history/history-reader.ts';
-import { deadline } from '../../../runtime/deadline.ts';
 import { logIndex, parseLsn } from '../../../runtime/ids.ts';
 import { PAGE_SIZE } from './snapshot.ts';
 
@@ -89,10 +89,9 @@ export class CommitPages {
 
   async next(): Promise<CommitPage> {
     if (!this.#isComplete && this.#commits.length < PAGE_SIZE) {
-      const late = deadline(TIMEOUT, 'timed out reading the history slot');
       const woken = new Promise<void>((resolve) => (this.#wake = resolve));
       this.#reader.resume();
-      await Promise.race([woken, late.passed]).finally(() => late.clear());
+      await pTimeout(woken, { milliseconds: TIMEOUT, message: 'timed out reading the history slot' });
     }
     if (this.#error !== undefined) throw this.#error;
     return { commits: this.#commits.splice(0), isLast: this.#isComplete };
