@@ -331,8 +331,8 @@ async function adaptExistingRelations(budget: LockBudget, isNewNode: boolean): P
     `SELECT c.oid FROM pg_class c
      WHERE c.relkind = 'r' AND c.relpersistence = 'p'
        AND (c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')
-         OR c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.atttypid >= 16384)
-           AND ${fragment('has_inexact_column', 'c.oid')})`,
+         OR c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE ${fragment('may_be_lossy', 'a.atttypid')})
+           AND (${fragment('has_inexact_column', 'c.oid')} OR ${fragment('has_lossy_column', 'c.oid')}))`,
     'multimaster.fix_generated_unless_locked(item::oid)',
   );
   await budget.forEach(

@@ -119,12 +119,12 @@ async function findWritingRelations(definitions: Definitions): Promise<Set<numbe
 function runsWriter(definitions: Definitions, relation: RelationDefinition): boolean {
   const { kind, rules, hasRowSecurity, onWrite, partitionKey, triggers, columns, sequences } = relation;
   if (['v', 'm', 'f'].includes(kind) || rules !== undefined || hasRowSecurity) return true;
-  const isGuard = (oid: number): boolean => {
+  const isHarmless = (oid: number): boolean => {
     const routine = definitions.functions.get(oid);
-    return routine?.schema === 'multimaster' && routine.name === 'on_bypass';
+    return routine?.schema === 'multimaster' && ['on_bypass', 'on_lossy'].includes(routine.name);
   };
   return (
-    triggers.some((trigger) => trigger.function >= FIRST_USER_OID && !isGuard(trigger.function)) ||
+    triggers.some((trigger) => trigger.function >= FIRST_USER_OID && !isHarmless(trigger.function)) ||
     [onWrite, partitionKey, ...triggers.map(({ expression }) => expression)].some((one) =>
       callsWriter(definitions, one),
     ) ||

@@ -73,6 +73,12 @@ export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
  */
 export const STORED_NAME_PREFIX = 'pgmm:stored-name';
 
+/**
+ * The message has the exact text of values in the row that follows; see catalog/sql/replay/corrections.sql. It is not
+ * sent to the other nodes.
+ */
+export const CORRECTION_PREFIX = 'pgmm:correction';
+
 /** A non-transactional message that accounts for catalog writes (catalog/sql/commit/explained-writes.sql). */
 export const EXPLAINED_PREFIX = 'pgmm:explained';
 
@@ -81,4 +87,5 @@ export const ALL_PREFIXES: readonly string[] = [
   ...[GID_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
   ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX, TYPE_PREFIX, EFFECTS_PREFIX],
   ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX, EXPLAINED_PREFIX, STORED_NAME_PREFIX],
+  CORRECTION_PREFIX,
 ];

@@ -1,4 +1,5 @@
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import { SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import { Bookmark } from '../features/comparison/bookmark.ts';
 import { ChunkReader } from '../features/comparison/chunk-reader.ts';
 import { Comparison } from '../features/comparison/comparison.ts';
@@ -25,6 +26,7 @@ export function createComparison(
     connect: (database) => connect(config, nameOf(database), `${APPLICATION_NAME} comparison`),
     objects: databases,
     reads: commits.reads,
+    isExact: () => node.core.logState.version >= SINCE_0_11,
   });
   const digests = new PeerDigests(reader, (to, message) => links.send(to, message));
   const comparison = new Comparison({

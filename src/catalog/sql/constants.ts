@@ -82,6 +82,10 @@ export const PREPARED_SETTING = 'multimaster.prepared';
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 
+/** The output for the least time of an interval, which PostgreSQL cannot parse, and a form that it can. */
+export const LEAST_TIME = '-2562047788:00:54.775808';
+export const READABLE_LEAST_TIME = '-2562047788 hours -54.775808 seconds';
+
 /** Matches the error that multimaster.refuse_detach() raises if the statement would run user code. */
 export const DETACH_REFUSED = /^DETACH PARTITION CONCURRENTLY is not supported/;
 

@@ -8,6 +8,9 @@ export const DEFERRED_TEMPORARY_TRIGGERS = fragment('deferred_temporary_triggers
 export const CLIENT_PREPARED_GIDS = fragment('client_prepared_gids');
 export const FIRING_ON_REPLAY = fragment('firing_on_replay');
 export const COMPARED_COLUMN = fragment('compared_column');
+export const COMPARED_VALUE = fragment('compared_value');
+export const COMPARE_EXACTLY = fragment('compare_exactly');
+export const SENT_COLUMN = fragment('sent_column');
 export const LAST_EFFECTS = fragment('last_effects');
 export const NOT_BUILT_IN = fragment('not_built_in');
 export const ROW_EXPRESSIONS = fragment('row_expressions');
@@ -24,4 +27,5 @@ export const keysReferencing = (tables: string): string => fragment('keys_refere
 export const checksOf = (table: string): string => fragment('checks_of', table);
 export const computedWith = (table: string): string => fragment('computed_with', table);
 export const writerAmong = (trees: string): string => fragment('writer_among', trees);
+export const isLossy = (type: string): string => fragment('is_lossy', type);
 export const comparedRow = (relation: string): string => fragment('compared_row', relation);

@@ -3,7 +3,7 @@ import { INTERRUPTED } from '../../features/comparison/verify/snapshot.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { RETRY, type Applied, type Table } from '../../features/repair/protocol.ts';
 import { plural } from '../../runtime/plural.ts';
-import { agree, closeSnapshots, openSnapshots } from '../verify/snapshot.ts';
+import { agree, closeSnapshots, haveExactText, openSnapshots } from '../verify/snapshot.ts';
 import type { Target } from '../verify/targets.ts';
 import { stageDifferences } from './differences.ts';
 import type { Member, Nodes } from './members.ts';
@@ -87,6 +87,7 @@ async function openTables({ members, absent, source, targets, database, names }:
   try {
     const isExact = snapshots.every(({ committed: at }) => at.problem === undefined && at.contiguous === at.highest);
     if (!isExact || !agree(snapshots)) throw new CommandError(RETRY, 'the members did not reach the same log index');
+    if (haveExactText(snapshots)) await Promise.all(members.map(({ ask }) => ask('compareExactly', null)));
     const lists = await Promise.all(
       members.map(({ ask }, at) => ask('tables', { snapshot: snapshots[at].committed.id, names })),
     );

@@ -18,7 +18,9 @@ export async function openSnapshots(targets: readonly Target[], database: string
   const opened = await Promise.allSettled(opening);
   const canSchedule = targets.every(({ proxy }) => proxy !== undefined);
   try {
-    return await align(await Promise.all(opening), canSchedule, Date.now() + waitMs);
+    const snapshots = await align(await Promise.all(opening), canSchedule, Date.now() + waitMs);
+    if (haveExactText(snapshots)) await Promise.all(snapshots.map(({ ask }) => ask('compareExactly', null)));
+    return snapshots;
   } catch (error) {
     await closeSnapshots(opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : [])));
     throw error;
@@ -47,6 +49,10 @@ async function align(readers: readonly NodeReader[], canSchedule: boolean, deadl
 export async function closeSnapshots(snapshots: readonly NodeReader[]): Promise<void> {
   await Promise.all(snapshots.map(({ close }) => close()));
 }
+
+/** Whether all nodes can compare the exact text of values (catalog/sql/replay/exact-text.sql). */
+export const haveExactText = (snapshots: readonly Snapshot[]): boolean =>
+  snapshots.every(({ committed }) => committed.hasExactText === true);
 
 /** Whether all nodes have committed up to the same log index. */
 export function agree(snapshots: readonly Snapshot[]): boolean {

@@ -1,4 +1,5 @@
 import pLimit from 'p-limit';
+import { COMPARE_EXACTLY } from '../../catalog/sql/fragments.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Reads } from '../../ports/reads.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
@@ -17,6 +18,8 @@ export interface ChunkReaderOptions {
   readonly connect: (database: string) => Promise<ControlClient>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly reads: Pick<Reads, 'wait'>;
+  /** Whether all nodes compare exact texts. A chunk that is read both before and after the change is skipped. */
+  readonly isExact: () => boolean;
 }
 
 /** Statement timeout in milliseconds. It limits how long a read can block a schema statement. */
@@ -65,7 +68,7 @@ export class ChunkReader {
   async read(range: Range, maxRows: number | null = null): Promise<Chunk | null> {
     await this.#awaitCommits();
     const { rows } = await this.#runSerially(range.database, async (client) => {
-      await client.ask(BEGIN);
+      await client.ask(this.#options.isExact() ? `${BEGIN}; ${COMPARE_EXACTLY}` : BEGIN);
       return await client.ask<{ chunk: Chunk | null }>(...queryFor(range, maxRows));
     });
     return rows[0].chunk;

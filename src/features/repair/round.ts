@@ -1,3 +1,4 @@
+import { COMPARE_EXACTLY } from '../../catalog/sql/fragments.ts';
 import type { Proof } from '../../cluster/bypassed-tables.ts';
 import { readCommitted } from '../comparison/verify/snapshot.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
@@ -36,6 +37,8 @@ const RUNNING = 'SELECT x::xid::text AS xid FROM pg_snapshot_xip(pg_current_snap
 /** One comparison on this node: its snapshot, its tables, and the differences that the command has found in them. */
 export class Round {
   readonly startedAt = new Date().toISOString();
+  /** Whether the rows' hashes cover the exact text of their values. */
+  isExact = false;
   readonly #client: ControlClient;
   readonly #lsn: string;
   readonly #changes = new Map<string, TableChange>();
@@ -57,6 +60,11 @@ export class Round {
     const [{ lsn }] = (await client.ask<{ lsn: string }>(POSITION)).rows;
     await client.ask(AWAIT_STANDBY);
     return new Round(client, lsn);
+  }
+
+  async compareExactly(): Promise<void> {
+    await this.#client.ask(COMPARE_EXACTLY);
+    this.isExact = true;
   }
 
   /** Imports a snapshot, and describes the named tables in it. Null stands for all tables. */

@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import { COMPARE_EXACTLY } from '../../catalog/sql/fragments.ts';
 import type { BypassRecord, UnscannedWal } from '../../cluster/bypass-record.ts';
 import { CommandError, type CommandService } from '../../cluster/links/command-channel.ts';
 import type { Comparison } from '../comparison/comparison.ts';
@@ -70,6 +71,8 @@ export class RepairService implements CommandService {
     }),
     /** Begins a round in a database, before its snapshot is taken. Returns the IDs of all data nodes. */
     begin: operation(z.string(), (database) => this.#begin(database)),
+    /** Makes the round compare exact texts. It must precede `tables`. */
+    compareExactly: operation(z.null(), () => this.#round.compareExactly().then(() => null)),
     tables: operation(z.object({ snapshot: z.string(), names: z.array(table).nullable() }), ({ snapshot, names }) =>
       this.#round.open(snapshot, names),
     ),
@@ -170,6 +173,7 @@ export class RepairService implements CommandService {
     const files = new Map<string, string>();
     let mayHaveCommitted = false;
     try {
+      if (round.isExact) await client.ask(COMPARE_EXACTLY);
       for (const change of round.changes.filter(({ deleted }) => !dryRun && deleted.length > 0)) {
         const path = savedRowsPath(this.#node.dataDir, database, change.table.name);
         await saveRows(path, change, client.codec);

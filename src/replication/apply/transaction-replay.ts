@@ -4,6 +4,7 @@ import { CRON_JOBS } from '../../catalog/sql/constants.ts';
 import { CHECKSUM_RECORD } from '../../commit/checksum.ts';
 import {
   CHECKED_PREFIX,
+  CORRECTION_PREFIX,
   DDL_PREFIX,
   DIGEST_PREFIX,
   EFFECTS_PREFIX,
@@ -407,6 +408,8 @@ export class TransactionReplay {
 
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
+    // A proxy before SINCE_0_11 passes these on, if its node has returned from a later version.
+    if (prefix === CORRECTION_PREFIX) return undefined;
     if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
     if (prefix === GID_PREFIX) {
       this.changes.deletes.endTransaction();

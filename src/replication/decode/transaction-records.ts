@@ -1,5 +1,11 @@
 import { EMPTY_CHECKSUM, extendChecksum, type Checksum } from '../../commit/checksum.ts';
-import { DDL_PREFIX, NOTIFY_PREFIX, STORED_NAME_PREFIX, UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
+import {
+  CORRECTION_PREFIX,
+  DDL_PREFIX,
+  NOTIFY_PREFIX,
+  STORED_NAME_PREFIX,
+  UNPREPARED_PREFIX,
+} from '../../postgres/message-prefixes.ts';
 import {
   hasPrefix,
   readLogicalMessage,
@@ -12,6 +18,7 @@ import {
 import { Copier } from '../../runtime/bytes.ts';
 import { isLarge } from '../../wire/large-message.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
+import { Corrections, type CorrectedColumns } from './corrections.ts';
 import { isNamingDomain, mayRename, storesNames } from './object-names.ts';
 import { mayChangeRoles } from './role-statements.ts';
 
@@ -58,10 +65,12 @@ export type ChangedTables = ReadonlyMap<number, string>;
 
 /** A RELATION message. */
 interface Description {
+  readonly id: number;
   readonly bytes: Buffer;
   readonly name: string;
   readonly own: boolean;
   readonly storesNames: boolean;
+  readonly columns: CorrectedColumns;
   /** Increases in the order in which the messages arrived. */
   readonly serial: number;
 }
@@ -90,7 +99,8 @@ export class TransactionRecords {
   /** Names of the tables that the transaction has changed, by OID. */
   #changed = new Map<number, string>();
   /** The relation of the last change. Caching it saves lookups, because consecutive changes often affect one table. */
-  #lastRelation: number | undefined;
+  #lastRelation: Description | undefined;
+  readonly #corrections = new Corrections();
   #notifications: Buffer[] = [];
   /** Whether the last change is a row of `replayed_statement`, such as a function's rename of a role. */
   #isSentStatement = false;
@@ -130,6 +140,7 @@ export class TransactionRecords {
     this.#changed = new Map();
     this.#lastRelation = undefined;
     this.#notifications = [];
+    this.#corrections.clear();
     this.#mayRename = this.#storesNames = false;
     this.#namesRoles = false;
     this.#emitted = 0;
@@ -232,6 +243,7 @@ export class TransactionRecords {
       case Message.type: {
         const type = readType(bytes.subarray(at, end));
         if (isNamingDomain(type)) this.#namingDomains.add(type.oid);
+        this.#corrections.onType(type);
         return;
       }
       case Message.relation:
@@ -241,15 +253,14 @@ export class TransactionRecords {
       case Message.insert:
       case Message.update:
       case Message.delete:
-        if (this.#useRelation(readRelationId(bytes, at))) this.#record(bytes, at, end);
-        else if (bytes[at] === Message.insert) this.#onOwnRow(bytes.subarray(at, end));
-        if (this.#isSentStatement) this.#mayRename ||= mayRename(bytes.subarray(at, end));
-        return;
+        return this.#onRow(bytes, at, end);
       case Message.truncate:
         for (const id of readTruncate(bytes.subarray(at, end)).relations) this.#useRelation(id);
         return this.#record(bytes, at, end);
       case Message.message:
         if (hasPrefix(bytes, at, UNPREPARED_PREFIX)) return;
+        if (hasPrefix(bytes, at, CORRECTION_PREFIX))
+          return this.#corrections.onMessage(readLogicalMessage(bytes.subarray(at, end)).content);
         if (hasPrefix(bytes, at, STORED_NAME_PREFIX)) {
           this.#storesNames = true;
           return;
@@ -261,7 +272,20 @@ export class TransactionRecords {
     }
   }
 
+  #onRow(bytes: Buffer, at: number, end: number): void {
+    const relation = this.#useRelation(readRelationId(bytes, at));
+    if (relation === undefined) {
+      if (bytes[at] === Message.insert) this.#onOwnRow(bytes.subarray(at, end));
+    } else if (this.#described !== undefined) {
+      const corrected = this.#corrections.apply(relation.id, relation.columns, bytes, at, end);
+      if (corrected === undefined) this.#record(bytes, at, end);
+      else this.#record(corrected, 0, corrected.length);
+    }
+    if (this.#isSentStatement) this.#mayRename ||= mayRename(bytes.subarray(at, end));
+  }
+
   #scanStatement(text: Buffer): void {
+    this.#corrections.clear();
     this.#mayRename ||= mayRename(text);
     this.#namesRoles ||= mayChangeRoles(text);
   }
@@ -277,9 +301,11 @@ export class TransactionRecords {
     const own = isOwn(schema, name);
     this.#lastRelation = undefined;
     this.#relations.set(id, {
+      id,
       bytes,
       name: `${schema}.${name}`,
       storesNames: storesNames(relation, this.#namingDomains),
+      columns: this.#corrections.describe(relation),
       own,
       serial: ++descriptions,
     });
@@ -312,13 +338,13 @@ export class TransactionRecords {
 
   /**
    * Marks a relation as changed, and adds its RELATION message to the transaction's records at the first change.
-   * Returns false for the proxy's own tables, whose rows are not replicated.
+   * Returns undefined for the proxy's own tables, whose rows are not replicated.
    */
-  #useRelation(id: number): boolean {
-    if (id === this.#lastRelation) return true;
+  #useRelation(id: number): Description | undefined {
+    if (id === this.#lastRelation?.id) return this.#lastRelation;
     const relation = this.#relations.get(id);
     if (relation === undefined) throw new Error(`pgoutput did not describe relation ${id}`);
-    if (relation.own) return false;
+    if (relation.own) return undefined;
     this.#changed.set(id, relation.name);
     this.#isSentStatement = relation.name === REPLAYED_STATEMENTS;
     this.#storesNames ||= relation.storesNames;
@@ -326,8 +352,8 @@ export class TransactionRecords {
       this.#described.add(id);
       this.#record(relation.bytes, 0, relation.bytes.length);
     }
-    this.#lastRelation = id;
-    return true;
+    this.#lastRelation = relation;
+    return relation;
   }
 
   #record(bytes: Buffer, at: number, end: number): void {

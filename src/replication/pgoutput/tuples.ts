@@ -58,3 +58,23 @@ export function readRowChange(bytes: Buffer): RowChange {
   }
   return { type, relation, old, oldIsKey, row: readTuple(bytes, at).tuple };
 }
+
+function writeTuple(marker: string, tuple: Tuple | undefined): Buffer[] {
+  if (tuple === undefined) return [];
+  const count = Buffer.alloc(3, marker);
+  count.writeUInt16BE(tuple.length, 1);
+  const values = Array.from(tuple).flatMap((value) => {
+    if (!Buffer.isBuffer(value)) return [Buffer.from(value === null ? 'n' : 'u')];
+    const length = Buffer.alloc(5, 't');
+    length.writeUInt32BE(value.length, 1);
+    return [length, value];
+  });
+  return [count, ...values];
+}
+
+/** The inverse of `readRowChange`. */
+export function writeRowChange({ type, relation, old, oldIsKey, row }: RowChange): Buffer {
+  const head = Buffer.alloc(5, Message[type]);
+  head.writeUInt32BE(relation, 1);
+  return Buffer.concat([head, ...writeTuple(oldIsKey ? 'K' : 'O', old), ...writeTuple('N', row)]);
+}

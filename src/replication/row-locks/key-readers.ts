@@ -4,7 +4,7 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
-import { tableName } from '../apply/rows/statements.ts';
+import { exactText, tableName } from '../apply/rows/statements.ts';
 import { byteRows, type ByteRow } from './byte-rows.ts';
 import type { RowLocks } from './lock-record.ts';
 import { formatCtid, type Ctid } from './locked-file.ts';
@@ -15,6 +15,8 @@ type LockedTable = Omit<RowLocks, 'mode' | 'rows'>;
 /** The result of multimaster.locked_table(). */
 export interface TableDescription {
   readonly table: LockedTable;
+  /** See catalog/sql/replay/exact-text.sql. */
+  readonly lossyColumns: readonly string[];
   /** Whether a query of the table may run a user's code. The answer assumes that `superusers` remain superusers. */
   readonly needsOwner: boolean;
   readonly superusers: readonly string[];
@@ -103,7 +105,7 @@ export class PreparedKeyReader {
 
   /** `described` is the text that multimaster.locked_table() has returned for the table that is stored in `file`. */
   constructor(connection: ServerConnection, file: RelationFile, described: string) {
-    const { table, superusers } = JSON.parse(described) as TableDescription;
+    const { table, lossyColumns, superusers } = JSON.parse(described) as TableDescription;
     this.#connection = connection;
     this.table = table;
     const name = literal(nameOf(table));
@@ -113,11 +115,12 @@ export class PreparedKeyReader {
       hasFile,
       ...superusers.map(isSuperuser),
     ];
+    const columns = table.columns.map((one) => (lossyColumns.includes(one) ? exactText(quote(one)) : quote(one)));
     this.#prepare = [
       `PREPARE ${this.#name}_check AS
         SELECT CASE WHEN ${facts.join(' AND ')} THEN true ELSE multimaster.raise_changed(${name}) END;`,
       `PREPARE ${this.#name} (pg_catalog.tid[]) AS
-        SELECT ${table.columns.map(quote).join(', ')} FROM ONLY ${nameOf(table)} WHERE ctid = ANY ($1);
+        SELECT ${columns.join(', ')} FROM ONLY ${nameOf(table)} WHERE ctid = ANY ($1);
       PREPARE ${this.#name}_current (pg_catalog.tid[]) AS
         SELECT $1 = ARRAY(SELECT pg_catalog.currtid2(${name}, pg_catalog.unnest($1)));`,
     ];

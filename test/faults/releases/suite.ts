@@ -25,6 +25,7 @@ const SCHEMA = [
   `CREATE TABLE keyless (n int, twice int GENERATED ALWAYS AS (2 * n) STORED, m mood DEFAULT 'calm')`,
   'CREATE TABLE child (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, parent int REFERENCES t UNIQUE DEFERRABLE)',
   'INSERT INTO keyless VALUES (1), (1)',
+  'CREATE TABLE documents (doc xml)',
 ];
 
 /** An upgraded database must have the same functions as one in which only the current program has installed. */
@@ -181,6 +182,9 @@ async function upgradeOneByOne(cluster: Installation): Promise<void> {
       await startAll([machine]);
       await cluster.changeSchema(machine);
     });
+    // Only the current program sends and compares the declaration. The final verification must find it on all nodes.
+    await run(machine, `INSERT INTO documents VALUES ('<?xml version="1.0"?><a/>')`);
+    if (machine === all[0]) expect(await machine.pgmm('verify')).toContain('the same on node 1, node 2, node 3');
     // A link is encrypted as soon as both ends run the current program.
     const links = others.map((other) => ({ id: all.indexOf(other) + 1, encrypted: other.main === undefined }));
     await expect.poll(async () => (await statusOf(machine)).links).toMatchObject(links);

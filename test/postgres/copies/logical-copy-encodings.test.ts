@@ -29,6 +29,22 @@ describe.skipIf(installedBin === undefined)('encodings in a logical copy', () =>
     expect((await copied.query('SELECT ascii("é") FROM "ä"')).rows).toEqual([{ ascii: 252 }]);
   });
 
+  it.each(['utf8', 'latin1'])('keeps values whose usual text is lossy or unreadable, in %s', async (encoding) => {
+    const [name, least] = [`lossy_${encoding}`, `interval '-9223372036854775808 us'`];
+    await copy(
+      name,
+      encoding,
+      `CREATE TABLE documents AS SELECT ARRAY['<?xml version="1.0"?><a/>'::xml], 'a & (b & c)'::tsquery, ${least};
+      CREATE TYPE span AS (t interval); CREATE TABLE spans AS SELECT ROW(${least})::span AS s;
+      CREATE MATERIALIZED VIEW shown AS TABLE documents; CREATE ROLE ${name}; ALTER TABLE shown OWNER TO ${name}`,
+    );
+    const copied = await postgres.connect({ database: copyName(name) });
+    const { rows } = await copied.query(`
+      SELECT d.array[1]::text AS doc, d.tsquery = 'a & (b & c)' AND d.interval = ${least} AND (s).t = ${least} AS same
+      FROM (TABLE documents UNION ALL TABLE shown) d, spans`);
+    expect(rows).toEqual(Array(2).fill({ doc: '<?xml version="1.0"?><a/>', same: true }));
+  });
+
   it.each([
     ['tables', 'CREATE TABLE "t%" ()', 'public."t\ufffd"'],
     ['types', 'CREATE TYPE "e%" AS ENUM ()', 'e\ufffd in database "types"'],

@@ -25,6 +25,7 @@ BEGIN
       AND ({{is_own_trigger}} OR {{has_replay_condition}} OR {{fires_as_replica}} AND NOT {{checks_key}})
     UNION SELECT concat('default ', a.attnum) FROM multimaster.unpredictable_columns(relation, false) a
     UNION SELECT concat_ws(' ', 'code', multimaster.has_doubtful_column(relation), {{has_inexact_column(relation)}},
+      {{has_lossy_column(relation)}},
       {{writer_among(SELECT k.conbin::text FROM pg_constraint k
         WHERE (k.conrelid = relation OR k.contypid = relation) AND {{is_own_row(k)}}
         UNION ALL {{computed_with(relation)}})}})

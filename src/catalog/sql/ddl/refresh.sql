@@ -29,11 +29,13 @@ END
 $function$;
 
 -- Makes the rows of the view equal to those of table `fresh`. Rows are compared as text, which must be exact.
+-- They are written as `t.*`, because a bare `t` would denote a column of that name.
 CREATE OR REPLACE FUNCTION multimaster.refresh_rows(view regclass, fresh text, owner name) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres
 SET extra_float_digits = 1 AS $function$
 DECLARE
   twice text;
+  image text := CASE WHEN {{has_lossy_column(view)}} THEN 'multimaster.exact_text(t.*)' ELSE '(t.*)::text' END;
 BEGIN
   twice := multimaster.ask_as(owner,
     format('SELECT (t.*)::text FROM %s t WHERE t.* IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
@@ -51,7 +53,7 @@ BEGIN
     INSERT INTO %1$s SELECT (n.found).* FROM (SELECT (t.*)::%2$s AS found, {{numbered_image}} FROM %2$s t) n
     WHERE NOT EXISTS (
       SELECT FROM (SELECT {{numbered_image}} FROM ONLY %1$s t) o WHERE o.image = n.image AND o.number = n.number)
-  $query$, view, fresh)]);
+  $query$, view, fresh, image)]);
 END
 $function$;
 
@@ -113,7 +115,8 @@ BEGIN
         THEN format(' "%s"', found_view.relname) ELSE '' END
       USING ERRCODE = 'feature_not_supported';
   END IF;
-  PERFORM multimaster.refresh_rows(view, fresh, owner);
+  PERFORM multimaster.set_view_corrections(view, true), multimaster.refresh_rows(view, fresh, owner),
+    multimaster.set_view_corrections(view, false);
   PERFORM multimaster.execute_quietly(format('DROP VIEW %s; DROP TABLE %s', query, fresh));
   UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident,
     relacl = found_view.relacl WHERE oid = view;
@@ -125,5 +128,5 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.refresh_concurrently(regclass, text) TO PUBLIC;
 
 -- @define numbered_image
--- The text of row `t`, and its number among the identical rows. A bare `t` would denote a column of that name.
-(t.*)::text AS image, row_number() OVER (PARTITION BY (t.*)::text) AS number
+-- The text of a row, and its number among the identical rows, in a format() string.
+%3$s AS image, row_number() OVER (PARTITION BY %3$s) AS number

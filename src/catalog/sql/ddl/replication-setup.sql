@@ -47,6 +47,10 @@ BEGIN
     PERFORM multimaster.adopt_script_type();
   ELSIF tg_tag = 'ALTER TYPE' THEN
     PERFORM multimaster.allow_new_enum_values(), multimaster.record_altered_enum();
+  ELSIF tg_tag IN ('CREATE TRIGGER', 'ALTER TRIGGER') THEN
+    PERFORM multimaster.keep_corrections_last(t.tgrelid)
+    FROM pg_event_trigger_ddl_commands() c, {{row_with_oid(pg_trigger, c.objid)}} t
+    WHERE c.classid = 'pg_trigger'::regclass;
   END IF;
   -- On the origin, refuse unsupported objects, and send the other nodes the object names that PostgreSQL has generated.
   -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.

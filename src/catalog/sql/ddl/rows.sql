@@ -57,6 +57,16 @@ BEGIN
 END
 $function$;
 
+-- Returns the select list for a scratch table. Replay converts each text to the type of the relation's column.
+CREATE OR REPLACE FUNCTION multimaster.sent_columns(relation oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT coalesce(string_agg({{sent_column}}, ', ' ORDER BY a.attnum), '') FROM pg_attribute a
+    WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '');
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.send_rows(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
@@ -64,11 +74,13 @@ DECLARE
   owner name := multimaster.role_to_read(relation);
   origin text := relation;
   columns text;
+  items text;
   source record;
 BEGIN
   columns := multimaster.ask_latest(format($query$
     SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') FROM pg_attribute a
     WHERE a.attrelid = %L AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''$query$, relation::oid));
+  items := multimaster.ask_latest(format('SELECT multimaster.sent_columns(%L)', relation::oid));
   -- The message below tells replay which relation the rows after it belong to. No user code may run between the two,
   -- because it could redirect the rows to another relation. So if reading the relation can run user code, the rows are
   -- first copied to a scratch table, as the relation's owner.
@@ -83,9 +95,9 @@ BEGIN
   PERFORM pg_logical_emit_message(true, 'pgmm:rows', multimaster.to_utf8(json_build_array(n.nspname, c.relname)::text))
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation LIMIT 1;
   PERFORM multimaster.execute_quietly(
-    format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
+    format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, items, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
-  PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, origin));
+  PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, items, origin));
   PERFORM multimaster.execute_quietly(
     format('DROP TABLE %s', concat_ws(', ', sent, CASE WHEN owner IS NOT NULL THEN origin END)));
   PERFORM multimaster.add_all_checksums(relation);
@@ -132,8 +144,9 @@ BEGIN
         rewritten := rewritten || touched.relation::oid;
       END IF;
     END IF;
-    IF nested AND touched.relkind = 'r' AND touched.command_tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
-      rewritten := rewritten || touched.relation::oid;
+    IF touched.relkind = 'r' AND touched.command_tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
+      -- The rows were written before the table had a trigger for corrections (replay/corrections.sql).
+      IF nested OR {{has_lossy_column(touched.relation)}} THEN rewritten := rewritten || touched.relation::oid; END IF;
     ELSIF touched.relkind = 'r' AND touched.command_tag IN ('CREATE TABLE', 'ALTER TABLE') THEN
       PERFORM multimaster.send_moments(touched.relation);
     ELSIF touched.relkind = 'm' AND touched.relispopulated

@@ -54,6 +54,9 @@ BEGIN
         'WHERE attrelid = %L::pg_catalog.regclass AND attname = %L',
       a.attmissingval, format_type(a.atttypid, -1), a.atttypmod, leaf, a.attname
     ) s (plain) WHERE multimaster.has_rows(leaf);
+    -- The text of attmissingval may be inexact, and no function accepts its pseudo-type.
+    PERFORM multimaster.send_rows(leaf) FROM multimaster.unpredictable_columns(leaf, true) a
+    WHERE CASE WHEN a.atthasmissing AND {{is_lossy(a.atttypid)}} THEN multimaster.has_rows(leaf) END LIMIT 1;
   END LOOP;
 END
 $function$;

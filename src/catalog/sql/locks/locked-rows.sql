@@ -24,6 +24,7 @@ BEGIN
         'columns', coalesce(k.keys, ARRAY(
           SELECT a.attname FROM pg_attribute a
           WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum))),
+      'lossyColumns', ARRAY(SELECT a.attname FROM {{lossy_columns(c.oid)}} ORDER BY a.attnum),
       'needsOwner', o.needed,
       'superusers', ARRAY(SELECT r.oid FROM pg_authid r WHERE r.rolsuper AND NOT o.needed ORDER BY r.oid))
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
@@ -52,7 +53,9 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   locked refcursor := '{{LOCKED_ROWS_CURSOR}}';
   owner name := multimaster.role_to_read(relation);
-  list text := array_to_string(ARRAY(SELECT quote_ident(c) FROM unnest(columns) c), ', ');
+  list text := array_to_string(ARRAY(
+    SELECT coalesce((SELECT {{sent_column}} FROM {{named_attribute(c)}}), quote_ident(c))
+    FROM unnest(columns) c), ', ');
   texts text;
   fields text;
   moved tid[];
@@ -144,10 +147,15 @@ $function$;
 RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
   USING ERRCODE = 'serialization_failure';
 
+-- @define named_attribute(name)
+pg_attribute a WHERE a.attrelid = relation AND a.attname = {{name}}
+
 -- @define assign_column_texts
 -- Assigns two SQL lists: `texts` converts the columns to text, and `fields` reads those values from a JSON array.
 -- concat() is used because it calls the type's output function, whereas a cast to text could run the owner's code.
 SELECT
-  string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+  string_agg(format(CASE WHEN (SELECT {{is_lossy(a.atttypid)}} FROM {{named_attribute(c.name)}})
+    THEN 'multimaster.exact_text(%I)' ELSE 'CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END' END, c.name),
+    ', ' ORDER BY c.n),
   string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
 INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);

@@ -10,6 +10,18 @@
 ), '') || ')'
 
 -- @export compared_column
--- Builds the list of expressions by which the column `a` of pg_attribute is compared: its value and, if the text of its
--- type can be inexact, its binary form. Row types and ranges are compared by their text.
-concat_ws(', ', quote_ident(a.attname), {{binary_forms(a.atttypid, quote_ident(a.attname), false)}})
+-- Builds the list of expressions by which the column `a` of pg_attribute is compared: its value and, if the text of an
+-- extension's type can be inexact, its binary form.
+concat_ws(', ', {{compared_value}}, {{binary_forms(a.atttypid, quote_ident(a.attname), {{compares_exactly}})}})
+
+-- @export compared_value
+format(CASE WHEN {{compares_exactly}} AND {{is_lossy(a.atttypid)}} THEN 'multimaster.exact_text(%I)' ELSE '%I' END,
+  a.attname)
+
+-- @export compare_exactly
+-- A statement after which the session compares the exact text of lossy types, and the binary forms within row types and
+-- ranges. Either all nodes of a comparison run it or none, because a proxy before SINCE_0_11 does neither.
+SET multimaster.exact_comparison = on
+
+-- @define compares_exactly
+coalesce(current_setting('multimaster.exact_comparison', true) = 'on', false)

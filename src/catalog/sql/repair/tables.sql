@@ -73,7 +73,9 @@ BEGIN
   RETURN multimaster.ask_owner(owner, relation, format(
     't.ctid AS tid, t.xmin AS version, (%s)::text COLLATE "C" AS content, ARRAY[%s]::text[] AS fields',
     {{compared_row(relation)}}, (
-      SELECT string_agg(format('CASE num_nulls(t.%1$I) WHEN 0 THEN format(''%%s'', t.%1$I) COLLATE "C" END', a.attname),
+      SELECT string_agg(format(CASE WHEN {{may_be_lossy(a.atttypid)}} OR a.atttypid = ANY ({{interval_types}})
+        THEN 'multimaster.exact_text(t.%I) COLLATE "C"'
+        ELSE 'CASE num_nulls(t.%1$I) WHEN 0 THEN format(''%%s'', t.%1$I) COLLATE "C" END' END, a.attname),
         ', ' ORDER BY a.attnum)
       FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
     )), question, 'repair');

@@ -1,6 +1,7 @@
 -- Rows are replicated as text, and the text of an extension's type may lose digits. A table with a column of such a
 -- type gets a trigger that converts each value to text and back. If that changes the binary form, the trigger refuses
 -- the value, because the other nodes would store a different one. The trigger is marked as internal, like the guard's.
+-- Built-in types are not refused; see exact-text.sql.
 --
 -- The text of a regclass is a name, which another object can get. The decoder finds the writers of such columns by
 -- itself. If the value lies inside another type, the same trigger reports the write.
@@ -20,20 +21,13 @@ DECLARE
   one record;
   differs boolean;
 BEGIN
-  -- The query below would miss a column that was added or converted after the snapshot.
-  IF {{keeps_snapshot}} AND ({{has_unseen_column(tg_relid)}} OR EXISTS (
-    {{with_parts((SELECT c.reltype FROM pg_class c WHERE c.oid = tg_relid), '', true)}}
-    SELECT FROM part p, {{row_with_oid(pg_type, p.oid)}} t
-    WHERE p.is_inside AND t.oid >= 16384 AND t.typtype = 'c' AND {{has_unseen_column(t.typrelid)}}))
-  THEN
-    RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent schema change',
-      DETAIL = format('Table "%s" was altered after the transaction took its snapshot.', tg_table_name),
-      HINT = 'The transaction might succeed if retried.';
-  END IF;
+  {{refuse_unseen_columns}}
   FOR one IN
     SELECT a.attname, a.atttypid::regtype AS type, {{hides_names(a.atttypid)}} AS hides_names,
       {{binary_forms(a.atttypid, format('($1).%I', a.attname), true)}} AS stored,
-      {{binary_forms(a.atttypid, format('($1).%I::text::%s', a.attname, a.atttypid::regtype), true)}} AS sent
+      {{binary_forms(a.atttypid, format(
+        CASE WHEN {{is_lossy(a.atttypid)}} THEN 'multimaster.exact_text(($1).%I)::%s' ELSE '($1).%I::text::%s' END,
+        a.attname, a.atttypid::regtype), true)}} AS sent
     FROM pg_attribute a
     WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
   LOOP
@@ -51,7 +45,8 @@ BEGIN
 END
 $function$;
 
--- Creates or drops the on_inexact() trigger of a table and of its child tables, as their column types require.
+-- Creates or drops the on_inexact() and on_lossy() triggers of a table and of its child tables, as their column types
+-- require.
 CREATE OR REPLACE FUNCTION multimaster.fix_exact(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
 DECLARE
@@ -59,7 +54,12 @@ DECLARE
 BEGIN
   PERFORM multimaster.fix_exact(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
     AND (SELECT bool_or(c.relkind = 'r' AND c.relpersistence = 'p') FROM pg_class c WHERE c.oid = i.inhrelid);
-  -- Most tables have only built-in types. This cheap test saves them the planning of the query below.
+  -- Most tables have only ordinary built-in types. These cheap tests save them the planning of larger queries.
+  IF EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND {{writes_corrections}}) OR EXISTS (
+    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND {{may_be_lossy(a.atttypid)}})
+  THEN
+    PERFORM multimaster.fix_corrections(relation);
+  END IF;
   IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
     is_needed := {{has_inexact_column(relation)}};
   END IF;
@@ -85,7 +85,8 @@ GRANT EXECUTE ON FUNCTION multimaster.report_stored_name() TO PUBLIC;
 
 -- @define exact_output
 -- The C names of output functions that extensions use and that are known to lose no precision.
-'{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}'
+'{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out,'
+'ean13_out,bqarr_out}'
 
 -- @define with_parts(type, value, follows_all)
 -- A WITH clause that lists the types within a type, each with the SQL text of an expression for its values. `is_inside`
@@ -113,19 +114,23 @@ WITH RECURSIVE part (oid, value, is_inside) AS (
 -- whose text form is trusted to be exact. `type` evaluates to the OID of the type, and `value` to the SQL text that
 -- refers to the value.
 --
--- A type without a binary form, such as box2d, is first cast to a type that has one, if there is such a cast. The
--- expressions call only C functions, and use nothing in schema multimaster.
+-- A type without a binary form, such as box2d, is first cast to a type that has one. Without such a cast, as for seg,
+-- the expression tells whether the text restores the value. The expressions call only C functions, and use nothing in
+-- schema multimaster.
 CASE WHEN {{type}} >= 16384 THEN (
   {{with_parts({{type}}, {{value}}, {{follows_all}})}}
   SELECT string_agg(format(CASE WHEN p.is_inside THEN 'ARRAY(SELECT %s)' ELSE '%s' END, f.form), ', ' ORDER BY p.value)
   FROM part p, {{row_with_oid(pg_type, p.oid)}} t, {{row_with_oid(pg_proc, t.typoutput)}} o, LATERAL (
-    SELECT format('%s(%s)', t.typsend, p.value) WHERE t.typsend <> 0
+    SELECT format('%s(%s)', t.typsend, p.value), 1 WHERE t.typsend <> 0
     UNION ALL
-    SELECT format('%s(%s(%s))', b.typsend, k.castfunc::regproc, p.value)
+    SELECT format('ROW(%1$s)::record *= ROW(%1$s::text::%2$s)::record', p.value, t.oid::regtype), 3
+    WHERE {{follows_all}}
+    UNION ALL
+    SELECT format('%s(%s(%s))', b.typsend, k.castfunc::regproc, p.value), 2
     FROM pg_cast k, {{row_with_oid(pg_type, k.casttarget)}} b, {{row_with_oid(pg_proc, k.castfunc)}} c
     WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
       AND c.pronargs = 1
-    ORDER BY 1 LIMIT 1
+    ORDER BY 2, 1 LIMIT 1
   ) f (form)
   WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ({{exact_output}})) END
 
@@ -135,6 +140,20 @@ CASE WHEN {{type}} >= 16384 THEN (
   {{with_parts({{type}}, '', true)}}
   SELECT FROM part p, {{row_with_oid(pg_type, p.oid)}} t
   WHERE p.is_inside AND t.oid < 16384 AND t.typname ~ '^_?(reg|aclitem$)'))
+
+-- @define refuse_unseen_columns
+-- PL/pgSQL for a trigger that queries its table's columns. It would miss one that is newer than the snapshot.
+IF {{keeps_snapshot}} THEN
+  IF {{has_unseen_column(tg_relid)}} OR EXISTS (
+    {{with_parts((SELECT c.reltype FROM pg_class c WHERE c.oid = tg_relid), '', true)}}
+    SELECT FROM part p, {{row_with_oid(pg_type, p.oid)}} t
+    WHERE p.is_inside AND t.oid >= 16384 AND t.typtype = 'c' AND {{has_unseen_column(t.typrelid)}})
+  THEN
+    RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent schema change',
+      DETAIL = format('Table "%s" was altered after the transaction took its snapshot.', tg_table_name),
+      HINT = 'The transaction might succeed if retried.';
+  END IF;
+END IF;
 
 -- @define has_unseen_column(relation)
 -- Whether a table or a row type has been rewritten, or has got a column, after the transaction's snapshot.

@@ -99,8 +99,8 @@ BEGIN
 END
 $function$;
 
--- At the start of a proxy, creates or drops a table's on_generated() and on_inexact() triggers as needed. Returns false
--- if the table is locked, for example by a transaction in doubt. The next start then tries again.
+-- At the start of a proxy, creates or drops the triggers of fix_generated() and fix_exact() as needed. Returns false if
+-- the table is locked, for example by a transaction in doubt. The next start then tries again.
 CREATE OR REPLACE FUNCTION multimaster.fix_generated_unless_locked(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN

@@ -54,6 +54,7 @@ BEGIN
         'base', CASE WHEN t.typtype = 'd' THEN ({{base_type}} AND EXISTS (
           SELECT FROM below d JOIN pg_constraint k ON k.contypid = d.domain WHERE {{may_be_violated}})) END,
         'bare', CASE WHEN t.typtype = 'd' THEN ({{base_type}}) END,
+        'lossy', {{is_lossy(a.atttypid)}},
         'generated', a.attgenerated <> '',
         'computed', (
           SELECT json_build_object('expression', pg_get_expr(g.adbin, g.adrelid), 'from', (

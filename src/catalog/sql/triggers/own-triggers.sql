@@ -53,12 +53,13 @@ BEGIN
 END
 $function$;
 
--- Undoes show_own_triggers(): marks the proxy's triggers as internal again, and enables them. Enabling the checksum
--- trigger of generated columns is left to fix_generated().
+-- Undoes show_own_triggers(): marks the proxy's triggers as internal again, and enables them. Enabling those that
+-- also fire in a replay is left to fix_generated() and fix_corrections().
 CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE WHEN {{adds_checksums}} THEN t.tgenabled ELSE 'O' END
+  UPDATE pg_trigger t SET tgisinternal = true,
+    tgenabled = CASE WHEN {{adds_checksums}} OR {{writes_corrections}} THEN t.tgenabled ELSE 'O' END
   WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[])
     AND {{is_own_trigger}} AND NOT t.tgisinternal;
   PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
@@ -78,7 +79,7 @@ SELECT format('DROP TRIGGER %I ON %s', t.tgname, t.tgrelid::regclass)
 FROM pg_trigger t WHERE {{is_own_trigger}} AND t.tgparentid = 0
 
 -- @define is_own_trigger
-({{adds_checksums}} OR {{checks_exactness}} OR {{is_guard}})
+({{adds_checksums}} OR {{checks_exactness}} OR {{writes_corrections}} OR {{is_guard}})
 
 -- @define identifier_pattern
 (?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)

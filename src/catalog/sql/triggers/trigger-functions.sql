@@ -12,6 +12,9 @@
 -- @define checks_exactness
 {{calls_own(on_inexact)}}
 
+-- @define writes_corrections
+{{calls_own(on_lossy)}}
+
 -- @define is_guard
 {{calls_own(on_bypass)}}
 

@@ -1,6 +1,7 @@
 import type pg from 'pg';
 import * as z from 'zod';
 import { DESCRIPTION_FORMAT, type Description } from '../../../catalog/descriptions/catalogs.ts';
+import { COMPARE_EXACTLY } from '../../../catalog/sql/fragments.ts';
 import { USER_TYPES, type UserType } from '../../../catalog/user-types.ts';
 import { CommandError, type CommandService } from '../../../cluster/links/command-channel.ts';
 import { LosslessClient } from '../../../postgres/encoding/lossless-client.ts';
@@ -109,6 +110,8 @@ export class VerifyService implements CommandService {
     snapshot: operation(z.object({ after: z.int(), timeout: z.int().min(0).max(MAX_SNAPSHOT_WAIT) }), (point) =>
       this.#snapshot(point),
     ),
+    /** Makes the operations on tables compare exact texts in this snapshot. It must precede them. */
+    compareExactly: operation(nothing, () => this.#client.query(COMPARE_EXACTLY).then(() => null)),
     /** Returns the format of the list `descriptions`. */
     descriptionFormat: operation(nothing, () => Promise.resolve(DESCRIPTION_FORMAT)),
     /** Returns the next items of a list, or null at its end. */

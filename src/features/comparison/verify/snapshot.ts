@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { HAS_OWN_SCHEMA } from '../../../catalog/own-schema.ts';
 import { CommitProgress } from '../../../commit/core/commit-progress.ts';
 import { positionsByLanes, toIndex } from '../../../replication/commit/commit-origins.ts';
 import type { PausePoint } from '../../../replication/commit/commit-pauses.ts';
@@ -21,6 +22,8 @@ export interface SnapshotPosition extends Committed {
   readonly id: string;
   /** Why the proxy could not pause commits for the snapshot. A concurrent commit may then be counted but invisible. */
   readonly problem?: string;
+  /** Whether the node offers the operation `compareExactly`. A proxy before SINCE_0_11 omits this. */
+  readonly hasExactText?: boolean;
 }
 
 export type Pauses = Pick<LocalReplica, 'pauseCommitsAt'>;
@@ -51,6 +54,11 @@ const COMMITTED = `
 SELECT external_id AS name, remote_lsn::text AS lsn FROM pg_catalog.pg_replication_origin_status
 WHERE external_id LIKE 'pgmm\\_commit\\_%'`;
 
+const EXPORT = `
+SELECT pg_export_snapshot() AS id, ${HAS_OWN_SCHEMA} AND EXISTS (
+  SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_roles r ON r.oid = p.proowner
+  WHERE n.nspname = 'multimaster' AND p.proname = 'exact_text' AND r.rolsuper) AS "hasExactText"`;
+
 export async function readCommitted(client: pg.Client): Promise<Committed> {
   const { rows } = await client.query<{ name: string; lsn: string }>(COMMITTED);
   const positions = positionsByLanes(rows.map((row) => [row.name, toIndex(row.lsn)]));
@@ -67,9 +75,9 @@ export async function takeSnapshot(
   await client.query(`BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; ${SETTINGS}`);
   // The first query takes the snapshot.
   const position = await (pauses === undefined ? readCommitted(client) : readWhilePaused(client, point, pauses));
-  const [{ id }] = (await client.query<{ id: string }>('SELECT pg_export_snapshot() AS id')).rows;
+  const [{ id, hasExactText }] = (await client.query<{ id: string; hasExactText: boolean }>(EXPORT)).rows;
   const beginCopy = `BEGIN ISOLATION LEVEL REPEATABLE READ READ WRITE; SET TRANSACTION SNAPSHOT '${id}'; ${SETTINGS}`;
-  return { position: { ...position, id }, beginCopy };
+  return { position: { ...position, id, hasExactText }, beginCopy };
 }
 
 /** Commits wait for this one local query, and never for another node or for the command. */

@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { COMPARED_COLUMN, comparedRow } from '../../../catalog/sql/fragments.ts';
+import { COMPARED_COLUMN, COMPARED_VALUE, comparedRow } from '../../../catalog/sql/fragments.ts';
 import { CommandError } from '../../../cluster/links/command-channel.ts';
 import { COLUMN_TYPES, queryRows, type TableSource } from './read-table.ts';
 import { INTERRUPTED, pagesOf, type LocalSnapshot } from './snapshot.ts';
@@ -78,7 +78,7 @@ WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND (c.relkind = 'r' O
   AND n.nspname NOT LIKE 'pg\\_temp\\_%' OR c.oid = ANY ('{${[...CATALOGS.keys()].join()}}'::regclass[])`;
 
 const COLUMNS = `
-SELECT quote_ident(a.attname) AS name, quote_ident(a.attname) AS shown, ${COMPARED_COLUMN} AS compared, coalesce((
+SELECT quote_ident(a.attname) AS name, ${COMPARED_VALUE} AS shown, ${COMPARED_COLUMN} AS compared, coalesce((
   SELECT a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1]) FROM pg_index i
   WHERE i.indrelid = a.attrelid AND (i.indisprimary OR i.indisreplident) ORDER BY i.indisprimary DESC LIMIT 1
 ), false) AS "isKey"

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { callsUserFunction } from '../../../catalog/sql/fragments.ts';
+import { callsUserFunction, isLossy, SENT_COLUMN } from '../../../catalog/sql/fragments.ts';
 import { USER_TYPES_WITH_LABELS, type UserType } from '../../../catalog/user-types.ts';
 import type { ServerConnection } from '../../../postgres/connection.ts';
 import { literal, quote } from '../../../runtime/sql-text.ts';
@@ -48,6 +48,10 @@ const IS_USER_GENERATED = `a.attgenerated = 's' AND (
   SELECT ${callsUserFunction('f.adbin')} FROM pg_catalog.pg_attrdef f
   WHERE f.adrelid = a.attrelid AND f.adnum = a.attnum)`;
 
+const COPIED_COLUMNS = `pg_catalog.pg_attribute a
+  WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR ${IS_USER_GENERATED})
+  ORDER BY a.attnum`;
+
 /** A table whose rows are copied, with the details that only the donor needs. */
 export interface SourceTable extends CopiedTable {
   /** Bytes on disk. */
@@ -70,11 +74,10 @@ SELECT n.nspname AS schema, c.relname AS name,
   CASE c.relkind WHEN 'm' THEN 'materialized view' ELSE 'table' END AS kind,
   pg_catalog.pg_table_size(c.oid) AS size, e.condition, c.oid::pg_catalog.int8 AS oid,
   c.relkind = 'r' AND coalesce(e.condition, '') = '' AND NOT EXISTS (
-    SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped AND ${IS_USER_GENERATED}
+    SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped
+      AND (${IS_USER_GENERATED} OR ${isLossy('a.atttypid')})
   ) AS "isDirect",
-  ARRAY(SELECT a.attname FROM pg_catalog.pg_attribute a
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR ${IS_USER_GENERATED})
-    ORDER BY a.attnum) AS columns
+  ARRAY(SELECT a.attname FROM ${COPIED_COLUMNS}) AS columns, ARRAY(SELECT ${SENT_COLUMN} FROM ${COPIED_COLUMNS}) AS items
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (
   SELECT true AS belongs, x.extcondition[k.place] AS condition, k.place
@@ -88,11 +91,17 @@ WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND (c.relkind = 'r' OR
 ORDER BY n.nspname, c.relname`;
 
 export async function readTables(connection: ServerConnection): Promise<SourceTable[]> {
-  type Found = CopiedTable & { size: number; condition: string | null; oid: number; isDirect: boolean };
+  type Found = CopiedTable & {
+    size: number;
+    condition: string | null;
+    oid: number;
+    isDirect: boolean;
+    items: string[];
+  };
   const rows = await ask<Found>(connection, TABLES);
-  return rows.map(({ schema, name, kind, columns, size, condition, oid, isDirect }) => {
+  return rows.map(({ schema, name, kind, columns, size, condition, oid, isDirect, items }) => {
     const table = `${quote(schema)}.${quote(name)}`;
-    const query = `SELECT ${columns.map(quote).join(', ')} FROM ONLY ${table} ${condition ?? ''}`;
+    const query = `SELECT ${items.join(', ')} FROM ONLY ${table} ${condition ?? ''}`;
     return { schema, name, kind, columns, size, query, relation: { oid, isDirect }, isLockable: kind === 'table' };
   });
 }

@@ -83,7 +83,8 @@ export function connectReader(server: CutOptions['server'], database: string): P
     ...server,
     database,
     applicationName: COPY_READER,
-    settings: { lock_timeout: `${LOCK_TIMEOUT}ms`, row_security: 'off' },
+    // PostgreSQL can read back every interval only in this style.
+    settings: { lock_timeout: `${LOCK_TIMEOUT}ms`, row_security: 'off', IntervalStyle: 'iso_8601' },
   });
 }
 

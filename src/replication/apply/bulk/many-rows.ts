@@ -1,6 +1,6 @@
 import { quote } from '../../../runtime/sql-text.ts';
 import type { PlacedForeignKey } from '../foreign-keys/placed-foreign-key.ts';
-import type { TableStatements } from '../rows/statements.ts';
+import { exactText, type TableStatements } from '../rows/statements.ts';
 import type { ColumnInfo } from '../rows/table-info.ts';
 
 /**
@@ -84,6 +84,15 @@ export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): s
 const image = (values: readonly string[]): string =>
   `ROW(${values.join(', ')})::pg_catalog.text COLLATE pg_catalog."C"`;
 
+/** The image of the row `t`, with each value in the text that the origin sends. */
+const storedImage = (table: TableStatements): string =>
+  image(
+    table.writtenColumns.map((i) => {
+      const column = `t.${quoted(table, i)}`;
+      return columnInfo(table, i)?.lossy === true ? exactText(column) : column;
+    }),
+  );
+
 /** Returns an indexed column for finding a batch's rows. Skips columns with NULLs, which `= ANY` cannot match. */
 export function indexedColumn(table: TableStatements, hasNulls: (column: number) => boolean): number | undefined {
   return table.writtenColumns.find((i) => {
@@ -114,7 +123,7 @@ export function changeByImage(table: TableStatements, written: readonly number[]
   const columns = table.writtenColumns;
   const arrays = unnestParameters(table, written, [...columns.map(() => 'pg_catalog.text[]'), 'pg_catalog.int4[]']);
   const old = image(columns.map((_, at) => `s.v${written.length + at + 1}`));
-  const here = image(columns.map((i) => `t.${quoted(table, i)}`));
+  const here = storedImage(table);
   const last = written.length + columns.length + 1;
   const found = `found w WHERE t.ctid = w.at AND ${here} = w.image`;
   const change =
@@ -141,7 +150,7 @@ export function lockByImage(table: TableStatements, indexed: number | undefined,
     columns.map(() => 'pg_catalog.text[]'),
   );
   const wanted = image(columns.map((_, at) => `s.v${at + 1}`));
-  const here = image(columns.map((i) => `t.${quoted(table, i)}`));
+  const here = storedImage(table);
   return `SELECT FROM ONLY ${table.name} t
     WHERE ${here} IN (SELECT ${wanted} FROM ${arrays}) AND ${lookup(table, indexed, 0)} FOR ${mode} OF t`;
 }

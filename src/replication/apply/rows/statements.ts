@@ -36,6 +36,9 @@ type Assignment = readonly [column: number, sent: string];
 export const tableName = (relation: { schema: string; name: string }): string =>
   `${quote(relation.schema)}.${quote(relation.name)}`;
 
+/** Returns an expression for the text in which the origin sends a value of a lossy type. */
+export const exactText = (value: string): string => `multimaster.exact_text(${value})`;
+
 /**
  * Returns an SQL condition that two lists of values are binary-equal. Without the casts to record, PostgreSQL would
  * compare the rows column by column, and look for a `*=` operator of each type.
@@ -243,11 +246,13 @@ export class TableStatements {
    * because the domain's constraints might no longer accept it.
    */
   #newValue(i: number, sent: string, now: string): string {
-    const { base, type } = this.#column(i) ?? {};
+    const { base, type, lossy } = this.#column(i) ?? {};
     if (typeof base !== 'string') return sent;
+    const text = (value: string): string =>
+      lossy === true ? exactText(`${value}::${base}`) : `${value}::${base}::pg_catalog.text`;
     return (
-      `CASE WHEN ${now}::${base}::pg_catalog.text COLLATE pg_catalog."C" ` +
-      `IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`
+      `CASE WHEN ${text(now)} COLLATE pg_catalog."C" ` +
+      `IS NOT DISTINCT FROM ${text(sent)} THEN ${now} ELSE ${sent}::${base}::${type} END`
     );
   }
 
@@ -316,7 +321,9 @@ export class TableStatements {
   /** Returns a query that locks a row. `mode` is the lock strength, such as KEY SHARE. */
   lock(before: Tuple, byKey: boolean, mode: string): Statement {
     const parameters = new Parameters();
-    const { condition, shape } = this.match(before, byKey, parameters);
+    // No later attempt looks for a missing row, and equal tsquery values can differ in their bytes.
+    const careful = this.writtenColumns.some((i) => this.#column(i)?.lossy === true);
+    const { condition, shape } = this.match(before, byKey, parameters, careful);
     return this.#statement(
       `l${mode};${shape}`,
       parameters.values,
@@ -368,12 +375,14 @@ export class TableStatements {
   /**
    * Returns the condition that finds one row of a keyless table by binary equality. The origin sends values as text,
    * and a parsed value can differ in its bytes from the stored one: an array that once contained NULL keeps its null
-   * bitmap. So if `careful` is true, the condition falls back to comparing the values as text.
+   * bitmap. So if `careful` is true, the condition falls back to comparing the values as text. Among rows
+   * with the same text, it prefers one with the same exact text, which a proxy before SINCE_0_11 does not send.
    */
   #imageSql(before: Tuple, first: number, careful: boolean): string {
     const names: string[] = [];
     const values: string[] = [];
     const lookups: string[] = [];
+    const preferred: string[] = [];
     this.writtenColumns.forEach((i, at) => {
       const column = this.#column(i);
       if (column === undefined)
@@ -381,6 +390,10 @@ export class TableStatements {
       const placeholder = `$${first + at}::${column.base ?? column.type}`;
       names.push(`t.${this.#quoted(i)}${column.base === null ? '' : `::${column.base}`}`);
       values.push(placeholder);
+      if (column.lossy === true)
+        preferred.push(
+          `${exactText(names[at])} COLLATE pg_catalog."C" OPERATOR(pg_catalog.<>) ${exactText(placeholder)}`,
+        );
       if (!column.indexed) return;
       const isNull = before[i] === null;
       lookups.push(`${this.#quoted(i)} ${isNull ? 'IS NULL' : `${column.equals ?? '='} ${placeholder}`}`);
@@ -392,7 +405,8 @@ export class TableStatements {
     const found = (image: string, place = 't.ctid') =>
       `(SELECT ${place} FROM ${this.only} t WHERE ${[...inner, image].join(' AND ')} LIMIT 1)`;
     const same = found(`${here} OPERATOR(pg_catalog.*=) ${sent}`);
-    const text = `${here}::pg_catalog.text OPERATOR(pg_catalog.=) ${sent}::pg_catalog.text`;
+    const order = preferred.length > 0 ? ` ORDER BY ${preferred.join(', ')}` : '';
+    const text = `${here}::pg_catalog.text OPERATOR(pg_catalog.=) ${sent}::pg_catalog.text${order}`;
     // Repeat the lookup conditions in the outer statement, so that its partitions are pruned too.
     if (this.info.isPartitioned === true)
       return [...lookups, `(tableoid, ctid) = ${found(text, 't.tableoid, t.ctid')}`].join(' AND ');

@@ -37,6 +37,8 @@ export interface ColumnInfo {
   readonly base: string | null;
   /** The base type, if the column's type is a domain of any kind. */
   readonly bare?: string | null;
+  /** True if the type's output function can give different values the same text (catalog/sql/replay/exact-text.sql). */
+  readonly lossy?: boolean;
   readonly generated: boolean;
   /** The expression and the input columns of a stored generated column. */
   readonly computed?: { readonly expression: string; readonly from: readonly string[] } | null;

@@ -25,11 +25,13 @@ export class FilledViews {
     this.#sink.once(`UPDATE pg_catalog.pg_class SET relkind = 'r', relhasrules = false,
           relreplident = CASE relreplident WHEN 'i' THEN 'i' ELSE 'f' END::"char"
       WHERE oid = ${literal(name)}::pg_catalog.regclass AND relkind = 'm'`);
+    this.#sink.once(`SELECT multimaster.set_view_corrections(${literal(name)}, true)`);
   }
 
   /** Turns the tables back into materialized views. Call this before any statement that depends on their real kind. */
   close(): void {
     for (const name of this.#open) {
+      this.#sink.once(`SELECT multimaster.set_view_corrections(${literal(name)}, false)`);
       this.#sink.once(`UPDATE pg_catalog.pg_class SET relkind = 'm', relhasrules = true, relispopulated = true,
           relreplident = CASE relreplident WHEN 'i' THEN 'i' ELSE 'd' END::"char"
         WHERE oid = ${literal(name)}::pg_catalog.regclass AND relkind = 'r'`);
