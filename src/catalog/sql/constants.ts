@@ -42,6 +42,8 @@ export const IDENTITY_VALUES = 'multimaster.identity_values';
 
 export const WRITER_DETAIL = 'The other nodes would write those rows again.';
 export const WRITER_HINT = 'Let a trigger do the writing.';
+/** The message of replay/extra-rows.sql. */
+export const EXTRA_ROWS = 'a function of a constraint, index, generated column or partition key writes rows';
 
 /** The job table of pg_cron. Its trigger notifies the scheduler of changes, but does not fire during replay. */
 export const CRON_JOBS = '"cron"."job"';

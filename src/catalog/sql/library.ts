@@ -41,6 +41,7 @@ const FILES: readonly string[] = [
   'replay/tree-text.sql',
   'replay/exact-text.sql',
   'replay/corrections.sql',
+  'replay/extra-rows.sql',
   'replay/exact-values.sql',
   'replay/generated-columns.sql',
   'triggers/own-triggers.sql',

@@ -74,6 +74,7 @@ export const APPLY_SETTINGS = {
   row_security: 'off',
   client_min_messages: 'error',
   check_function_bodies: 'off',
+  track_counts: 'on',
   // Always find rows by their key. A sequential scan planned for a new, small table would stay cached as the table
   // grows.
   plan_cache_mode: 'force_generic_plan',
@@ -96,7 +97,8 @@ const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without
  * failed before releasing it.
  */
 const UNLOCK = 'SELECT pg_catalog.pg_advisory_unlock_all()';
-const ROLLBACK = `ROLLBACK; ${UNLOCK}`;
+/** The flush resets the counters that catalog/sql/replay/extra-rows.sql reads. */
+const ROLLBACK = `ROLLBACK; ${UNLOCK}, pg_catalog.pg_stat_force_next_flush()`;
 
 const DUPLICATE_OBJECT = '42710';
 const LOCK_NOT_AVAILABLE = '55P03';

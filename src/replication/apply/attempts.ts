@@ -87,6 +87,7 @@ const RETRY_RULES: readonly RetryRule[] = [
   // avoids recomputing it.
   { applies: ({ error, attempt }) => error.sqlstate === GENERATED_DIFFERS && !attempt.careful, retry: 'next' },
   // A CHECK or NOT NULL constraint that fails here can be skipped, because the row has passed it on the origin.
+  // So can one that writes rows.
   { applies: (failed) => failed.waiveCheck(), retry: 'same' },
 ];
 

@@ -505,7 +505,9 @@ export class TransactionReplay {
     role.asProxy.once(PLAN_FREELY);
     // Write the DDL message to the WAL before the statement's changes, for nodes that catch up from this node.
     this.#emitMessage(DDL_PREFIX, content);
+    if (!runsScript) this.changes.extraRows.open();
     role.runSchemaStatement(statements);
+    this.changes.extraRows.close('schema statement');
     if (!this.#isDecided) role.asProxy.once(REFUSE_BESIDE_JOBS);
     role.asProxy.once(PLAN_BY_KEY);
     if (renamed !== undefined) this.#schemas.rename(renamed);

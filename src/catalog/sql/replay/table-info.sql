@@ -94,6 +94,7 @@ BEGIN
         AND NOT {{has_replay_condition}}),
     'hasChecksums', EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND {{adds_checksums}}),
+    'evaluatesCode', multimaster.evaluates_user_code(relation, inserted),
     -- A cheap test of whether the table may call user-defined functions. Most tables do not, and the exact test takes a
     -- millisecond.
     'callsFunctions', c.relchecks > 0

@@ -234,5 +234,9 @@ ARRAY(
   SELECT concat(l.relation, n.counts)
   FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),
     pg_stat_get_xact_tuples_updated(l.relation), pg_stat_get_xact_tuples_deleted(l.relation)]) n (counts)
-  WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
-    AND 0 < ANY (n.counts) AND l.relation::regclass::text !~ '^([0-9]+$|(pg_toast|multimaster)[.])')
+  WHERE 0 < ANY (n.counts) AND {{is_written_table}})
+
+-- @define is_written_table
+-- Whether the row `l` of pg_locks is this backend's lock for writing a user's relation that still exists.
+CASE WHEN l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
+  THEN l.relation::regclass::text !~ '^([0-9]+$|(pg_toast|multimaster)[.])' END

@@ -4,6 +4,7 @@ import { quote } from '../../../runtime/sql-text.ts';
 import { readRowChange, type RowChange } from '../../pgoutput/tuples.ts';
 import { BulkChanges } from '../bulk/bulk-changes.ts';
 import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
+import { ExtraRows } from './extra-rows.ts';
 import type { ForeignKeyChecks } from '../foreign-keys/foreign-key-checks.ts';
 import { IdentityColumns, sendRow } from './identity-columns.ts';
 import { asUpdate, PartitionMoves } from './partition-moves.ts';
@@ -27,6 +28,7 @@ export class RowChanges {
   );
   readonly #moves: PartitionMoves;
   readonly identity: IdentityColumns;
+  readonly extraRows: ExtraRows;
   /** True if several of the origin's row changes were combined into one statement. */
   hasBulk = false;
   /** True if an UPDATE assumed that an identity column is unchanged. If the assumption is wrong, it finds no row. */
@@ -45,6 +47,7 @@ export class RowChanges {
     this.#careful = careful;
     this.#isDecided = isDecided;
     this.identity = new IdentityColumns(context.role.asProxy);
+    this.extraRows = new ExtraRows(context.role.asProxy);
     this.#moves = new PartitionMoves(context.role, context.cache, beforeLookup);
     if (batching !== undefined) {
       this.bulk = new BulkChanges(
@@ -73,7 +76,7 @@ export class RowChanges {
       this.bulk?.flush();
       const statement = route.build(asUpdate(deleted, inserted), this.#careful);
       if (statement.identity !== undefined) this.identity.open(route);
-      const sink = this.#sinkFor(inserted.table, 'update', route);
+      const sink = this.#sinkFor(inserted.table, 'update', 2, route);
       // A generic plan would lock all partitions.
       sink.once(USE_CUSTOM_PLANS);
       sendRow(sink, statement, (rows) => this.#onRowResult(rows, deleted.table, 'update'));
@@ -89,15 +92,17 @@ export class RowChanges {
   }
 
   /**
-   * Prepares `table` for a write, and returns the sink for the statement. `named` is the table that the statement
-   * names: `table` itself, or its ancestor if a row moves between partitions.
+   * Prepares `table` for a write of `rows`, and returns the sink for the statement. `named` is the table that the
+   * statement names: `table` itself, or its ancestor if a row moves between partitions.
    */
-  #sinkFor(table: TableStatements, type: RowChange['type'], named = table): TableSink {
+  #sinkFor(table: TableStatements, type: RowChange['type'], rows: number | Buffer, named = table): TableSink {
     const { name, info } = table;
     const { ofCheck = null, other = null } = info.writers ?? {};
     if (other !== null && type !== 'delete') throw writesAgain(name, other);
     this.#context.waived.openDomains();
-    this.#context.waived.open(name, ofCheck !== null);
+    this.#context.waived.open(name, ofCheck !== null || (info.evaluatesCode === true && this.#context.waived.mayWrite));
+    if (info.evaluatesCode === true) this.extraRows.open();
+    this.extraRows.expect(rows);
     if (info.deferrable && named.info.access.hasCode) this.#context.waived.openKeys(name);
     this.assumesIdentity ||= type === 'update' && !this.#careful && named.hasHiddenIdentity;
     const sink = this.#context.role.writeRows(named, type);
@@ -107,16 +112,17 @@ export class RowChanges {
 
   #send(table: TableStatements, change: RowChange): void {
     let statement = table.build(change, this.#careful);
+    let written = 1;
     if (statement.identity !== undefined) {
       // An UPDATE needs a temporary trigger to set an identity column, and adding that trigger can lock a row of
       // pg_class. During catch-up (`#isDecided`), that lock could block another replay that must commit before this
       // one. So catch-up uses DELETE and INSERT instead.
-      if (this.#isDecided) statement = table.replace(change, this.#careful);
+      if (this.#isDecided) [statement, written] = [table.replace(change, this.#careful), 2];
       else this.identity.open(table);
     }
     const { type } = change;
     const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
-    sendRow(this.#sinkFor(table, type), statement, check);
+    sendRow(this.#sinkFor(table, type, written), statement, check);
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
@@ -130,7 +136,7 @@ export class RowChanges {
       if (found !== rows)
         this.rowCountMismatch ??= `${found} rows instead of ${rows} to change in ${describeLookup(table)}`;
     };
-    const sink = this.#sinkFor(table, 'update');
+    const sink = this.#sinkFor(table, 'update', rows);
     sink.once(USE_CUSTOM_PLANS);
     if (allRows) {
       sink.once(USE_HASH_JOINS);
@@ -143,12 +149,13 @@ export class RowChanges {
   }
 
   #sendCopy(table: TableStatements, data: Buffer): void {
-    this.#sinkFor(table, 'insert').copy(table, data);
+    this.#sinkFor(table, 'insert', data).copy(table, data);
   }
 
   flush(): void {
     this.deletes.flush();
     this.bulk?.flush();
+    this.extraRows.close();
   }
 }
 

@@ -99,6 +99,8 @@ export interface TableInfo {
    * domain, index or generated column.
    */
   readonly writers?: { readonly ofCheck: string | null; readonly other: string | null } | undefined;
+  /** True if a write of a row may call a user's function, whose text may not show that it writes. */
+  readonly evaluatesCode?: boolean;
   /** The JSON from which this object was parsed. Comparing it with a later lookup detects a changed definition. */
   readonly text: string;
 }

@@ -1,3 +1,4 @@
+import { EXTRA_ROWS } from '../../../catalog/sql/constants.ts';
 import type { PgError } from '../../../runtime/errors.ts';
 import type { StatementSink } from '../pipeline.ts';
 import { tableName } from './statements.ts';
@@ -17,6 +18,8 @@ export class WaivedChecks {
   /** The tables whose deferrable keys are currently unchecked. Undefined until `waiveKeys` allows that. */
   #keys: Set<string> | undefined;
   readonly #isNext: boolean;
+  /** True once a function has written rows, which may be that of a CHECK constraint. */
+  mayWrite = false;
   #domains: 'checked' | 'waived' | 'open' = 'checked';
 
   /**
@@ -35,6 +38,7 @@ export class WaivedChecks {
 
   /** Marks the violated CHECK or NOT NULL constraint to be disabled. Returns whether a retry may now succeed. */
   waive(error: PgError): boolean {
+    if (error.message === EXTRA_ROWS && !this.mayWrite) return (this.mayWrite = true);
     if (this.#isNext && this.#domains === 'checked' && violatesDomain(error)) {
       this.#domains = 'waived';
       return true;
