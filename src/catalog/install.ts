@@ -329,9 +329,11 @@ async function adaptExistingRelations(budget: LockBudget, isNewNode: boolean): P
   );
   await budget.forEach(
     `SELECT c.oid FROM pg_class c
-     WHERE c.relkind = 'r' AND c.relpersistence = 'p'
+     WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384
+       AND c.relnamespace <> 'multimaster'::regnamespace
        AND (c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')
-         OR c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE ${fragment('may_be_lossy', 'a.atttypid')})
+         OR c.oid IN (SELECT a.attrelid FROM pg_attribute a
+             WHERE ${fragment('may_be_lossy', 'a.atttypid')} OR ${fragment('may_hold_oids', 'a.atttypid')})
            AND (${fragment('has_inexact_column', 'c.oid')} OR ${fragment('has_lossy_column', 'c.oid')}))`,
     'multimaster.fix_generated_unless_locked(item::oid)',
   );

@@ -121,7 +121,7 @@ function runsWriter(definitions: Definitions, relation: RelationDefinition): boo
   if (['v', 'm', 'f'].includes(kind) || rules !== undefined || hasRowSecurity) return true;
   const isHarmless = (oid: number): boolean => {
     const routine = definitions.functions.get(oid);
-    return routine?.schema === 'multimaster' && ['on_bypass', 'on_lossy'].includes(routine.name);
+    return routine?.schema === 'multimaster' && ['on_bypass', 'on_inexact', 'on_lossy'].includes(routine.name);
   };
   return (
     triggers.some((trigger) => trigger.function >= FIRST_USER_OID && !isHarmless(trigger.function)) ||

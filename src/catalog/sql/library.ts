@@ -42,6 +42,7 @@ const FILES: readonly string[] = [
   'replay/exact-text.sql',
   'replay/corrections.sql',
   'replay/extra-rows.sql',
+  'replay/stored-oids.sql',
   'replay/exact-values.sql',
   'replay/generated-columns.sql',
   'triggers/own-triggers.sql',

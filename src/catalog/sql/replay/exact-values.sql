@@ -16,7 +16,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_inexact() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET extra_float_digits = 3 SET jit = off AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET extra_float_digits = 3 {{plan_once}} AS $function$
 DECLARE
   one record;
   differs boolean;
@@ -24,15 +24,19 @@ BEGIN
   {{refuse_unseen_columns}}
   FOR one IN
     SELECT a.attname, a.atttypid::regtype AS type, {{hides_names(a.atttypid)}} AS hides_names,
+      {{stored_oids(a.atttypid, format('($1).%I', a.attname))}} AS oids,
       {{binary_forms(a.atttypid, format('($1).%I', a.attname), true)}} AS stored,
       {{binary_forms(a.atttypid, format(
         CASE WHEN {{is_lossy(a.atttypid)}} THEN 'multimaster.exact_text(($1).%I)::%s' ELSE '($1).%I::text::%s' END,
         a.attname, a.atttypid::regtype), true)}} AS sent
     FROM pg_attribute a
-    WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
+    WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
+      AND {{may_hold_oids(a.atttypid)}}
   LOOP
     IF one.hides_names THEN PERFORM multimaster.report_stored_name(); END IF;
-    CONTINUE WHEN one.stored IS NULL OR tg_op = 'DELETE';
+    CONTINUE WHEN tg_op = 'DELETE';
+    IF one.oids IS NOT NULL THEN {{refuse_relation_oids(one.oids, one.attname)}} END IF;
+    CONTINUE WHEN one.stored IS NULL;
     EXECUTE format('SELECT ROW(%s) IS DISTINCT FROM ROW(%s)', one.stored, one.sent) INTO differs USING new;
     CONTINUE WHEN NOT differs;
     RAISE feature_not_supported USING
@@ -60,7 +64,7 @@ BEGIN
   THEN
     PERFORM multimaster.fix_corrections(relation);
   END IF;
-  IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
+  IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND {{may_hold_oids(a.atttypid)}}) THEN
     is_needed := {{has_inexact_column(relation)}};
   END IF;
   IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND {{checks_exactness}}) THEN
@@ -169,4 +173,5 @@ LATERAL (SELECT * FROM {{catalog}} looked_up WHERE looked_up.oid = {{wanted}} OF
 -- Whether the table has a column for on_inexact() to examine.
 EXISTS (
   SELECT FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attnum > 0 AND NOT a.attisdropped
-    AND ({{binary_forms(a.atttypid, 'v', true)}} IS NOT NULL OR {{hides_names(a.atttypid)}}))
+    AND ({{binary_forms(a.atttypid, 'v', true)}} IS NOT NULL OR {{hides_names(a.atttypid)}}
+      OR {{stored_oids(a.atttypid, 'v')}} IS NOT NULL))
