@@ -1,4 +1,5 @@
 import { forEachPaced } from '../runtime/pace.ts';
+import { hasOneSpelling } from '../sql/hash-name.ts';
 import type { SideEffects } from '../sql/side-effects.ts';
 import { DependencyGraph } from './model/dependency-graph.ts';
 import { NEXTVAL, type Expression } from './model/expression.ts';
@@ -8,12 +9,6 @@ import type { RelationDefinition, TriggerDefinition } from './model/relations.ts
 
 /** Built-in volatile functions that change nothing. */
 const HARMLESS = /^(?:random|random_normal|clock_timestamp|timeofday|gen_random_uuid|uuidv[47]|currval|lastval)$/;
-
-/**
- * Matches short ASCII names, which can be recognized reliably in a statement. Other names have several spellings,
- * because PostgreSQL truncates long names and case-folds non-ASCII letters according to the locale.
- */
-const HAS_ONE_SPELLING = /^[ -~]{1,59}$/;
 
 /**
  * Finds the functions that may write, the relations whose use may call them, and each table's sequences. Returns
@@ -31,7 +26,7 @@ export async function analyzeSideEffects(definitions: Definitions): Promise<Side
   await forEachPaced(relations, ([oid, relation]) => {
     const { name, schema } = relation;
     // The key word SET stands for a column that cannot be recognized in a statement.
-    for (const column of keyColumnsOf(relation)) keyColumns.add(HAS_ONE_SPELLING.test(column) ? column : 'set');
+    for (const column of keyColumnsOf(relation)) keyColumns.add(hasOneSpelling(column) ? column : 'set');
     if (writing.has(oid) && schemas.get(schema)?.name !== 'information_schema') unbounded.add(name);
     // A partition uses the sequence of its parent's identity column.
     const lineage = new Set([oid]);
@@ -41,7 +36,7 @@ export async function analyzeSideEffects(definitions: Definitions): Promise<Side
       for (const sequence of used) sequences.set(name, (sequences.get(name) ?? new Set<number>()).add(sequence));
     }
   });
-  if (![...unbounded, ...sequences.keys()].every((name) => HAS_ONE_SPELLING.test(name))) return undefined;
+  if (![...unbounded, ...sequences.keys()].every(hasOneSpelling)) return undefined;
   return {
     unbounded: [...unbounded],
     keyColumns: [...keyColumns].sort(),

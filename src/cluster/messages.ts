@@ -33,7 +33,14 @@ export type PeerMessage =
       readonly data?: Uint8Array | undefined;
     }
   | { readonly t: 'fetch'; readonly gid: Gid; readonly offset: number; readonly limit: number }
-  | { readonly t: 'vote'; readonly gid: Gid; readonly epoch: Epoch; readonly error?: ErrorReport | undefined }
+  | {
+      readonly t: 'vote';
+      readonly gid: Gid;
+      readonly epoch: Epoch;
+      readonly error?: ErrorReport | undefined;
+      /** Promises that no client of the voter sees the transaction before its origin has committed it. */
+      readonly isOriginFirst?: boolean;
+    }
   /** Reports that the replay of a large transaction is progressing or, with `isBlocked`, waits for a table lock. */
   | { readonly t: 'progress'; readonly gid: Gid; readonly isBlocked?: boolean }
   /** Reports that the transaction is no longer in progress on the sender, as of log index `asOf`. */
@@ -70,6 +77,8 @@ export type PeerMessage =
       readonly slow: boolean;
     }
   | { readonly t: 'committed'; readonly index: LogIndex }
+  /** Asks for `committed` as soon as the receiver has committed this index. */
+  | { readonly t: 'want-committed'; readonly index: LogIndex }
   /** Reports the values that the sender's file has for the cluster's settings. */
   | { readonly t: 'settings'; readonly values: SettingValues }
   | ProofMessage

@@ -216,6 +216,7 @@ export class ClusterNode implements LocalNode {
    */
   step(event: NodeEvent): void {
     if (!isPeriodic(event)) this.#wake();
+    if (event.type === 'decoded') this.#options.commits?.tables.record(event.gid, event.data);
     this.#events.push(event);
     if (this.#stepping) return;
     this.#stepping = true;
@@ -434,6 +435,7 @@ export class ClusterNode implements LocalNode {
         if (parts === undefined) return;
         this.clock.receive(parts.clock);
         data?.keepSource(from, message);
+        this.#options.commits?.tables.record(message.gid, message.data);
         this.step({ type: 'message', from, message });
         data?.dropUnused(message.gid);
         return;

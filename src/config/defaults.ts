@@ -37,9 +37,9 @@ export const DEFAULTS = {
   /**
    * - `level`: fast local reads are the reason to have a copy of the data on every node.
    * - `wait_timeout`: equals `member.vote_timeout`, after which a slow member is excluded.
-   * - `outside_cluster`: most applications prefer data that is a few seconds old to an error.
+   * - `outside_cluster`: an application cannot tell old data from current data, and may act on it.
    */
-  reads: { level: 'local', wait_timeout: '10s', outside_cluster: 'serve' },
+  reads: { level: 'local', wait_timeout: '10s', outside_cluster: 'refuse' },
   /** Cluster-wide advisory locks behave as on a single server, and cost nothing unless an application uses them. */
   advisory_locks: 'cluster',
   /** A write that bypasses the proxy reaches only one node. */

@@ -95,7 +95,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'election.follow_writer':
     'How long one node must have 90% of the commits before it becomes the leader and the lease holder, which saves ' +
-    'it round trips. 0s disables this, and so does `reads.outside_cluster: refuse`.',
+    'it round trips. 0s disables this.',
   'member.vote_timeout':
     'How long a member can take to vote before it is excluded. The time starts when the whole transaction has been ' +
     'decoded, and a replay that makes progress is waited for.',
@@ -114,7 +114,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +
     'back, and the silent members are excluded, so keep this above `member.vote_timeout`.',
   'commit.visible':
-    'Where a transaction is visible when COMMIT returns, with `synchronous_commit = on`: on every member, or on the ' +
+    'Where a transaction is committed when COMMIT returns, with `synchronous_commit = on`: on every member, or on the ' +
     "client's node. See docs/reference/reads.md.",
   'commit.order':
     '`strict` commits in log order. `relaxed` commits several transactions at once, and a reader can briefly see a ' +
@@ -124,8 +124,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'reads.level': 'The default of `multimaster.read_level`. See docs/reference/reads.md.',
   'reads.wait_timeout': 'How long a read waits for this node to catch up before it fails with 55P03.',
   'reads.outside_cluster':
-    'Applies while this node is cut off, excluded or catching up. `serve` answers reads from possibly ' +
-    'outdated data, and warns each session. `refuse` fails them with 57P03 and keeps the connection.',
+    'Applies while this node is cut off, excluded or catching up. With `refuse`, reads wait for ' +
+    '`session.readmission_timeout`, and then fail with 57P03. `serve` answers them from possibly outdated data, and ' +
+    'warns each session.',
 
   advisory_locks:
     'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. See ' +
@@ -198,8 +199,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'How long pools then get to close their connections, in maintenance and after SIGTERM. ' +
     'See docs/reference/connections.md.',
   'session.readmission_timeout':
-    'How long a write waits for this node to rejoin the cluster, before its session ends with 57P03. With `off`, ' +
-    'the write fails at once and the session stays. A change applies to new sessions.',
+    'How long a statement waits for this node to rejoin the cluster, before it fails with 57P03. That ends the ' +
+    'session of a writer. With `off`, it fails at once and the session stays. A change applies to new sessions.',
   'session.wal_audit':
     'Which commits are checked against their WAL, and fail if the other nodes would miss a change. `auto` checks ' +
     'those outside the fast path, such as schema changes and calls of functions. If not set, the environment ' +

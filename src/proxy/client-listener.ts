@@ -44,7 +44,10 @@ export function createClientListener(
       else if (isHeaderRefusal(event)) metrics.headerRefusals.inc({ reason: event }, times);
       else metrics.countIntercepted(event, times);
     },
-    sessions: (open: number): void => metrics.clients.set(open),
+    sessions: (open: number, streams: number): void => {
+      metrics.clients.set(open);
+      ports.commits.setHasClients(open + streams > 0);
+    },
   };
   const count = workerCount(config.session.workers);
   if (count > 0)

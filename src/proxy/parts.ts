@@ -79,8 +79,7 @@ export function nodeSettings(config: Config, logState: () => LogState): NodeSett
     resendAfter: 500,
     lease: config.lease,
     get followWriter() {
-      // A node that refuses reads without a leader would also refuse them during the transfer.
-      return config.reads.outsideCluster === 'refuse' ? 0 : config.election.followWriter;
+      return config.election.followWriter;
     },
     get health() {
       return config.member;

@@ -40,13 +40,13 @@ export const WAIT_REASONS = {
    */
   'retry queue': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
   /**
-   * This node has yet to commit the transactions that multimaster.read_level or multimaster.read_after requires.
-   * Limited by `reads.wait_timeout`.
+   * This node has yet to commit the transactions in flight, or those that multimaster.read_level or
+   * multimaster.read_after requires. Limited by `reads.wait_timeout`.
    */
   'read barrier': { cancel: 'delegated', timeout: 'ignored', conflict: 'ends' },
   /** The leader has yet to confirm that this node is still a member. Limited by `heartbeat.timeout`. */
   'membership proof': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
-  /** The statement writes, and this node has yet to rejoin the cluster. Limited by `session.readmission_timeout`. */
+  /** This node has yet to rejoin the cluster. Limited by `session.readmission_timeout`. */
   readmission: { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
   /** The statement reads pg_prepared_xacts, or a function or view whose result the proxy supplies. */
   'cluster state': UNINTERRUPTED,

@@ -5,3 +5,9 @@ export function hashName(name: string): number {
   for (const byte of bytes) hash = Math.imul(hash ^ byte, 0x01000193);
   return hash | 0;
 }
+
+/**
+ * Whether a name can be recognized reliably in a statement, as a short ASCII name can. Other names have several
+ * spellings, because PostgreSQL truncates long names and case-folds non-ASCII letters according to the locale.
+ */
+export const hasOneSpelling = (name: string): boolean => /^[ -~]{1,59}$/.test(name);

@@ -14,6 +14,11 @@ export interface SideEffects {
   readonly sequences: readonly (readonly [table: string, sequences: readonly number[]])[];
   /** The columns whose assignment in ON CONFLICT DO UPDATE may lock a row FOR UPDATE. */
   readonly keyColumns?: readonly string[];
+  /**
+   * The further names through which a statement reads a table that it does not name: those of any statement, and those
+   * of a statement that writes. Undefined if one of them cannot be recognized.
+   */
+  readonly indirect?: { readonly always: readonly string[]; readonly inWrites: readonly string[] } | undefined;
 }
 
 /** The names and key words of a statement, hashed with `hashName`. */
@@ -27,12 +32,16 @@ export class HashedSideEffects {
   readonly source: SideEffects;
   readonly #unbounded: ReadonlySet<number>;
   readonly #keyColumns: ReadonlySet<number>;
+  readonly #indirect: ReadonlySet<number>;
+  readonly #indirectInWrites: ReadonlySet<number>;
   readonly #sequences = new Map<number, readonly number[]>();
 
   constructor(source: SideEffects) {
     this.source = source;
     this.#unbounded = new Set(source.unbounded.map(hashName));
     this.#keyColumns = new Set(source.keyColumns?.map(hashName));
+    this.#indirect = new Set(source.indirect?.always.map(hashName));
+    this.#indirectInWrites = new Set(source.indirect?.inWrites.map(hashName));
     for (const [table, sequences] of source.sequences) {
       const word = hashName(table);
       this.#sequences.set(word, [...(this.#sequences.get(word) ?? []), ...sequences]);
@@ -41,6 +50,12 @@ export class HashedSideEffects {
 
   allowsFastPath(words: WordHashes): boolean {
     return !words.some((word) => this.#unbounded.has(word));
+  }
+
+  /** Whether a statement reads only tables that it names. */
+  readsOnlyNamed(words: WordHashes, mayWrite: boolean): boolean {
+    if (this.source.indirect === undefined || !this.allowsFastPath(words)) return false;
+    return !words.some((word) => this.#indirect.has(word) || (mayWrite && this.#indirectInWrites.has(word)));
   }
 
   /**

@@ -38,6 +38,7 @@ export class ClientStream {
   /** The full-size buffer for a large message that is still arriving. `bytes` is the part that has been filled. */
   #large: Buffer | undefined;
   #taken = 0;
+  #received = 0;
 
   /** A message longer than `limit` is a protocol violation. The default is PostgreSQL's own limit of 1 GB. */
   constructor(limit = 0x3fffffff) {
@@ -59,8 +60,19 @@ export class ClientStream {
     return this.#taken;
   }
 
+  /** The number of bytes that the client has sent. */
+  get received(): number {
+    return this.#received;
+  }
+
+  /** The position of the next message among the bytes that the client has sent. */
+  get consumed(): number {
+    return this.#received - this.buffered;
+  }
+
   /** Appends received bytes. The stream keeps a reference to the chunk, so the caller must not modify it afterwards. */
   push(chunk: Buffer): void {
+    this.#received += chunk.length;
     if (this.#toDiscard > 0) {
       const dropped = Math.min(this.#toDiscard, chunk.length);
       this.#toDiscard -= dropped;

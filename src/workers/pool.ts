@@ -15,6 +15,7 @@ import type { CorePorts } from './served/ports.ts';
 import { ServedState } from './served/state.ts';
 import { Stamp } from './stamp.ts';
 import { WorkerProcess } from './worker-process.ts';
+import { CLOCK_TOLERANCE, clockOffset } from '../runtime/suspension.ts';
 import { toMachineTime } from './machine-clock.ts';
 
 export interface WorkerPoolOptions {
@@ -30,7 +31,7 @@ export interface WorkerPoolOptions {
   readonly failed: (error: Error) => void;
   readonly metrics: {
     readonly count: (event: SessionEvent, times: number) => void;
-    readonly sessions: (open: number) => void;
+    readonly sessions: (open: number, streams: number) => void;
     /** Reports the number of workers that accept clients. */
     readonly workers: (ready: number) => void;
     readonly workerLost: () => void;
@@ -127,9 +128,12 @@ export class WorkerPool implements Listener {
   /** Invalidates the workers' caches if the node's state has changed. Called after each event that the node handles. */
   progressed(): void {
     this.#state.refresh();
-    const { provenUntil } = this.#options.ports.commits.reads;
+    const offset = clockOffset();
+    const { provenUntil, hasCommitsInFlight, tablesInFlight } = this.#options.ports.commits.reads;
+    this.#share(() => this.#stamp.setCommitsInFlight(hasCommitsInFlight, tablesInFlight));
     if (provenUntil === this.#provenUntil) return;
-    if (this.#share(() => this.#stamp.setProof(toMachineTime(provenUntil)))) this.#provenUntil = provenUntil;
+    const share = (): void => this.#stamp.setProof(toMachineTime(provenUntil), provenUntil + offset + CLOCK_TOLERANCE);
+    if (this.#share(share)) this.#provenUntil = provenUntil;
   }
 
   /** Invalidates the state that workers cache. After this call, they refresh it before they handle further input. */

@@ -148,6 +148,9 @@ export class SimNode implements Endpoint {
     return this.world.loop.now * this.drift;
   }
 
+  /** Whether a client can read on this node. */
+  hasClients = true;
+
   get wall(): number {
     return 1_700_000_000_000 + this.now + this.skew;
   }
@@ -218,6 +221,7 @@ export class SimNode implements Endpoint {
     };
     const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
     this.core = new NodeCore(own, snapshot, this.raft.lastIndex);
+    this.hasClients = true;
     this.nodeList = nodeListOf(this);
     this.heartbeats.clear();
     this.replica = new Replica(this);
@@ -284,11 +288,20 @@ export class SimNode implements Endpoint {
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
       this.feed({ type: 'tick', now: this.now, wall: this.wall });
+      this.#changeReaders();
       this.leases.reportWaits();
       if (this.world.changesVoters) this.nodeList.poll();
       if (this.nodeList.disagreement === undefined) this.#coreTick();
       else this.crash();
     });
+  }
+
+  /** In some runs, readers come and go. Writers do not count, so that all nodes still write. */
+  #changeReaders(): void {
+    const { seed, rng } = this.world;
+    if (seed % 13 !== 12 || !rng.chance(this.hasClients ? 0.5 : 0.15)) return;
+    this.hasClients = !this.hasClients;
+    this.feed({ type: 'clients', mayBePresent: this.hasClients });
   }
 
   /** Compacts the log, but only over entries that PostgreSQL has committed and can prove so after a crash. */

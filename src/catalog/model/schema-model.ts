@@ -3,6 +3,7 @@ import type { LockSchemaChanges, Role, SchemaCursor } from '../../sql/scopes/sch
 import type { SideEffects } from '../../sql/side-effects.ts';
 import { affectsSafety, analyzeSafety, listSafetyRelations, withImplicitLocks } from '../safety.ts';
 import type { FunctionSafety } from '../safety.ts';
+import { findIndirectReads } from '../indirect-reads.ts';
 import { analyzeSideEffects } from '../side-effects.ts';
 import { ChangeLog } from './change-log.ts';
 import { ObjectCache } from './object-cache.ts';
@@ -163,8 +164,9 @@ export class SchemaModel {
   }
 
   /** Runs side-effect analysis. Returns undefined if no statement in this database can use the fast path. */
-  sideEffects(): Promise<SideEffects | undefined> {
-    return analyzeSideEffects(this.#definitions);
+  async sideEffects(): Promise<SideEffects | undefined> {
+    const found = await analyzeSideEffects(this.#definitions);
+    return found && { ...found, indirect: await findIndirectReads(this.#definitions) };
   }
 
   /** Returns the next page of changes for a copy of the lock schema. */

@@ -7,9 +7,10 @@ import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Epoch, Gid, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { SuspensionWatch } from '../../runtime/suspension.ts';
 import type { CommitOutcome, CommitRequest, Commits, PendingCommit, Timeout } from '../../ports/commits.ts';
 import type { CommitLevel } from '../../ports/commit-level.ts';
-import type { ReadLevel } from '../../ports/reads.ts';
+import { awaitRead, type ReadLevel } from '../../ports/reads.ts';
 import type { CatchUp } from '../catch-up/catch-up.ts';
 import { ClientTwoPhase } from './client-two-phase.ts';
 import type { CommitTimeline, CommitEnded } from './commit-timeline.ts';
@@ -20,6 +21,7 @@ import type { LockConnection } from '../advisory-locks/lock-stand-in.ts';
 import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
 import type { LocalNode, PeerSender, Replica } from '../ports.ts';
 import { ReadBarrier } from './read-barrier.ts';
+import { TablesInFlight } from './tables-in-flight.ts';
 import { LeaseTickets, type LeaseObserver } from '../lease/lease-tickets.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
 
@@ -122,6 +124,7 @@ export class ClientCommits implements Commits {
   readonly lease: LeaseTickets;
   readonly retryQueue: RetryQueue;
   readonly reads: ReadBarrier;
+  readonly tables = new TablesInFlight(() => this.#node.core);
   readonly twoPhase: ClientTwoPhase;
   readonly advisoryLocks: NodeLocks | undefined;
   /** Called after each step of the core. */
@@ -131,7 +134,11 @@ export class ClientCommits implements Commits {
   /** The gids that clients have obtained for transactions whose commit has not begun. */
   readonly #revealed = new Set<Gid>();
   readonly #inDoubt: InDoubtList;
+  readonly #suspension = new SuspensionWatch(() => this.#node.step({ type: 'resumed' }));
   #sequence = 0;
+  #hasClients = false;
+  /** The last value of the event `clients`. */
+  #mayHaveClients = true;
 
   constructor(options: ClientCommitsOptions) {
     this.#options = options;
@@ -163,7 +170,12 @@ export class ClientCommits implements Commits {
       readIndex: () => outcomes.readIndex(),
       committed: () => this.#node.core.committed,
       maxVisibleIndex: () => this.#node.core.dispatched,
-      provenUntil: () => this.#node.core.proof.validUntil,
+      provenUntil: () => {
+        this.#suspension.check();
+        return this.#node.core.proof.validUntil;
+      },
+      order: () => this.#node.core.reads,
+      tables: () => this.tables.filter,
       isWritable: () => this.isWritable,
     });
     this.advisoryLocks = this.#createLocks(options);
@@ -282,7 +294,9 @@ export class ClientCommits implements Commits {
       });
     }
     try {
-      return await this.#options.outcomes.outcome(text as Gid);
+      const outcome = await this.#options.outcomes.outcome(text as Gid);
+      if (outcome === 'committed' && this.isWritable) await this.#awaitDecided();
+      return outcome;
     } catch (error) {
       if (!(error instanceof OutcomeUnavailable)) throw error;
       throw new PgError('57P03', 'could not determine the outcome of the transaction', {
@@ -290,6 +304,29 @@ export class ClientCommits implements Commits {
         hint: 'Retry on any node when a majority of the nodes is reachable.',
       });
     }
+  }
+
+  /** Waits until this node has committed the log as far as it has read it, so that a client finds what it is told. */
+  async #awaitDecided(): Promise<void> {
+    const result = await awaitRead(this.reads, { strict: false, after: this.#node.core.logState.index });
+    if (result !== 'ready') throw result;
+  }
+
+  /** Must be called before the first session or change stream begins, and after the last has ended. */
+  setHasClients(hasClients: boolean): void {
+    this.#hasClients = hasClients;
+    this.#reportClients();
+  }
+
+  /**
+   * The promises of a node without clients help only if all clients use one node. They make the next session wait for
+   * that node, so they are given only to a main writer.
+   */
+  #reportClients(): void {
+    const mayBePresent = this.#hasClients || this.#node.core.mainWriter === undefined;
+    if (mayBePresent === this.#mayHaveClients) return;
+    this.#mayHaveClients = mayBePresent;
+    this.#node.step({ type: 'clients', mayBePresent });
   }
 
   begin({
@@ -429,6 +466,9 @@ export class ClientCommits implements Commits {
 
   /** Called at each tick of the node. */
   tick(now: number): void {
+    this.#suspension.check();
+    this.#reportClients();
+    this.tables.removeFinished();
     this.#inDoubt.track(now);
     this.lease.tick(now);
   }

@@ -1,6 +1,9 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../ports/reads.ts';
+import type { TableFilter } from '../../sql/table-filter.ts';
+import type { InFlightMark } from '../core/reads/in-flight.ts';
+import type { NodeCore } from '../core/node-core.ts';
 import { OutcomeUnavailable } from './outcomes.ts';
 
 export interface ReadBarrierOptions {
@@ -18,14 +21,23 @@ export interface ReadBarrierOptions {
   readonly maxVisibleIndex: () => LogIndex;
   readonly provenUntil: () => number;
   readonly isWritable: () => boolean;
+  readonly order: () => NodeCore['reads'];
+  readonly tables: () => TableFilter;
 }
+
+/**
+ * Milliseconds after which a commit in flight is probably waiting for a slow vote. Reads then ask the leader whether it
+ * is decided, instead of waiting for its end.
+ */
+const PATIENCE = 10;
 
 /** The format of `multimaster.token()`: the cluster name and a log index. */
 const TOKEN = /^([a-z][a-z0-9_-]*):(\d{1,15})$/;
 
 /**
  * Delays reads until this node has committed the entries that they must see. A read with a token waits for the token's
- * index. A strict read waits for the leader's read index, which covers everything decided before the read began.
+ * index. A strict read waits for the leader's read index, which covers everything decided before the read began. Any
+ * other read waits for the commits in flight, or for the read index if that comes first.
  *
  * Strict reads that arrive while a request to the leader is in flight share the next request, because the pending reply
  * may be too old for them.
@@ -48,6 +60,14 @@ export class ReadBarrier implements Reads {
     return this.#options.provenUntil();
   }
 
+  get hasCommitsInFlight(): boolean {
+    return this.#options.order().delaysReads;
+  }
+
+  get tablesInFlight(): TableFilter {
+    return this.#options.tables();
+  }
+
   token(index?: LogIndex): string {
     return `${this.#options.cluster}:${index ?? this.#options.maxVisibleIndex()}`;
   }
@@ -57,7 +77,7 @@ export class ReadBarrier implements Reads {
     return cluster === this.#options.cluster ? (Number(index) as LogIndex) : undefined;
   }
 
-  wait({ strict, after, proof }: ReadNeeds, wake: () => void): ReadWait {
+  wait({ strict, after, proof, inFlight }: ReadNeeds, wake: () => void): ReadWait {
     const wait = new Wait(wake, (one) => this.#waiting.delete(one));
     this.#waiting.add(wait);
     if (proof === true) {
@@ -66,20 +86,38 @@ export class ReadBarrier implements Reads {
       this.#check(wait);
       return wait;
     }
-    wait.limit(this.#options.timeout, () => this.#timedOut(wait));
-    if (!strict) {
+    if (inFlight === true) {
+      wait.inFlight = this.#options.order().inFlight.mark();
+      const patience = Math.min(wait.inFlight.since + PATIENCE - performance.now(), PATIENCE);
+      if (patience > 0) wait.limit(patience, () => this.#awaitReadIndex(wait, undefined));
+      else this.#awaitReadIndex(wait, undefined);
+    } else if (strict) this.#awaitReadIndex(wait, after);
+    else {
+      wait.limit(this.#options.timeout, () => this.#timedOut(wait));
       wait.index = after ?? (0 as LogIndex);
-      this.#check(wait);
-      return wait;
     }
+    this.#check(wait);
+    return wait;
+  }
+
+  #awaitReadIndex(wait: Wait, after: LogIndex | undefined): void {
+    wait.limit(this.#options.timeout, () => this.#timedOut(wait));
+    this.#ask(wait, after);
+  }
+
+  #ask(wait: Wait, after: LogIndex | undefined): void {
+    if (wait.result !== undefined) return;
     this.#readIndex().then(
       (index) => {
         wait.index = Math.max(index, after ?? 0) as LogIndex;
         this.#check(wait);
       },
-      (error: unknown) => wait.end(this.#unavailable(error)),
+      (error: unknown) => {
+        // The commits in flight may still finish, and a node without a leader soon refuses writes.
+        if (wait.inFlight === undefined || !(error instanceof OutcomeUnavailable)) wait.end(this.#unavailable(error));
+        else setTimeout(() => this.#ask(wait, after), PATIENCE).unref();
+      },
     );
-    return wait;
   }
 
   /** Called when the committed index or the membership proof may have changed. */
@@ -89,8 +127,14 @@ export class ReadBarrier implements Reads {
 
   #check(wait: Wait): void {
     const { committed, isWritable } = this.#options;
+    const { inFlight, originFirst } = this.#options.order();
+    if (wait.needsProofAt !== undefined || wait.inFlight !== undefined) {
+      if (!isWritable()) return wait.end('ready');
+      if (wait.needsProofAt !== undefined && wait.needsProofAt < this.provenUntil) return wait.end('ready');
+      if (wait.inFlight === undefined || originFirst.isAhead) return;
+      if (inFlight.hasFinished(wait.inFlight)) return wait.end('ready');
+    }
     if (wait.index !== undefined && wait.index <= committed()) wait.end('ready');
-    if (wait.needsProofAt !== undefined && (wait.needsProofAt < this.provenUntil || !isWritable())) wait.end('ready');
   }
 
   #readIndex(): Promise<LogIndex> {
@@ -120,7 +164,9 @@ export class ReadBarrier implements Reads {
         detail:
           index === undefined
             ? `Node ${self} has not received the current commit index from the leader.`
-            : `Node ${self} has committed the log up to ${committed()}; the read needs it up to ${index}.`,
+            : index <= committed()
+              ? `Node ${self} has commits that another member has not reported yet.`
+              : `Node ${self} has committed the log up to ${committed()}; the read needs it up to ${index}.`,
         hint: 'Retry the read, on this or another node.',
       }),
     );
@@ -138,6 +184,7 @@ export class ReadBarrier implements Reads {
 class Wait implements ReadWait {
   index: LogIndex | undefined;
   needsProofAt: number | undefined;
+  inFlight: InFlightMark | undefined;
   result: 'ready' | PgError | undefined;
   readonly #wake: () => void;
   readonly #ended: (wait: Wait) => void;

@@ -19,10 +19,13 @@ export class CommitReports {
 
   decided(index: LogIndex, { gid, notify, finishedBy }: Extract<LogCommand, { type: 'commit' }>): void {
     const node = notify ? (finishedBy ?? parseGid(gid)?.node) : undefined;
-    if (node === undefined || node === this.#self) return;
+    if (node !== undefined && node !== this.#self) this.wanted(node, index);
+  }
+
+  wanted(node: NodeId, index: LogIndex): void {
     const awaited = this.#awaited.get(node);
     if (awaited === undefined) this.#awaited.set(node, [index]);
-    else awaited.push(index);
+    else awaited.splice(awaited.findLastIndex((other) => other <= index) + 1, 0, index);
   }
 
   /** Returns the nodes that need a report once the local server has committed all entries up to `committed`. */

@@ -18,6 +18,7 @@ import { Origin } from './origin.ts';
 import { PeerTransactions } from './peer-transactions.ts';
 import { Proofs } from './proof/proofs.ts';
 import { Proposals } from './proposals.ts';
+import { ReadOrder } from './reads/read-order.ts';
 import { Recovery } from './recovery.ts';
 import type { NodeEffect } from './types.ts';
 import { SettingsAgreement } from './settings-agreement.ts';
@@ -49,6 +50,8 @@ export interface CoreParts {
   readonly decisions: Decisions;
   /** Tracks how far all members have committed. */
   readonly visibility: Visibility;
+  /** Tracks the commits that a statement must wait for. */
+  readonly reads: ReadOrder;
   /** Asks origins about transactions that stay undecided. */
   readonly inquiries: Inquiries;
   /** Ends client-prepared transactions. */
@@ -150,7 +153,17 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     isCommitting: (gid) =>
       isInProgress(gid) && !origin.coordinator.isAborting(gid) && !log.state.clientPrepared.has(gid),
   });
+  const visibility = new Visibility(node);
+  const reads: ReadOrder = new ReadOrder(node, visibility, {
+    epoch: () => membership.epoch,
+    isUnfinished: (gid) =>
+      log.queue.has(gid) ||
+      peers.participant.state(gid) === 'prepared' ||
+      origin.coordinator.isUndecided(gid) ||
+      log.state.clientPrepared.has(gid),
+  });
   const origin: Origin = new Origin(node, {
+    reads,
     schemaOrder,
     membership,
     proposals,
@@ -159,7 +172,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     locks,
     recover: () => recovery.onTransactionMissing(),
   });
-  const peers = new PeerTransactions(node, { membership, origin });
+  const peers: PeerTransactions = new PeerTransactions(node, { membership, origin, reads });
   const inquiries = new Inquiries(settings, {
     coordinator: origin.coordinator,
     participant: peers.participant,
@@ -167,10 +180,10 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     readUpTo: view.readUpTo,
     send: (to, message) => node.send(to, message),
   });
-  const decisions = new Decisions(node, { membership, origin, peers, finisher, locks, schemaOrder });
+  const decisions = new Decisions(node, { membership, origin, peers, finisher, locks, schemaOrder, reads });
   const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
   const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting, mainWriter };
   const logReader = new LogReader(node, readers);
-  const visibility = new Visibility(node);
-  return { ...readers, visibility, proofs, exclusions, health, agreement, inquiries, leases, schemaOrder, logReader };
+  const others = { visibility, reads, proofs, exclusions, health, agreement, inquiries, leases, schemaOrder };
+  return { ...readers, ...others, logReader };
 }

@@ -1,7 +1,7 @@
 import { dueCommit, type DecidedCommit } from '../../commit/core/commit-queue.ts';
 import type { SchemaOrder } from '../../commit/core/schema-order.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
-import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { CommitReports } from './commit-reports.ts';
 import type { Finisher } from './finisher.ts';
 import type { LockAgent } from './lock-agent.ts';
@@ -9,6 +9,7 @@ import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Origin } from './origin.ts';
 import type { PeerTransactions } from './peer-transactions.ts';
+import type { ReadOrder } from './reads/read-order.ts';
 
 interface Parts {
   readonly schemaOrder: Pick<SchemaOrder, 'decided' | 'committed'>;
@@ -17,6 +18,7 @@ interface Parts {
   readonly peers: Pick<PeerTransactions, 'participant' | 'step'>;
   readonly finisher: Pick<Finisher, 'onEnd'>;
   readonly locks: Pick<LockAgent, 'onCommitted'>;
+  readonly reads: Pick<ReadOrder, 'inFlight' | 'originFirst'>;
 }
 
 /** Passes each COMMIT entry of the log to the committer, and reports the committed index to other parts and peers. */
@@ -73,8 +75,16 @@ export class Decisions {
 
   onCommitted(index: LogIndex): void {
     this.#node.log.queue.done(index);
+    this.#parts.reads.inFlight.removeFinished();
     this.#parts.membership.onCommitted();
     this.#onProgress();
+  }
+
+  /** A peer waits until this node has committed `index`. */
+  onReportWanted(from: NodeId, index: LogIndex): void {
+    const { committed } = this.#node.log.queue;
+    if (committed >= index) this.#node.send(from, { t: 'committed', index: committed });
+    else this.#reports.wanted(from, index);
   }
 
   /**
@@ -95,12 +105,13 @@ export class Decisions {
 
   /** Emits COMMIT PREPARED for decisions in log order, up to the first transaction that is not prepared locally. */
   commitReady(): void {
-    const { membership, origin, peers } = this.#parts;
+    const { membership, origin, peers, reads } = this.#parts;
     if (membership.isRecovering || membership.state === 'fenced') return;
     const isPrepared = ({ gid }: DecidedCommit) =>
       origin.coordinator.has(gid) || peers.participant.state(gid) === 'decided';
+    const isReady = (entry: DecidedCommit) => isPrepared(entry) && reads.originFirst.release(entry);
     let entry: DecidedCommit | undefined;
-    while ((entry = this.#node.log.queue.next(isPrepared)) !== undefined)
+    while ((entry = this.#node.log.queue.next(isReady)) !== undefined)
       this.#node.emit({ type: 'commit', entry: dueCommit(entry, this.#gidsToCommit(entry)) });
   }
 

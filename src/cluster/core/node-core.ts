@@ -10,6 +10,7 @@ import type { LeaseAgent } from './lease/lease-agent.ts';
 import { LocalLog } from './local-log.ts';
 import { NodeContext } from './node-context.ts';
 import type { OwnProof } from './proof/own-proof.ts';
+import type { ReadOrder } from './reads/read-order.ts';
 import type { SettingDifference } from './settings-agreement.ts';
 import type { NodeEffect, NodeEvent, NodeSettings, NodeState } from './types.ts';
 
@@ -73,6 +74,15 @@ export class NodeCore {
 
   get proof(): Pick<OwnProof, 'validUntil' | 'request'> {
     return this.#parts.proofs.own;
+  }
+
+  get reads(): Pick<ReadOrder, 'delaysReads' | 'inFlight' | 'originFirst'> {
+    return this.#parts.reads;
+  }
+
+  /** The node on which nearly all recent commits have originated. */
+  get mainWriter(): NodeId | undefined {
+    return this.#parts.mainWriter.current;
   }
 
   get logState(): LogState {
@@ -178,7 +188,8 @@ export class NodeCore {
       this.#parts;
     switch (event.type) {
       case 'entry':
-        return logReader.onEntry(event.entry);
+        logReader.onEntry(event.entry);
+        return this.#parts.reads.onEntry();
       case 'install':
         return logReader.onInstall(event.snapshot);
       case 'leadership':
@@ -222,6 +233,10 @@ export class NodeCore {
         return decisions.onCommitted(event.index);
       case 'notifies':
         return this.#parts.visibility.report(event.index);
+      case 'clients':
+        return this.#parts.reads.originFirst.setClients(event.mayBePresent);
+      case 'resumed':
+        return this.#parts.proofs.own.revoke();
       case 'member-committed':
         return origin.step(event);
       case 'gap-filled':
@@ -238,7 +253,8 @@ export class NodeCore {
         return peers.step(event);
       case 'rolled-back':
         origin.step(event);
-        return peers.step(event);
+        peers.step(event);
+        return this.#parts.reads.inFlight.removeFinished();
       case 'decoding':
         return origin.step({ ...event, now: this.#node.now });
       case 'partly-decoded':
@@ -302,6 +318,7 @@ export class NodeCore {
       case 'announce':
         return peers.onAnnounce(message);
       case 'vote':
+        if (message.isOriginFirst === true) this.#parts.reads.onPromise(message.gid, [from, message.epoch]);
         return origin.step({ type: 'vote', gid: message.gid, node: from, epoch: message.epoch, error: message.error });
       case 'progress':
         if (message.isBlocked === true) leases.claims.get(message.gid)?.replayWaits();
@@ -326,6 +343,8 @@ export class NodeCore {
         return exclusions.onRevoked(from);
       case 'committed':
         return this.#onCommittedElsewhere(from, message.index);
+      case 'want-committed':
+        return this.#parts.decisions.onReportWanted(from, message.index);
       case 'want-lease':
       case 'stand-in':
       case 'stand-in-ready':
@@ -405,6 +424,7 @@ export class NodeCore {
     this.#parts.health.tick();
     locks.tick(now);
     mainWriter.tick();
+    this.#parts.reads.tick();
     leases.tick(mainWriter.current);
     finisher.tick(now);
     membership.tick();

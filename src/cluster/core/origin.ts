@@ -11,6 +11,7 @@ import type { LockAgent } from './lock-agent.ts';
 import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Proposals } from './proposals.ts';
+import type { ReadOrder } from './reads/read-order.ts';
 import type { NodeEvent } from './types.ts';
 
 interface Parts {
@@ -19,6 +20,7 @@ interface Parts {
   readonly exclusions: Pick<Exclusions, 'request'>;
   readonly leases: Pick<LeaseAgent, 'committing' | 'proposed' | 'long'>;
   readonly locks: Pick<LockAgent, 'onProposed'>;
+  readonly reads: Pick<ReadOrder, 'onProposal'>;
   readonly schemaOrder: SchemaOrder;
   readonly recover: () => void;
 }
@@ -225,6 +227,7 @@ export class Origin {
         committed: this.#node.log.queue.committed,
       }),
     };
+    this.#parts.reads.onProposal(gid, effect.votes, clientName !== undefined);
     proposals.propose(effect.to, effect.term, command, effect.votes);
     // The transactions can release the lease before they commit. Their replays already hold their locks on every
     // member, and any later change of lease holder enters the log after this proposal.

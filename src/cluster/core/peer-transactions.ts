@@ -4,10 +4,12 @@ import type { PeerMessage } from '../messages.ts';
 import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Origin } from './origin.ts';
+import type { ReadOrder } from './reads/read-order.ts';
 
 interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'isRecovering' | 'acceptsAnnouncements' | 'fence'>;
   readonly origin: Pick<Origin, 'coordinator' | 'step'>;
+  readonly reads: Pick<ReadOrder, 'onVote'>;
 }
 
 /** Handles other nodes' transactions on this node: translates the participant's effects into replays and votes. */
@@ -59,6 +61,13 @@ export class PeerTransactions {
     this.step({ type: 'not-active', gid, asOf });
   }
 
+  #vote({ to, gid, error }: Extract<ParticipantEffect, { type: 'vote' }>): void {
+    const { epoch } = this.#parts.membership;
+    if (error === undefined && this.#parts.reads.onVote(gid))
+      this.#node.send(to, { t: 'vote', gid, epoch, isOriginFirst: true });
+    else this.#node.send(to, { t: 'vote', gid, epoch, error });
+  }
+
   #onParticipantEffect(effect: ParticipantEffect): void {
     const { membership, origin } = this.#parts;
     switch (effect.type) {
@@ -66,8 +75,7 @@ export class PeerTransactions {
         // A vote must carry this node's epoch. A non-member has no epoch, so it sends no vote now, and votes again when
         // it is admitted. The vote is also dropped if it is for one of this node's own transactions from before a
         // restart.
-        if (membership.epoch !== 0 && effect.to !== this.#node.settings.self)
-          this.#node.send(effect.to, { t: 'vote', gid: effect.gid, epoch: membership.epoch, error: effect.error });
+        if (membership.epoch !== 0 && effect.to !== this.#node.settings.self) this.#vote(effect);
         return;
       case 'contend':
         if (effect.to === this.#node.settings.self) {

@@ -122,6 +122,10 @@ export type NodeEvent =
   | { readonly type: 'committed'; readonly index: LogIndex }
   /** A locally committed entry has notifications, which every node delivers when all members have committed it. */
   | { readonly type: 'notifies'; readonly index: LogIndex }
+  /** Without clients, the node's votes promise that the origin commits first. A session must begin after this event. */
+  | { readonly type: 'clients'; readonly mayBePresent: boolean }
+  /** The machine may have been suspended, so that the monotonic clock has missed some time. */
+  | { readonly type: 'resumed' }
   | From<CoordinatorEvent, 'member-committed'>
   /**
    * The answer to `gap`: all COMMIT entries after `from` and up to `to`, rebuilt from a donor's history. An entry's

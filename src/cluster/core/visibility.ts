@@ -10,14 +10,19 @@ export class Visibility {
     this.#node = node;
   }
 
-  /** Whether the other members have committed an entry. A later member commits it before it answers without warning. */
+  /** Whether the other members have committed an entry. A later member commits it before it answers reads. */
   isOnAllMembers(index: LogIndex): boolean {
     if (this.#node.log.state.index < index) return false;
-    return this.#otherMembers.every((node) => (this.#committed.get(node) ?? 0) >= index);
+    return this.#otherMembers.every((node) => this.committedOn(node) >= index);
+  }
+
+  /** The highest index that a node has reported as committed. */
+  committedOn(node: NodeId): number {
+    return this.#committed.get(node) ?? 0;
   }
 
   onCommitted(node: NodeId, index: LogIndex): void {
-    if (index > (this.#committed.get(node) ?? 0)) this.#committed.set(node, index);
+    if (index > this.committedOn(node)) this.#committed.set(node, index);
   }
 
   /** Reports a commit for which all members wait. They would otherwise learn of it from the next heartbeat. */

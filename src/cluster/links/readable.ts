@@ -249,7 +249,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     data: bytes.optional(),
   },
   fetch: { gid: text, offset: count, limit: count },
-  vote: { gid: text, epoch: count, error: errorReport.optional() },
+  vote: { gid: text, epoch: count, error: errorReport.optional(), isOriginFirst: flag.optional() },
   progress: { gid: text, isBlocked: flag.optional() },
   'want-lease': { term: count, isUrgent: flag },
   'stand-in': {
@@ -330,6 +330,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
   rejected: { term: count, command, reason: rejection },
   suspect: { node: count, epoch: count, reason: text, slow: flag },
   committed: { index: count },
+  'want-committed': { index: count },
   memories: { known: founders },
   memory: { asker: text, memory, confirmed: founders.nullable() },
   secrets: { reports: z.array(text).max(2) },

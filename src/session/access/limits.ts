@@ -19,6 +19,9 @@ export interface ConnectionCounters {
 /** The name of the counter of all sessions. It cannot collide with a role's name. */
 export const SESSIONS = '';
 
+/** The name of the counter of relayed replication connections. No role's name contains a null character. */
+export const STREAMS = 'streams\0';
+
 const ADDRESS_PREFIX = '\0';
 
 /** Returns the name of the counter for a client's address. It cannot collide with a role's name. */
@@ -26,9 +29,9 @@ export const counterOfAddress = (address = '[local]'): string => ADDRESS_PREFIX 
 
 export class LocalConnectionCounters implements ConnectionCounters {
   readonly #open = new Map<string, number>();
-  readonly #onSessions: ((open: number) => void) | undefined;
+  readonly #onSessions: ((open: number, streams: number) => void) | undefined;
 
-  constructor(onSessions?: (open: number) => void) {
+  constructor(onSessions?: (open: number, streams: number) => void) {
     this.#onSessions = onSessions;
   }
 
@@ -60,7 +63,7 @@ export class LocalConnectionCounters implements ConnectionCounters {
     const open = (this.#open.get(name) ?? 0) + change;
     if (open === 0) this.#open.delete(name);
     else this.#open.set(name, open);
-    if (name === SESSIONS) this.#onSessions?.(open);
+    if (name === SESSIONS || name === STREAMS) this.#onSessions?.(this.sessions, this.#open.get(STREAMS) ?? 0);
   }
 }
 

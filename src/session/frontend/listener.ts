@@ -9,7 +9,10 @@ import type { ReceptionOptions } from './reception.ts';
 
 export interface ListenerOptions extends Omit<ReceptionOptions, 'places' | 'count' | 'worker'> {
   readonly listen: ClientAddress;
-  readonly metrics?: { readonly count: (event: SessionEvent) => void; readonly sessions: (open: number) => void };
+  readonly metrics?: {
+    readonly count: (event: SessionEvent) => void;
+    readonly sessions: (open: number, streams: number) => void;
+  };
 }
 
 export interface Listener {

@@ -13,7 +13,7 @@ import { Authentication } from '../access/authentication.ts';
 import type { Balancers } from '../access/balancers.ts';
 import { bindingPasses } from '../access/channel-binding.ts';
 import type { AccessCheck, AccessDecision } from '../access/access-check.ts';
-import { INPUT_TOO_LARGE, SESSIONS, countForRole, counterOfAddress } from '../access/limits.ts';
+import { INPUT_TOO_LARGE, SESSIONS, STREAMS, countForRole, counterOfAddress } from '../access/limits.ts';
 import type { ConnectionCounters } from '../access/limits.ts';
 import { NO_RESERVE, checkRoom, takeSession } from '../access/reserve.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
@@ -249,7 +249,7 @@ export class Reception {
     const server = await this.#connect(socket);
     if (server === undefined) return;
     const authentication = authenticate(server);
-    // A walsender takes none of the server's max_connections, so it is not counted.
+    // A walsender takes none of the server's max_connections, so it is counted separately.
     const isCounted = plan.type === 'session' || plan.instead !== undefined;
     // Check again: maintenance may have begun meanwhile, or other clients may have used up the connection limit.
     if (isCounted && this.#refuse(socket, (limit) => takeSession(places, reserve, limit, { socket, authentication }))) {
@@ -257,7 +257,8 @@ export class Reception {
       return;
     }
     if (plan.type === 'relay') {
-      if (isCounted) server.once('close', () => places.leave(SESSIONS));
+      if (!isCounted) places.take(STREAMS, Number.MAX_SAFE_INTEGER);
+      server.once('close', () => places.leave(isCounted ? SESSIONS : STREAMS));
       server.write(startupMessage(packet.version, packet.parameters));
       const { instead, who } = plan;
       new Relay({ client: socket, server, authentication, instead, isLogical: !who.physical }).start(rest);

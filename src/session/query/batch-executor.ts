@@ -44,7 +44,7 @@ import { isContended, runContended } from '../features/lease/step-back.ts';
 import { sequencesFor } from '../features/sequences/sequence-order.ts';
 import { continuesPipeline, executesOnce, repliesBeforeSync } from './look-ahead.ts';
 import { refuseWrite } from '../features/membership/readmission.ts';
-import { awaitProof, refuseOrWarn } from '../features/membership/proof.ts';
+import { awaitCurrentData } from '../features/membership/proof.ts';
 
 /**
  * Runs the statements of a batch (the extended-protocol messages up to a Sync), each according to its kind. First opens
@@ -256,11 +256,11 @@ export class BatchExecutor {
   }
 
   /** Waits until a statement in an open transaction cannot read stale data in silence. */
-  *confirmMembership(): Coroutine {
+  *awaitCurrentData(): Coroutine {
     const context = this.#context;
     if (!(yield* this.#sender.awaitReplies())) return;
-    const cancelled = yield* awaitProof(context);
-    const error = context.phase.isAborted() ? context.phase.reportAbort() : (cancelled ?? refuseOrWarn(context));
+    const refusal = yield* awaitCurrentData(context);
+    const error = context.phase.isAborted() ? context.phase.reportAbort() : refusal;
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 

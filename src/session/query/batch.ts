@@ -19,7 +19,7 @@ import { RecordedBatch } from './recorded-batch.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
-import { isMembershipInDoubt, needsMembershipCheck } from '../features/membership/proof.ts';
+import { mayReadOldData, needsCurrentData } from '../features/membership/proof.ts';
 import { endBatchWithQuery } from './query-in-batch.ts';
 
 /**
@@ -119,7 +119,7 @@ export class Batch {
     if (this.#sender.failed || !(yield* this.#sender.awaitReplies())) return;
     const sharesTransaction = this.#block.state === 'implicit' && this.#executor.hasExecuted;
     if (sharesTransaction) this.#sender.sendBuffered();
-    if (sharesTransaction && isMembershipInDoubt(this.#context)) yield* this.#executor.confirmMembership();
+    if (sharesTransaction && mayReadOldData(this.#context)) yield* this.#executor.awaitCurrentData();
     if (this.#hasFailed) {
       // The error belongs to the Query, so the client expects ReadyForQuery without a Sync.
       return yield* this.#sync();
@@ -143,7 +143,7 @@ export class Batch {
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#executor.beforeBlock();
         yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bytes.subarray(start, end)));
-        if (this.#mustConfirmMembership(type)) yield* this.#executor.confirmMembership();
+        if (this.#needsCurrentData(type)) yield* this.#executor.awaitCurrentData();
         if (this.#sender.failed) return;
         if (this.#block.state !== 'none')
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
@@ -175,8 +175,8 @@ export class Batch {
   }
 
   /** Without a transaction, the statement reads no data. */
-  #mustConfirmMembership(type: number): boolean {
-    return this.#block.state !== 'none' && needsMembershipCheck(this.#context, type);
+  #needsCurrentData(type: number): boolean {
+    return this.#block.state !== 'none' && needsCurrentData(this.#context, type);
   }
 
   /** The same as `#sender.failed`, for use after a `yield`, where TypeScript wrongly assumes that it is unchanged. */
@@ -193,7 +193,7 @@ export class Batch {
     }
     const { prepared, replacement } = yield* registerParseOrWait(this.#context, bytes, start, end);
     yield* this.#executor.ensureBlockAndLease(prepared);
-    if (this.#mustConfirmMembership(Frontend.parse)) yield* this.#executor.confirmMembership();
+    if (this.#needsCurrentData(Frontend.parse)) yield* this.#executor.awaitCurrentData();
     if (this.#sender.failed) {
       this.#context.backend.statements.withdraw(prepared);
       return;

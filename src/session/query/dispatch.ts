@@ -7,7 +7,7 @@ import { parseOnly, queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { asParsed, classify } from './classify.ts';
 import type { Classification, Classified, Plain } from './classify.ts';
-import { isExtended, isStatement, lookAhead, executesStatement } from './look-ahead.ts';
+import { isExtended, isStatement, lookAhead, executesStatement, type NextRequest } from './look-ahead.ts';
 import { registerParse } from './parse-message.ts';
 import { eraseProxyMark } from './proxy-mark.ts';
 import { Batch, repeatableBatch } from './batch.ts';
@@ -46,7 +46,16 @@ import {
   countsAsWrite,
   WAS_OUTSIDE_CLUSTER,
 } from '../features/membership/readmission.ts';
-import { awaitProof, isMembershipInDoubt, needsMembershipCheck, refuseOrWarn } from '../features/membership/proof.ts';
+import {
+  awaitProof,
+  awaitReadable,
+  isMembershipInDoubt,
+  needsCurrentData,
+  refuseOrWarn,
+  usesData,
+  warnIfOutside,
+} from '../features/membership/proof.ts';
+import { awaitInFlight, mayMissCommits, requestMayMissCommits } from '../features/reads/in-flight.ts';
 
 /** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
@@ -104,7 +113,7 @@ export class Dispatcher {
       if (isOutside && this.#isWrite()) return this.#awaitReadmission();
       if (this.#mustConfirmMembership) return this.#confirmMembership();
       this.#isConfirmed = false;
-      const first = this.#checkReadLevel() ?? this.#checkQuestions();
+      const first = this.#checkReadLevel() ?? this.#checkInFlight() ?? this.#checkQuestions();
       if (first !== undefined) return first;
       this.#hasAwaitedReadLevel = false;
     }
@@ -146,16 +155,49 @@ export class Dispatcher {
     const cancelled = yield* awaitProof(context);
     if (context.phase.isAborted() || context.link.status === 'E') return;
     if (cancelled === undefined && needsReadmission(context) && this.#isWrite()) return;
-    const error = cancelled ?? refuseOrWarn(context);
+    const error = cancelled ?? (yield* this.#applyOutsideCluster());
+    if (context.phase.isAborted()) return;
     if (error === undefined) this.#isConfirmed = true;
     else yield* this.refuse(error);
+  }
+
+  /** The proxy's own views and functions stay available, because they explain why the node is outside the cluster. */
+  *#applyOutsideCluster(): Wait {
+    const context = this.#context;
+    if (context.commits.readRefusal() !== undefined) {
+      if (!usesData(this.#nextRequest())) return undefined;
+      if (findQuestions(context)?.names !== undefined) return void warnIfOutside(context);
+    }
+    return (yield* awaitReadable(context)) ?? refuseOrWarn(context);
+  }
+
+  #nextRequest(wantsWords = false): NextRequest {
+    const context = this.#context;
+    return lookAhead(
+      context,
+      this.#classified?.message === context.stream.taken + 1 ? this.#classified.query : undefined,
+      wantsWords,
+    );
+  }
+
+  /** Returns a coroutine if the next request must wait for commits in flight, or 'wait' if more input must decide. */
+  #checkInFlight(): Coroutine | 'wait' | undefined {
+    const context = this.#context;
+    if (context.link.status === 'E' || !mayMissCommits(context, context.stream.received)) return undefined;
+    const request = this.#nextRequest(true);
+    if (!request.whole && context.stream.buffered < this.#retryBytes) return 'wait';
+    return requestMayMissCommits(context, request) ? this.#awaitInFlight() : undefined;
+  }
+
+  *#awaitInFlight(): Coroutine {
+    const error = yield* awaitInFlight(this.#context);
+    if (error !== undefined && !this.#context.phase.isAborted()) yield* this.refuse(error);
   }
 
   /** Whether the next request counts as a write on a node outside the cluster. */
   #isWrite(): boolean {
     const context = this.#context;
-    const parsed = this.#classified?.message === context.stream.taken + 1 ? this.#classified.query : undefined;
-    return context.link.status !== 'E' && countsAsWrite(context, lookAhead(context, parsed));
+    return context.link.status !== 'E' && countsAsWrite(context, this.#nextRequest());
   }
 
   /** Delays the next request until the node accepts writes. The request is then dispatched again, or refused. */
@@ -515,8 +557,8 @@ export class Dispatcher {
     const { bytes, start, end } = stream;
     // A statement earlier in this batch may have changed a setting such as multimaster.read_level. This message may
     // then have to wait until this node has committed more of the log, which `Batch` handles. It also
-    // handles a statement that arrives after the end of the membership proof.
-    if (context.link.open !== undefined && (context.reads.changed || needsMembershipCheck(context, type)))
+    // handles a statement that arrives after the end of the membership proof, or while commits are in flight.
+    if (context.link.open !== undefined && (context.reads.changed || needsCurrentData(context, type)))
       return new Batch(context, context.link.open).run(true);
     switch (type) {
       case Frontend.parse: {

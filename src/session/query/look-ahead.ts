@@ -4,24 +4,31 @@ import { Backend, Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { asParsed, classify, readsData, type Classified } from './classify.ts';
+import { statementWords } from './effects.ts';
+import type { WordHashes } from '../../sql/side-effects.ts';
 import { message } from '../../wire/backend-messages.ts';
 
 export interface NextRequest {
   /** Whether all of the request has arrived: a Query, or the messages up to a Sync or Flush. */
   whole: boolean;
+  /** The number of bytes of the messages that have arrived completely. */
+  size: number;
   extended: boolean;
   /** Whether the request reads data. */
   showsData: boolean;
   /** The statements that the request parses, binds or runs. */
   readonly statements: StatementKind[];
+  /** The words of each of those statements, if the lexer knows them. Filled only on request. */
+  readonly words: (WordHashes | undefined)[];
 }
 
 /** Scans the client's next request without consuming it. `parsed` is the parser thread's result for a Query. */
-export function lookAhead(context: Context, parsed?: Classified): NextRequest {
-  const found: NextRequest = { whole: false, extended: true, showsData: false, statements: [] };
+export function lookAhead(context: Context, parsed?: Classified, wantsWords = false): NextRequest {
+  const found: NextRequest = { whole: false, size: 0, extended: true, showsData: false, statements: [], words: [] };
   const inBlock = context.link.status === 'T';
-  const kinds = new Map<string, StatementKind>();
+  const parses = new Map<string, { readonly kind: StatementKind; readonly words?: WordHashes | undefined }>();
   found.whole = context.stream.lookAhead((type, bytes, start, end) => {
+    found.size += end - start;
     switch (type) {
       case Frontend.query: {
         const query = parsed ?? classify(context, bytes, start + 5, end - 1);
@@ -29,17 +36,22 @@ export function lookAhead(context: Context, parsed?: Classified): NextRequest {
         found.showsData ||= readsData(query);
         if (query.type === 'several') for (const { kind } of query.statements) found.statements.push(kind);
         else found.statements.push(query.type === 'later' ? POSSIBLE_WRITE : asParsed(query).kind);
+        if (wantsWords && query.type !== 'several')
+          found.words.push(statementWords(context, found.statements.at(-1), bytes, start + 5, end - 1));
         return true;
       }
       case Frontend.functionCall:
         found.showsData = true;
+        found.words.push(undefined);
         return true;
       case Frontend.parse: {
         const fields = readParse(bytes, start, end);
         if (fields === undefined) return false;
         const query = classify(context, bytes, fields.textStart, fields.textEnd);
         const kind = query.type === 'later' ? POSSIBLE_WRITE : asParsed(query).kind;
-        kinds.set(fields.name, kind);
+        const words = wantsWords ? statementWords(context, kind, bytes, fields.textStart, fields.textEnd) : undefined;
+        parses.set(fields.name, { kind, words });
+        found.words.push(words);
         found.statements.push(kind);
         // Under REPEATABLE READ, even a Parse may take the transaction's snapshot.
         if (inBlock && takesSnapshot(kind)) found.showsData = true;
@@ -47,7 +59,8 @@ export function lookAhead(context: Context, parsed?: Classified): NextRequest {
       }
       case Frontend.bind: {
         const name = readBind(bytes, start, end)?.statement ?? '';
-        const kind = kinds.get(name) ?? context.backend.statements.find(name).kind;
+        const { kind, words } = parses.get(name) ?? context.backend.statements.find(name);
+        found.words.push(words);
         found.showsData ||= takesSnapshot(kind);
         found.statements.push(kind);
         return false;

@@ -59,6 +59,12 @@ export class RemoteCommits implements Commits {
       get provenUntil() {
         return mirror.provenUntil;
       },
+      get hasCommitsInFlight() {
+        return mirror.hasCommitsInFlight;
+      },
+      get tablesInFlight() {
+        return mirror.tablesInFlight;
+      },
       wait: (needs, wake) => this.#awaitRead(needs, wake),
       token: (index) => core.callSync('token', index),
       parseToken: (text) => core.callSync('parseToken', text),

@@ -2,9 +2,12 @@ import { HybridClock } from '../../runtime/hybrid-clock.ts';
 import { ZERO_LSN } from '../../runtime/ids.ts';
 import type { Lsn } from '../../runtime/ids.ts';
 import type { SafetyNames } from '../../sql/names.ts';
+import type { TableFilter } from '../../sql/table-filter.ts';
 import type { Readings, Report, Settings, MirroredState, ToCore } from '../calls.ts';
 import type { Stamp } from '../stamp.ts';
 import { toOwnTime } from '../machine-clock.ts';
+
+type ReadStamp = Pick<Stamp, 'read' | 'provenUntil' | 'provenUntilWall' | 'hasCommitsInFlight' | 'tablesInFlight'>;
 
 /** A worker's copy of the catalog facts that it needs to classify statements in one database. */
 interface CachedSafety {
@@ -25,7 +28,7 @@ export class Mirror {
     () => performance.now(),
   );
   readonly #core: ToCore;
-  readonly #stamp: Pick<Stamp, 'read' | 'provenUntil'>;
+  readonly #stamp: ReadStamp;
   readonly #databases = new Map<string, CachedSafety>();
   readonly #positions = new Map<string, Lsn>();
   #seen: number | undefined;
@@ -35,7 +38,7 @@ export class Mirror {
   #settingsNumber = 0;
   #proof = { shared: -Infinity, own: -Infinity };
 
-  constructor(core: ToCore, stamp: Pick<Stamp, 'read' | 'provenUntil'>) {
+  constructor(core: ToCore, stamp: ReadStamp) {
     this.#core = core;
     this.#stamp = stamp;
   }
@@ -62,9 +65,21 @@ export class Mirror {
   /** The end of the node's membership proof, on the clock of this process. */
   get provenUntil(): number {
     this.#check();
+    // The monotonic clock may have stopped while the machine was suspended.
+    if (Date.now() > this.#stamp.provenUntilWall) return -Infinity;
     const shared = this.#stamp.provenUntil;
     if (shared !== this.#proof.shared) this.#proof = { shared, own: toOwnTime(shared) };
     return this.#proof.own;
+  }
+
+  get hasCommitsInFlight(): boolean {
+    this.#check();
+    return this.#stamp.hasCommitsInFlight;
+  }
+
+  get tablesInFlight(): TableFilter {
+    this.#check();
+    return this.#stamp.tablesInFlight;
   }
 
   /**

@@ -2,7 +2,7 @@ import type { RetryResult } from '../../commit/retry-queue.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { ClaimHandle, LeaseRequest, LeaseTicket } from '../../ports/lease.ts';
-import type { ReadNeeds, ReadWait } from '../../ports/reads.ts';
+import { awaitRead, type ReadNeeds, type ReadWait } from '../../ports/reads.ts';
 import type { Begin, CommitCalls, StateCalls, ToWorker } from '../calls.ts';
 import { toOwnTime } from '../machine-clock.ts';
 import type { CorePorts } from './ports.ts';
@@ -150,11 +150,8 @@ export class ServedCommits {
   }
 
   async #awaitRead(number: number, needs: ReadNeeds): Promise<'ready' | PgError> {
-    let wake = (): void => undefined;
-    const wait = this.#commits.reads.wait(needs, () => wake());
-    this.#reads.set(number, wait);
-    while (wait.result === undefined) await new Promise<void>((woken) => (wake = woken));
+    const result = await awaitRead(this.#commits.reads, needs, (wait) => this.#reads.set(number, wait));
     this.#reads.delete(number);
-    return wait.result;
+    return result;
   }
 }

@@ -16,7 +16,7 @@ export interface CorePorts extends Pick<
     Required<
       Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'beforePrepare' | 'holdNotifications' | 'releaseNotifications'>
     > &
-    GidSource;
+    GidSource & { setHasClients(hasClients: boolean): void };
   readonly ddl: Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
   /**
    * Returns the catalog data for classifying statements, or undefined while the core is not connected to the database.

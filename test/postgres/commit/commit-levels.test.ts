@@ -133,7 +133,7 @@ describe('commit levels', () => {
   it.each(WAYS.flatMap((way) => ['on', 'off'].map((level) => ({ ...way, level }))))(
     '$level waits for no other node to commit, and for its own: $name',
     async ({ level, ...way }) => {
-      const client = await session(way, level);
+      const [client, server] = [await session(way, level), await openClient(cluster.node(2).postgresUri)];
       await withoutCommits(cluster, 3, async () => {
         await way.write(client, level, ++next);
         expect(await has(admin, next)).toBe(true);
@@ -145,7 +145,7 @@ describe('commit levels', () => {
         answer = way.write(client, level, id).finally(() => (answered = true));
         await waitFor('another node has it', () => has(onNode1, id));
         expect(answered).toBe(false);
-        expect(await has(admin, id)).toBe(false);
+        expect(await has(server, id)).toBe(false);
       });
       await answer;
       await client.end();

@@ -15,7 +15,12 @@ describe('read levels of a cluster', () => {
   const clients: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ asSuperuser: true, settings: { commit: { visible: 'here' } } })).ready();
+    cluster = await (
+      await startCluster({
+        asSuperuser: true,
+        settings: { commit: { visible: 'here' }, reads: { outside_cluster: 'serve' } },
+      })
+    ).ready();
     for (const node of [1, 2, 3]) clients.push(await connect(node));
     await clients[0].query('CREATE TABLE t (id int PRIMARY KEY, n int)');
     await clients[0].query('SET synchronous_commit = remote_apply');
@@ -40,14 +45,12 @@ describe('read levels of a cluster', () => {
   const n = (client: pg.Client, id = 1) => value(client, `SELECT n AS v FROM t WHERE id = ${id}`);
   const token = (client: pg.Client) => value(client, 'SELECT multimaster.token() AS v') as Promise<string>;
 
-  it('may return stale data at level local, and keep the guarantees of the other levels', async () => {
-    const [one, two] = clients;
-    const old = await token(one);
+  it('wait for a commit that their node has yet to make', async () => {
+    const [[one, two], other] = [clients, await connect(2)];
     const levels = {
       strict: await connect(2),
       after: await connect(2),
       block: await connect(2),
-      old: await connect(2),
     };
     await levels.strict.query('SET multimaster.read_level = strict');
     await levels.block.query('SET multimaster.read_level = strict; BEGIN ISOLATION LEVEL REPEATABLE READ');
@@ -56,17 +59,13 @@ describe('read levels of a cluster', () => {
     await withoutCommits(cluster, 2, async () => {
       await one.query('UPDATE t SET n = 1 WHERE id = 1');
       expect(await n(one)).toBe(1);
-      expect(await n(two)).toBe(0);
-      await levels.after.query(`SELECT set_config('multimaster.read_after', $1, false)`, [await token(one)]);
-      for (const client of [levels.strict, levels.after, levels.block]) reads.push(n(client).finally(() => answered++));
-      // A read does not wait for the token of a transaction that its node has already committed.
-      await levels.old.query(`SET multimaster.read_after = '${old}'`);
-      expect(await n(levels.old)).toBe(0);
+      await levels.after.query(`SET multimaster.read_after = '${await token(one)}'`);
+      for (const client of [two, ...Object.values(levels)]) reads.push(n(client).finally(() => answered++));
       // The waiting reads do not block other sessions, and do not return before the node has committed.
-      for (let i = 0; i < 20; i++) expect(await n(two)).toBe(0);
+      for (let i = 0; i < 20; i++) await other.query('BEGIN; COMMIT');
       expect(answered).toBe(0);
     });
-    expect(await Promise.all(reads)).toEqual([1, 1, 1]);
+    expect(await Promise.all(reads)).toEqual([1, 1, 1, 1]);
     await levels.block.query('COMMIT');
     for (const client of Object.values(levels)) await client.end();
   });
@@ -114,11 +113,11 @@ describe('read levels of a cluster', () => {
       await session[to].query(`SET multimaster.read_after = '${name}'`);
       if ((await n(session[to], 3)) !== round) stale.token++;
     }
-    expect(stale).toMatchObject({ strict: 0, token: 0 });
+    expect(stale).toEqual({ local: 0, strict: 0, token: 0 });
     for (const client of [...strict.flat(), ...session]) await client.end();
   });
 
-  it('refuse only strict reads in a minority partition', async () => {
+  it('refuse only strict reads in a minority partition, if old data is acceptable', async () => {
     const strict = await connect(3, { options: '-c multimaster.read_level=strict' });
     await n(strict);
     await cluster.dev('partition', '3', '1,2');

@@ -18,6 +18,7 @@ import { RetryQueue, type RetrySlot } from '../../../src/commit/retry-queue.ts';
 import { ServerConnection } from '../../../src/postgres/connection.ts';
 import { createCatalog } from '../../../src/catalog/install.ts';
 import type { Lease } from '../../../src/ports/lease.ts';
+import { TableFilter } from '../../../src/sql/table-filter.ts';
 import { startPostgres } from '../../support/postgres.ts';
 import type { TestPostgres, TestPostgresOptions } from '../../support/postgres.ts';
 
@@ -25,6 +26,8 @@ import type { TestPostgres, TestPostgresOptions } from '../../support/postgres.t
 class PausableReads implements Reads {
   level: ReadLevel = 'local';
   provenUntil = Infinity;
+  hasCommitsInFlight = false;
+  readonly tablesInFlight = new TableFilter();
   holds = false;
   /** If set, every new wait fails with this error. */
   failing: PgError | undefined;

@@ -10,10 +10,6 @@ nodes: [{ id: 1, peer: { host: a, port: 6433 }, postgres: { host: a, port: 5432 
 `;
 const configWith = (text: string) => parseConfig(BASE + text, 'pgmm.yaml');
 
-it('does not follow the main writer if reads are refused without a leader', () => {
-  expect(nodeSettings(configWith('reads: { outside_cluster: refuse }'), () => new LogState()).followWriter).toBe(0);
-});
-
 it('applies a reloaded election.follow_writer', () => {
   const running = configWith('');
   const settings = nodeSettings(running, () => new LogState());

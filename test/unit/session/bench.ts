@@ -11,6 +11,7 @@ import type { EngineOptions } from '../../../src/session/engine.ts';
 import type { SessionEvent } from '../../../src/session/context.ts';
 import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { Backend } from '../../../src/session/backend/backend.ts';
+import { TableFilter } from '../../../src/sql/table-filter.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { describe as lines } from '../../postgres/session/session-raw.ts';
@@ -121,6 +122,8 @@ export class Bench {
         reads: {
           level: 'local',
           provenUntil: Infinity,
+          hasCommitsInFlight: false,
+          tablesInFlight: new TableFilter(),
           wait: () => this.readWait,
           token: () => 'test:1',
           parseToken: () => undefined,

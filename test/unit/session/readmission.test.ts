@@ -108,10 +108,21 @@ describe.each([
     expect(bench.engine.toClient.finalError).toMatchObject(FATAL);
   });
 
+  it('runs a waiting read after its readmission', async () => {
+    bench.readRefusal = () => bench.refusal();
+    exclude();
+    expect([await run('SELECT 1'), await after(TIMEOUT / 2)]).toEqual([[], []]);
+    readmit();
+    expect(await after(100)).toEqual(['Z I']);
+  });
+
   it('keeps a session whose reads it refuses, unless that session has written', async () => {
     bench.readRefusal = () => bench.refusal();
     exclude();
-    for (const sql of ['SELECT 1', 'BEGIN READ ONLY']) expect(await run(sql)).toEqual(['E 57P03', 'Z I']);
+    expect([await run('SELECT 1'), await after(TIMEOUT - 1), await after(1)]).toEqual([[], [], ['E 57P03', 'Z I']]);
+    expect(await run('BEGIN READ ONLY')).toEqual(['Z T']);
+    expect([await run('SELECT 1'), await after(TIMEOUT)]).toEqual([[], ['E 57P03', 'Z E']]);
+    expect(await run('ROLLBACK')).toEqual(['Z I']);
     readmit();
     await run(INSERT);
     exclude();

@@ -1,11 +1,15 @@
 // Keeps a session from reading stale data in silence on a node that is, or may have been, excluded.
 import { PgError } from '../../../runtime/errors.ts';
+import { takesSnapshot } from '../../../sql/kinds.ts';
 import { noticeResponse } from '../../../wire/backend-messages.ts';
-import { settled, type ContextWith, type Coroutine } from '../../context.ts';
+import { settled, type Coroutine } from '../../context.ts';
 import { waitFor } from '../../wait.ts';
 import { Frontend } from '../../../wire/codes.ts';
+import type { NextRequest } from '../../query/look-ahead.ts';
+import { awaitInFlight, mayMissCommits, type InFlightContext } from '../reads/in-flight.ts';
+import { awaitMembership, needsMembership, type ReadmissionContext } from './readmission.ts';
 
-type ProofContext = ContextWith<'membership'>;
+type ProofContext = ReadmissionContext & InFlightContext;
 
 /**
  * Whether `awaitProof` and `refuseOrWarn` must run before the next statement. Also records whether
@@ -19,9 +23,42 @@ export function isMembershipInDoubt({ commits, membership }: ProofContext): bool
   return commits.reads.provenUntil <= performance.now();
 }
 
-/** The same for a later message of a batch, which can stay open for any length of time. */
-export const needsMembershipCheck = (context: ProofContext, type: number): boolean =>
-  (type === Frontend.parse || type === Frontend.bind) && context.link.status !== 'E' && isMembershipInDoubt(context);
+/**
+ * Whether `awaitCurrentData` must run before the statement in the current message. A batch can
+ * stay open for any length of time, so the check at its start does not suffice.
+ */
+export const mayReadOldData = (context: ProofContext): boolean =>
+  context.link.status !== 'E' && (isMembershipInDoubt(context) || mayMissCommits(context, context.stream.consumed));
+
+/** The same for the current message of a batch. */
+export const needsCurrentData = (context: ProofContext, type: number): boolean =>
+  (type === Frontend.parse || type === Frontend.bind) && mayReadOldData(context);
+
+/** Waits until a statement in a batch sees whatever any client has seen. Returns the error that refuses it, if any. */
+export function* awaitCurrentData(context: ProofContext): Coroutine<PgError | undefined> {
+  const position = context.stream.consumed;
+  while (!context.phase.isAborted()) {
+    const refusal = (yield* awaitProof(context)) ?? (context.phase.isAborted() ? undefined : refuseOrWarn(context));
+    if (refusal !== undefined || context.phase.isAborted() || !mayMissCommits(context, position)) return refusal;
+    const error = yield* awaitInFlight(context);
+    if (error !== undefined) return error;
+  }
+  return undefined;
+}
+
+/**
+ * Whether a request returns or uses data, so that `reads.outside_cluster` applies to it. A node outside the cluster
+ * refuses a write for its own reason.
+ */
+export const usesData = ({ whole, showsData, statements }: NextRequest): boolean =>
+  !whole ||
+  (showsData && (statements.length === 0 || !statements.every((one) => !takesSnapshot(one) || needsMembership(one))));
+
+/** If the node refuses reads, waits for its readmission. Its catch-up aborts a transaction that blocks it. */
+export function* awaitReadable(context: ProofContext): Coroutine<PgError | undefined> {
+  if (context.readmissionTimeout === undefined || context.commits.readRefusal() === undefined) return undefined;
+  return (yield* awaitMembership(context)) ?? (yield* awaitProof(context));
+}
 
 /** Waits until this node either has proved that it is still a member, or knows that it cannot. */
 export function* awaitProof(context: ProofContext): Coroutine<PgError | undefined> {
@@ -42,10 +79,17 @@ export function* awaitProof(context: ProofContext): Coroutine<PgError | undefine
  * Applies `reads.outside_cluster` after `awaitProof`: returns the error for a read, or warns the client once for each
  * outage.
  */
-export function refuseOrWarn({ commits, membership, client }: ProofContext): PgError | undefined {
-  const [error, cause] = [commits.readRefusal(), commits.refusal()];
+export function refuseOrWarn(context: ProofContext): PgError | undefined {
+  const error = context.commits.readRefusal();
+  if (error === undefined) warnIfOutside(context);
+  else context.membership.isOutside = true;
+  return error;
+}
+
+export function warnIfOutside({ commits, membership, client }: ProofContext): void {
+  const cause = commits.refusal();
   membership.isOutside = cause !== undefined;
-  if (error !== undefined || cause === undefined || membership.isWarned) return error;
+  if (cause === undefined || membership.isWarned) return;
   membership.isWarned = true;
   const warning = new PgError('01000', 'data may be out of date: this node is not a member of the cluster now', {
     severity: 'WARNING',
@@ -53,5 +97,4 @@ export function refuseOrWarn({ commits, membership, client }: ProofContext): PgE
     hint: cause.hint,
   });
   client.push(noticeResponse(warning));
-  return undefined;
 }

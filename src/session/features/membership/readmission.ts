@@ -43,7 +43,7 @@ export function countsAsWrite(context: ReadmissionContext, { statements, showsDa
 }
 
 /** Whether a node outside the cluster refuses a statement before it runs. */
-function needsMembership(kind: StatementKind): boolean {
+export function needsMembership(kind: StatementKind): boolean {
   if (kind.type === 'write') return kind.certain;
   if (kind.type === 'lock') return kind.locks.calls.some(isTaking);
   return kind.type === 'ddl' || (kind.type === 'job' && kind.job.action !== 'parallel-vacuum');
@@ -81,7 +81,23 @@ export function* refuseUntilReadmitted(context: ReadmissionContext): Coroutine<P
  * Roll back a transaction that has run statements first, because its locks could block the node's catch-up.
  */
 export function* awaitReadmission(context: ReadmissionContext, isRetry = false): Coroutine<PgError | undefined> {
-  const { commits, database, phase, readmissionTimeout = 0 } = context;
+  const { commits, database, phase } = context;
+  const error = yield* awaitMembership(context, database);
+  if (isRetry) phase.abortEnded();
+  const isLost = context.advisoryIfUsed?.areLocksValid === false;
+  // The failed attempt's reply ends with ReadyForQuery, which would make a pool keep the connection.
+  if (isRetry && (isLost || commits.refusal(database) !== undefined)) context.client.discard();
+  // The session's advisory locks may have expired during the wait, and the report of their loss may still be queued.
+  if (isLost) {
+    context.client.endWith(LOCKS_LOST);
+    return LOCKS_LOST;
+  }
+  return error ?? (phase.isAborted() ? undefined : refuseForGood(context));
+}
+
+/** Waits until the node accepts writes, to `database` if one is given, or until the time has expired. */
+export function* awaitMembership(context: ReadmissionContext, database?: string): Coroutine<PgError | undefined> {
+  const { commits, readmissionTimeout = 0 } = context;
   const end = performance.now() + readmissionTimeout;
   // After a partition, a node finds the leader before it reads its own exclusion, and accepts writes for a moment. So
   // the session also waits for the whole log, as a strict read does.
@@ -107,14 +123,5 @@ export function* awaitReadmission(context: ReadmissionContext, isRetry = false):
   });
   stop();
   context.membership.isOutside = commits.refusal() !== undefined;
-  if (isRetry) phase.abortEnded();
-  const isLost = context.advisoryIfUsed?.areLocksValid === false;
-  // The failed attempt's reply ends with ReadyForQuery, which would make a pool keep the connection.
-  if (isRetry && (isLost || commits.refusal(database) !== undefined)) context.client.discard();
-  // The session's advisory locks may have expired during the wait, and the report of their loss may still be queued.
-  if (isLost) {
-    context.client.endWith(LOCKS_LOST);
-    return LOCKS_LOST;
-  }
-  return error ?? (phase.isAborted() ? undefined : refuseForGood(context));
+  return error;
 }

@@ -32,6 +32,7 @@ export class ReadState {
   level: ReadLevel;
   /** The value of `multimaster.write_lease`, or undefined if the session has not set it. */
   usesLease: boolean | undefined;
+  #currentInput = 0;
   #after: LogIndex | undefined;
   #keepsSnapshot: boolean | undefined;
   /** The highest log index for which a read has already waited. */
@@ -42,6 +43,15 @@ export class ReadState {
   constructor(level: ReadLevel) {
     this.level = level;
     this.#texts = [level, '', ''];
+  }
+
+  /** The position in the client's input up to which statements need not wait for commits in flight. */
+  get currentInput(): number {
+    return this.#currentInput;
+  }
+
+  inputIsCurrent(position: number): void {
+    this.#currentInput = Math.max(this.#currentInput, position);
   }
 
   get texts(): SettingValues {
@@ -104,8 +114,9 @@ export class ReadState {
     return undefined;
   }
 
-  /** Records that this node has committed the transactions for which the read has waited. */
-  satisfied(): void {
+  /** Records that this node has committed the transactions for which the input up to `position` has waited. */
+  satisfied(position: number): void {
+    if (this.level === 'strict') this.inputIsCurrent(position);
     this.#reached = Math.max(this.#reached, this.#after ?? 0);
     this.#after = undefined;
     this.#update();

@@ -8,7 +8,7 @@ import type { Style } from '../../backend/injected.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
 import { waitFor } from '../../wait.ts';
 
-type ReadsContext = ContextWith<'reads'>;
+type ReadsContext = ContextWith<'reads' | 'stream'>;
 
 /** The parameter that clients at read level `session` receive in a ParameterStatus message after each commit. */
 const TOKEN = 'multimaster.token';
@@ -48,6 +48,7 @@ export function* awaitReadLevel(context: ReadsContext, style: Style): Coroutine<
   }
   const { needs } = reads;
   if (needs === undefined || reads.keepsSnapshot === true) return undefined;
+  const { received } = context.stream;
   const wait = context.commits.reads.wait(needs, context.wake);
   const cancel = (): void => wait.cancel();
   yield* waitFor(context, 'read barrier', {
@@ -58,7 +59,7 @@ export function* awaitReadLevel(context: ReadsContext, style: Style): Coroutine<
   });
   if (wait.result === undefined) wait.cancel();
   else if (wait.result !== 'ready') return wait.result;
-  else reads.satisfied();
+  else reads.satisfied(received);
   return undefined;
 }
 
