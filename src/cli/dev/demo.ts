@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { httpGet } from '../http-get.ts';
+import { httpRequest } from '../http-request.ts';
 import { ask, type NodeStatus } from './control.ts';
 import { DevError, reason } from './dev-error.ts';
 import type { PlaygroundDirectory } from './directory.ts';
@@ -64,6 +64,6 @@ async function resultOf({ id, uri }: NodeStatus, sql: string): Promise<string[]>
 
 async function untilWritable({ id, metrics }: NodeStatus, signal: AbortSignal): Promise<void> {
   const isReady = async (): Promise<boolean> =>
-    (await httpGet('/readyz', new URL(metrics).origin, {}, AbortSignal.timeout(2000))).status === 200;
+    (await httpRequest(new URL('/readyz', metrics), { signal: AbortSignal.timeout(2000) })).status === 200;
   await poll(`node ${id} accepts writes`, isReady, { timeoutMs: RETURN_TIMEOUT_MS, signal });
 }

@@ -2,7 +2,7 @@ import { Child } from './child.ts';
 import { HOST } from './ports.ts';
 import { poll } from './poll.ts';
 import { Service } from './service.ts';
-import { httpGet } from '../http-get.ts';
+import { httpRequest } from '../http-request.ts';
 
 /** How long a proxy has to stop before it gets SIGKILL, as under Docker. */
 export const STOP_GRACE_MS = 10_000;
@@ -46,11 +46,10 @@ export class ProxyProcess extends Service {
 
   async #check(path: string): Promise<true> {
     const timeout = AbortSignal.timeout(2000);
-    const { status, body } = await httpGet(path, `http://${HOST}:${this.#options.adminPort}`, {}, timeout).catch(
-      (error: unknown) => {
-        throw timeout.aborted ? new Error(`${path} does not answer`) : error;
-      },
-    );
+    const url = new URL(path, `http://${HOST}:${this.#options.adminPort}`);
+    const { status, body } = await httpRequest(url, { signal: timeout }).catch((error: unknown) => {
+      throw timeout.aborted ? new Error(`${path} does not answer`) : error;
+    });
     if (status === 200) return true;
     throw new Error(`${path} answers ${status}: ${body.trim().slice(0, 300)}`);
   }

@@ -11,6 +11,7 @@ import { formatNodeIds } from '../../cluster/core/node-list.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
+import { httpRequest, requestFailure, type HttpAnswer } from '../http-request.ts';
 import type { Print } from '../progress.ts';
 import { adminOf } from '../status/ask.ts';
 import { welcomeQuery, unseal, type Welcome, type SealedWelcome } from '../../features/join/welcome.ts';
@@ -39,15 +40,13 @@ export class Unavailable extends Error {
  */
 type Answer = true | string | NodeListChanged;
 
-async function get(member: string, path: string): Promise<Response> {
+async function get(member: string, path: string): Promise<HttpAnswer> {
   const signal = AbortSignal.timeout(TIMEOUT);
-  const response = await fetch(new URL(path, member), { signal }).catch((error: unknown) => {
-    const { message, cause } = error as Error;
-    const reason = cause instanceof Error ? cause.message : message;
-    throw new Unavailable(`${member} does not answer: ${reason}`, { cause: error });
+  const response = await httpRequest(new URL(path, member), { signal }).catch((error: unknown) => {
+    throw new Unavailable(`${member} does not answer: ${requestFailure(error)}`, { cause: error });
   });
   if (response.status < 500) return response;
-  throw new Unavailable(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
+  throw new Unavailable(`${member} answers ${response.status}: ${response.body.trim()}`);
 }
 
 /**
@@ -57,16 +56,16 @@ export async function fetchWelcome(member: string, token: string): Promise<Welco
   const response = await get(member, `/handover?${welcomeQuery(token)}`);
   if (response.status === 403)
     throw new Error(`${member} refuses the token, which is wrong or has expired: run "pgmm token --join" there`);
-  if (!response.ok) throw new Error(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
-  return unseal(token, (await response.json()) as SealedWelcome);
+  if (response.status >= 300) throw new Error(`${member} answers ${response.status}: ${response.body.trim()}`);
+  return unseal(token, JSON.parse(response.body) as SealedWelcome);
 }
 
 export async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
   const nonce = randomBytes(16).toString('hex');
   const response = await get(member, `/invitation?${invitationQuery(secret, nonce)}`);
   if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
-  if (!response.ok) throw new Error(`${member} answers ${response.status}`);
-  return acceptInvitation(secret, nonce, (await response.json()) as SignedInvitation);
+  if (response.status >= 300) throw new Error(`${member} answers ${response.status}`);
+  return acceptInvitation(secret, nonce, JSON.parse(response.body) as SignedInvitation);
 }
 
 /**
@@ -116,9 +115,9 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   if (theirs !== ours) return new NodeListChanged(`node ${id} now has nodes ${theirs}, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${addNodeQuery(cluster.secret, invitation.challenge, entry)}`;
-  const response = await fetch(url, { method: 'POST', signal: AbortSignal.timeout(TIMEOUT) });
-  const body = (await response.text()).trim();
+  const response = await httpRequest(new URL(url), { method: 'POST', signal: AbortSignal.timeout(TIMEOUT) });
+  const body = response.body.trim();
   if (response.status === NEEDS_OPERATOR) return body;
-  if (!response.ok) throw new Error(body);
+  if (response.status >= 300) throw new Error(body);
   return true;
 }

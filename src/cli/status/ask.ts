@@ -2,7 +2,7 @@ import { isIPv6 } from 'node:net';
 import type { StatusAnswer } from '../../admin/status.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
-import { httpGet } from '../http-get.ts';
+import { httpRequest, requestFailure } from '../http-request.ts';
 
 /** Milliseconds that a node may take to answer. */
 const TIMEOUT = 3000;
@@ -26,14 +26,12 @@ export const adminOf = ({ peer }: NodeConfig): string => httpAddress(peer.host, 
  */
 export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<StatusAnswer> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
-  const { status, body } = await httpGet('/status', url, headers, AbortSignal.timeout(TIMEOUT)).catch(
-    (error: unknown) => {
-      const { message, cause, code } = error as NodeJS.ErrnoException;
-      throw new Error(`does not answer: ${cause instanceof Error ? cause.message : message || String(code)}`, {
-        cause: error,
-      });
-    },
-  );
+  const { status, body } = await httpRequest(new URL('/status', url), {
+    headers,
+    signal: AbortSignal.timeout(TIMEOUT),
+  }).catch((error: unknown) => {
+    throw new Error(`does not answer: ${requestFailure(error)}`, { cause: error });
+  });
   if (status === 401) throw new Error('requires a token: set PGMM_ADMIN_TOKEN to the output of "pgmm token"');
   if (status === 403) throw new Error(`refuses: ${body.trim()}`);
   if (status !== 200) throw new Error(`answers ${status}`);
