@@ -172,6 +172,14 @@ export class Context implements ContextParts {
   }
 
   /**
+   * True if the current or next transaction is SERIALIZABLE, and other nodes can run such transactions too. Even if it
+   * only reads, it then needs the lease on this node for its snapshot.
+   */
+  get readsSerializably(): boolean {
+    return (this.transaction.isSerializable ?? this.modes.isImplicitlySerializable) && this.commits.lease.isAvailable;
+  }
+
+  /**
    * The session's advisory locks, or undefined until `advisory` is first used. Ordinary statements read only this
    * getter, so most sessions never create the object.
    */

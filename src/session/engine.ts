@@ -67,8 +67,6 @@ export interface EngineOptions {
    * overrides the setting.
    */
   readonly readOnly: boolean;
-  /** True if the session's default isolation level is known to be SERIALIZABLE. */
-  readonly serializable?: boolean | undefined;
   /** True if the client is a router. */
   readonly isRouted?: boolean;
   /** Checks the authentication exchange between the client and PostgreSQL. */
@@ -155,7 +153,6 @@ export class Engine implements ConflictVictim {
       wake: () => this.wake(),
       fail: (error) => this.#abort(error),
     });
-    if (options.serializable === true) this.#context.modes.serializableRequested();
     if (options.isRouted === true)
       this.#context.router = this.#routed = new RoutedSession(this.#context, options.onMoved);
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);

@@ -8,6 +8,9 @@ export interface Modes {
 /** The transaction modes that carry over from one transaction of a session to the next. */
 export class SessionModes {
   #expectsSerializable = false;
+  #isDefaultSerializable = false;
+  #wasDefaultSerializable = false;
+  #isDefaultInDoubt = false;
   #chained: Modes | undefined;
 
   /**
@@ -21,6 +24,36 @@ export class SessionModes {
   /** The modes that COMMIT AND CHAIN has given to the transaction in progress. */
   get chained(): Modes | undefined {
     return this.#chained;
+  }
+
+  /** Whether a transaction that names no isolation level is SERIALIZABLE. If in doubt, it is. */
+  get isImplicitlySerializable(): boolean {
+    if (this.#chained !== undefined) return this.#chained.isolation === 'serializable';
+    return this.#isDefaultSerializable || this.#isDefaultInDoubt;
+  }
+
+  /** True if default_transaction_isolation must be read again, because PostgreSQL does not report its changes. */
+  get isDefaultInDoubt(): boolean {
+    return this.#isDefaultInDoubt;
+  }
+
+  /** Called before a statement that makes SERIALIZABLE the default. */
+  serializableDefaultRequested(): void {
+    this.#expectsSerializable = this.#wasDefaultSerializable = this.#isDefaultInDoubt = true;
+  }
+
+  /** Called before any SET, RESET or DISCARD. It costs nothing in a session whose default was never SERIALIZABLE. */
+  settingsMayChange(): void {
+    this.#isDefaultInDoubt = this.#wasDefaultSerializable;
+  }
+
+  /** Records default_transaction_isolation, as read outside a transaction block. */
+  defaultShown(level: string | null | undefined): void {
+    const isSerializable = level === 'serializable';
+    if (isSerializable || this.#isDefaultSerializable) this.#expectsSerializable = isSerializable;
+    this.#isDefaultSerializable = isSerializable;
+    this.#wasDefaultSerializable ||= isSerializable;
+    this.#isDefaultInDoubt = false;
   }
 
   serializableRequested(): void {

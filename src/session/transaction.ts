@@ -64,6 +64,8 @@ export class Transaction {
   readonly searchPath = new CachedSearchPath();
   /** The access mode that BEGIN or SET has specified. If in doubt, it is 'read write'. */
   accessMode: 'read only' | 'read write' | undefined;
+  /** Whether the isolation level that BEGIN or SET has specified is SERIALIZABLE. */
+  isSerializable: boolean | undefined;
   #marks: Set<Mark> | undefined;
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;
@@ -124,7 +126,7 @@ export class Transaction {
       this.lease.isUsed ||
       this.searchPath.isCached ||
       this.isMarked('gid revealed') ||
-      this.accessMode !== undefined
+      (this.accessMode ?? this.isSerializable) !== undefined
     );
   }
 

@@ -44,9 +44,9 @@ export interface Rewrite {
 
 /**
  * How a SET statement affects serializability. It makes the current transaction or the session's later ones
- * SERIALIZABLE, or it imports a snapshot.
+ * SERIALIZABLE, or it imports a snapshot. 'reader' also makes the current transaction READ ONLY.
  */
-export type Serializes = 'transaction' | 'session' | 'snapshot';
+export type Serializes = 'transaction' | 'reader' | 'session' | 'snapshot';
 
 export interface FinishPrepared {
   readonly type: 'finish-prepared';

@@ -98,7 +98,8 @@ function serializationEffect({ name = '', kind, args = [] }: VariableSetStmt): S
   if (scope === undefined) return undefined;
   if (kind !== 'VAR_SET_MULTI') return args.map(constant).join().toLowerCase() === 'serializable' ? scope : undefined;
   const modes = transactionModes(args);
-  return modes.includes('ISOLATION LEVEL SERIALIZABLE') && !modes.includes('READ ONLY') ? scope : undefined;
+  if (!modes.includes('ISOLATION LEVEL SERIALIZABLE')) return undefined;
+  return scope === 'transaction' && modes.includes('READ ONLY') ? 'reader' : scope;
 }
 
 function classifySetting(node: VariableSetStmt): StatementKind {

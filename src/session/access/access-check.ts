@@ -22,7 +22,6 @@ export interface AccessDecision {
   readonly readOnly?: boolean | undefined;
   /** The value of default_transaction_read_only in the server's configuration. */
   readonly isServerReadOnly: boolean;
-  readonly serializable?: boolean;
   readonly reserve?: Reserve;
   /** The connection limit for the client's role, from the matching rule of the `access` setting. */
   readonly maxConnections?: number | undefined;
@@ -127,12 +126,11 @@ export class HbaAccessCheck implements AccessCheck {
     const client = await origin(address, caller.encrypted);
     const { sessionHost = known.proxyAddress ?? undefined, encryptsSessions = false } = this.#options;
     const proxy = await origin(sessionHost, encryptsSessions);
-    const { applicant, readOnly, serializable, reserve } = facts;
+    const { applicant, readOnly, reserve } = facts;
     return {
       verdict: checkClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
       readOnly,
       isServerReadOnly: await this.#readOnlyAt(connection, facts.loaded),
-      serializable,
       reserve,
     };
   }

@@ -98,8 +98,6 @@ export interface ClientFacts {
   readonly applicant: Applicant;
   /** The value that ALTER ROLE or ALTER DATABASE gives default_transaction_read_only for this client, if any. */
   readonly readOnly: boolean | undefined;
-  /** Whether ALTER ROLE or ALTER DATABASE has set default_transaction_isolation to SERIALIZABLE for this client. */
-  readonly serializable: boolean;
   readonly reserve: Reserve;
 }
 
@@ -135,7 +133,7 @@ const FACTS: NamedStatement = {
       UNION SELECT m.roleid FROM pg_catalog.pg_auth_members m JOIN held ON m.member OPERATOR(pg_catalog.=) held.oid)
     SELECT ${LOADED}, (SELECT pg_catalog.json_agg(rolname) FROM held JOIN pg_catalog.pg_authid USING (oid)),
       ${matching('$3', DATABASE)}, ${matching('$4', USER)},
-      ${settingOf('default_transaction_read_only')}, ${settingOf('default_transaction_isolation')},
+      ${settingOf('default_transaction_read_only')},
       pg_catalog.current_setting('superuser_reserved_connections'),
       pg_catalog.current_setting('reserved_connections', true),
       (SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name),
@@ -144,7 +142,7 @@ const FACTS: NamedStatement = {
 
 /**
  * Reads four things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
- * user and database, its transaction defaults, and its right to reserved connections.
+ * user and database, its default access mode, and its right to reserved connections.
  */
 export async function readFacts(
   connection: Queries,
@@ -156,7 +154,7 @@ export async function readFacts(
     return JSON.stringify([...new Set(entries.map(nameIn).filter((entry) => entry.startsWith('/')))]);
   };
   const values = [user, database, patterns('databases'), patterns('users')];
-  const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation, ...reserve]] = await connection.execute(
+  const [[loaded, roles, databasePatterns, userPatterns, readOnly, ...reserve]] = await connection.execute(
     FACTS,
     values,
   );
@@ -170,7 +168,6 @@ export async function readFacts(
       isPrivileged: isPrivileged === 't',
     },
     readOnly: readBoolean(readOnly ?? ''),
-    serializable: isolation?.toLowerCase() === 'serializable',
     applicant: {
       user,
       database,

@@ -112,7 +112,7 @@ interface WorkerHooks {
   readonly afterStep: (pid: number) => void;
 }
 
-type Defaults = Pick<EngineOptions, 'readOnly' | 'serializable'>;
+type Defaults = Pick<EngineOptions, 'readOnly'>;
 type Admitted = Omit<AccessDecision, 'verdict'> & { readonly authenticate: (server: Socket) => Authentication };
 
 /** Handles new connections (TLS, startup packet, access check and limits), and owns the sessions of one process. */
@@ -244,7 +244,7 @@ export class Reception {
     if (plan === undefined) return;
     const admitted = await this.#admit(socket, address, plan.who);
     if (admitted === undefined) return;
-    const { authenticate, readOnly, isServerReadOnly, serializable, reserve = NO_RESERVE } = admitted;
+    const { authenticate, readOnly, isServerReadOnly, reserve = NO_RESERVE } = admitted;
     if (this.#refuse(socket, (limit) => checkRoom(places, reserve, limit))) return;
     const server = await this.#connect(socket);
     if (server === undefined) return;
@@ -270,7 +270,6 @@ export class Reception {
       database: plan.database,
       isRouted: routing === ROUTED_SESSION,
       readOnly: plan.readOnly ?? readOnly ?? isServerReadOnly,
-      serializable: plan.serializable ?? serializable,
     });
     if ((plan.readOnly ?? readOnly) === undefined) this.#readOnlyWatch.add(session.engine);
     session.start(startupMessage(packet.version, plan.parameters), rest);

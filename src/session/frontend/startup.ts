@@ -21,8 +21,6 @@ export type StartupPlan =
       readonly parameters: ReadonlyMap<string, string>;
       /** The client's default_transaction_read_only, or undefined if the StartupMessage does not set it. */
       readonly readOnly: boolean | undefined;
-      /** Whether the client's default_transaction_isolation is SERIALIZABLE, or undefined if it is not set. */
-      readonly serializable: boolean | undefined;
     };
 
 /** The role and database that a client requests, spelled as in PostgreSQL's catalogs. */
@@ -34,7 +32,6 @@ export interface Login {
 }
 
 const READ_ONLY = 'default_transaction_read_only';
-const ISOLATION = 'default_transaction_isolation';
 /** The setting by which the guard recognizes the proxy's sessions; see catalog/sql/security/write-guard.sql. */
 const PROXY = 'multimaster.proxy';
 
@@ -61,7 +58,6 @@ export function planStartup(parameters: ReadonlyMap<string, string>, coordinated
   if (coordinated === undefined) return { type: 'relay', who, instead: notCoordinated(database) };
   const inOptions = takeSetting(parameters.get('options') ?? '', READ_ONLY);
   const value = parameters.get(READ_ONLY) ?? inOptions.values.at(-1);
-  const isolation = parameters.get(ISOLATION) ?? takeSetting(inOptions.rest, ISOLATION).values.at(-1);
   const forServer = new Map(parameters);
   forServer.delete(READ_ONLY);
   for (const name of parameters.keys()) if (name.toLowerCase() === PROXY) forServer.delete(name);
@@ -72,7 +68,6 @@ export function planStartup(parameters: ReadonlyMap<string, string>, coordinated
     database: coordinated,
     parameters: forServer,
     readOnly: value === undefined ? undefined : (readBoolean(value) ?? false),
-    serializable: isolation === undefined ? undefined : isolation.toLowerCase() === 'serializable',
   };
 }
 

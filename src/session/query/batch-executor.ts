@@ -1,6 +1,14 @@
 import { RELEASED } from '../../sql/advisory-locks/advisory.ts';
 import { commitsInternally, type JobStatement } from '../../sql/jobs/jobs.ts';
-import { rewriteOf, isSetting, locksTables, POSSIBLE_WRITE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
+import {
+  rewriteOf,
+  isSetting,
+  locksTables,
+  POSSIBLE_WRITE,
+  mayCommit,
+  needsTransaction,
+  serializesOf,
+} from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
@@ -38,7 +46,7 @@ import {
   mayTakeHiddenLocks,
   routeLease,
 } from './route.ts';
-import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease/lease.ts';
+import { awaitLease, leaseForSerializable, recordModes, takeLease } from '../features/lease/lease.ts';
 import { checkOptimistic } from '../features/lease/removed-keys.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
 import { sequencesFor } from '../features/sequences/sequence-order.ts';
@@ -92,6 +100,7 @@ export class BatchExecutor {
     }
     if (kind.tables !== undefined && !(yield* this.#block.tables(prepared))) return;
     recordDefaultLevel(this.#context, kind);
+    if (makesSerializable(prepared) || serializesOf(kind) === 'reader') this.#context.transaction.isSerializable = true;
     if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
     this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
@@ -283,7 +292,7 @@ export class BatchExecutor {
       const error = yield* leaseForSerializable(context);
       if (error !== undefined) return yield* this.#block.refuse(error);
     }
-    recordAccessMode(context, kind.unchanged);
+    recordModes(context, kind.unchanged);
     const segment = this.#sender.open();
     if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
     forward();

@@ -15,7 +15,7 @@ import { commitQuery } from '../commit/explicit.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { abortBlock, failDoomed, refuseNext, refuseQuery } from './fail.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
-import { awaitReadLevel } from '../features/reads/reads.ts';
+import { awaitReadLevel, querySettings } from '../features/reads/reads.ts';
 import { reportBeforeChange, reportBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary/temporary-tables.ts';
 import { becomeSerializable } from '../features/lease/serializable.ts';
@@ -37,7 +37,7 @@ import { isRepeatable, mayRepeat } from './repeatable.ts';
 import { routeExecute, routeFunctionCall, routeLease, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
-import { awaitLease, leaseForSerializable, recordAccessMode, takeLease } from '../features/lease/lease.ts';
+import { awaitLease, leaseForSerializable, recordModes, takeLease } from '../features/lease/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequences/sequence-order.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import {
@@ -113,7 +113,8 @@ export class Dispatcher {
       if (isOutside && this.#isWrite()) return this.#awaitReadmission();
       if (this.#mustConfirmMembership) return this.#confirmMembership();
       this.#isConfirmed = false;
-      const first = this.#checkReadLevel() ?? this.#checkInFlight() ?? this.#checkQuestions();
+      const first =
+        this.#checkDefaultLevel() ?? this.#checkReadLevel() ?? this.#checkInFlight() ?? this.#checkQuestions();
       if (first !== undefined) return first;
       this.#hasAwaitedReadLevel = false;
     }
@@ -211,6 +212,17 @@ export class Dispatcher {
     if (outdated !== undefined) yield* abortBlock(context, outdated);
     const error = (yield* awaitReadmission(context)) ?? outdated;
     if (error !== undefined) yield* this.refuse(error);
+  }
+
+  #checkDefaultLevel(): Coroutine | undefined {
+    const { link, modes } = this.#context;
+    return modes.isDefaultInDoubt && link.status === 'I' ? this.#queryDefaultLevel() : undefined;
+  }
+
+  *#queryDefaultLevel(): Coroutine {
+    const context = this.#context;
+    const error = yield* querySettings(context, 'extended');
+    if (error !== undefined && !context.phase.isAborted()) yield* this.refuse(error);
   }
 
   /**
@@ -475,7 +487,7 @@ export class Dispatcher {
     const segment = new PassSegment(false);
     segment.closed = true;
     segment.control = true;
-    recordAccessMode(context, unchanged);
+    recordModes(context, unchanged);
     context.link.add(segment, queryMessage(context.link.clientReadOnly ? unchanged : readWrite));
   }
 

@@ -1,10 +1,10 @@
 import { Needle } from '../../runtime/needle.ts';
-import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf } from '../../sql/kinds.ts';
+import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
 import type { Context, ContextWith } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
-import { mayEndReadOnly, recordAccessMode } from '../features/lease/lease.ts';
+import { mayEndReadOnly, recordAccessMode, recordModes } from '../features/lease/lease.ts';
 import { setsLocalTimeout } from '../features/lease/local-timeouts.ts';
 import { SET_CONFIG } from '../../catalog/model/expression.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
@@ -58,9 +58,11 @@ export function recordFunctionCall(context: Context, message: Buffer): number {
   return oid;
 }
 
-/** Records whether a statement makes the session's later transactions SERIALIZABLE. */
+/** Records whether a statement may change the isolation level of the session's later transactions. */
 export function recordDefaultLevel(context: Context, kind: StatementKind): void {
-  if (serializesOf(kind) === 'session') context.modes.serializableRequested();
+  if (serializesOf(kind) === 'session') context.modes.serializableDefaultRequested();
+  else if (kind.type === 'set-read-only' || (kind.type === 'local' && !takesSnapshot(kind)))
+    context.modes.settingsMayChange();
 }
 
 /**
@@ -90,7 +92,7 @@ export function recordInBlock(context: Context, query: Classified): void {
     start + 5,
     end - 1,
   );
-  if (sets) recordAccessMode(context, bytes.toString('latin1', start + 5, end - 1));
+  if (sets) recordModes(context, bytes.toString('latin1', start + 5, end - 1));
   context.willRun(mayLock(query), sets, words);
 }
 

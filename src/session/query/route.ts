@@ -22,6 +22,7 @@ export interface RouteState {
   readonly transaction: { readonly hasRun: boolean };
   readonly advisoryIfUsed: { readonly any: boolean; readonly isTracking: boolean } | undefined;
   readonly isSerializable: boolean;
+  readonly readsSerializably?: boolean;
   readonly readsMayWrite?: boolean;
   readonly queriesMayLock?: boolean;
 }
@@ -33,8 +34,8 @@ export type Route =
   /** Forward an autocommit read. It runs read-only, and is run again as a write if it tries to write. */
   | { readonly type: 'read' }
   /**
-   * Run a statement that looks like a read, but may call functions that the proxy has not analyzed. It runs in a
-   * transaction block and is checked for advisory locks. It is unlikely to write, so it does not take the write lease.
+   * Run a statement that looks like a read, but is SERIALIZABLE or may call functions that the proxy has not analyzed.
+   * It runs in a transaction block and is checked for advisory locks. It is unlikely to write, so it takes no scopes.
    */
   | { readonly type: 'doubtful read' }
   /** Forward the Query. With `control`, later messages wait for its reply, which may change the transaction status. */
@@ -81,7 +82,7 @@ export function routeQuery(state: RouteState, query: Classified): Route {
   switch (query.type) {
     case 'read':
       if (inBlock) return mayLockUnseen(state) ? DOUBTFUL_READ : PASS;
-      return state.readsMayWrite === true ? DOUBTFUL_READ : READ;
+      return state.readsMayWrite === true || state.readsSerializably === true ? DOUBTFUL_READ : READ;
     case 'plain':
       return inBlock ? routeWriteInBlock(state, query) : { type: 'wrap', write: query };
     case 'local':
@@ -171,7 +172,7 @@ export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
  * transaction.
  */
 export function routeLease(
-  context: ContextWith<'isSerializable' | 'usesLease'>,
+  context: ContextWith<'isSerializable' | 'readsSerializably' | 'usesLease'>,
   demand: Demand,
   isOptimistic = false,
   inBlock = context.link.status === 'T',
@@ -185,6 +186,7 @@ export function routeLease(
   const mayAsk =
     transaction.lease.ticket?.state !== 'granted' && !(transaction.lease.needsOneTerm && transaction.hasRun);
   if (mayAsk && isSerializable && !transaction.hasRun && (writes || (usesLease && locksTables(kind)))) return 'whole';
+  if (takesSnapshot(kind) && awaitsSerializableSnapshot(context)) return 'whole';
   if (!usesLease) return 'nothing';
   if (locksTables(kind)) return 'scopes';
   // A statement may skip the lease only if the proxy can retry it. A retry is impossible once the result has overflowed
@@ -196,6 +198,13 @@ export function routeLease(
     return 'scopes';
   return inBlock && mayBeOutdatedRead(context, demand) ? 'scopes' : 'nothing';
 }
+
+/**
+ * Whether a SERIALIZABLE transaction has yet to take its snapshot. That needs the lease even for a reader: an open writer
+ * on another node could make the snapshot inconsistent with every serial order, and only its own server could notice.
+ */
+export const awaitsSerializableSnapshot = (context: ContextWith<'readsSerializably'>): boolean =>
+  !context.transaction.mayHaveSnapshot && context.readsSerializably;
 
 /** Whether a statement was classified as a read before the proxy knew of a schema change that may make it write. */
 export function mayBeOutdatedRead(context: BaseContext, { kind, edition, words }: Demand): boolean {

@@ -40,7 +40,13 @@ import { withCopyData } from './wrapped.ts';
 import { recordSkippedChecks, reportBeforeChange, reportBeforeReset } from '../features/session-state.ts';
 import { recordSessionEffects, openIfNeeded } from '../features/temporary/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
-import { leaseFor, leaseForSerializable, mayEndReadOnly, recordAccessMode } from '../features/lease/lease.ts';
+import {
+  leaseFor,
+  leaseForSerializable,
+  mayEndReadOnly,
+  recordAccessMode,
+  recordModes,
+} from '../features/lease/lease.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
 import { sequencesFor } from '../features/sequences/sequence-order.ts';
 
@@ -206,7 +212,7 @@ export class Script {
           const error = yield* leaseForSerializable(this.#context);
           if (error !== undefined) return yield* this.#block.refuse(error);
         }
-        recordAccessMode(this.#context, kind.unchanged);
+        recordModes(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
         return yield* this.#block.commit(
@@ -294,8 +300,8 @@ export class Script {
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
     recordSnapshotImport(this.#context, part.kind);
-    if (part.onlySets || mayEndReadOnly(this.#context))
-      recordAccessMode(this.#context, this.#sql(part).toString('latin1'));
+    if (part.onlySets) recordModes(this.#context, this.#sql(part).toString('latin1'));
+    else if (mayEndReadOnly(this.#context)) recordAccessMode(this.#context, this.#sql(part).toString('latin1'));
     this.#context.willRun(part.locks, part.onlySets, this.#words(part));
     recordCalls(this.#context, part.kind, this.#sql(part));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();

@@ -102,7 +102,7 @@ function isPassable(context: Context, prepared: Prepared): boolean {
   const { kind } = prepared;
   switch (kind.type) {
     case 'read':
-      return !context.readsMayWrite && isStillRead(context, prepared);
+      return !context.readsMayWrite && !context.readsSerializably && isStillRead(context, prepared);
     case 'local':
       return !changesPrepared(kind.forgets);
     default:

@@ -56,7 +56,7 @@ describe('SERIALIZABLE on a node without the lease', () => {
     await expect.poll(() => bench.say()).toEqual([expect.stringContaining('55P03'), 'Z E']);
   });
 
-  it('does not wait if it is read-only, or sets another level', async () => {
+  it('does not wait at BEGIN if it is read-only, or has another level', async () => {
     const bench = new Bench();
     bench.lease = 'waiting';
     expect(await bench.say(send.query(`${BEGIN}, READ ONLY`))).toEqual(['C BEGIN', 'Z T']);

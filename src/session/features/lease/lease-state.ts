@@ -8,6 +8,8 @@ import { SessionClaim } from '../../claim.ts';
 export class TransactionLease {
   /** Called once, when the transaction ends. */
   onRelease: (() => void) | undefined;
+  /** Set if the wait for the whole lease has timed out. */
+  denial: PgError | undefined;
   #ticket: LeaseTicket | undefined;
   #claim: SessionClaim | undefined;
   #analysis: Analysis | undefined;

@@ -1,9 +1,9 @@
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
-import type { PgError } from '../../../runtime/errors.ts';
+import { PgError } from '../../../runtime/errors.ts';
 import { Words } from '../../../sql/text/words.ts';
 import type { Coroutine } from '../../context.ts';
-import { isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
+import { awaitsSerializableSnapshot, isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
@@ -11,11 +11,26 @@ import { waitFor, type TimeSpent } from '../../wait.ts';
 import { sequencesFor } from '../sequences/sequence-order.ts';
 
 const ACCESS_MODE = /only|write/i;
+const ISOLATION_LEVEL = /isolation/i;
 
 /** Whether the next statement may be a SET TRANSACTION READ WRITE, which is not classified as a setting. */
 export const mayEndReadOnly = (context: LeaseContext): boolean => isReadOnly(context) && !context.transaction.hasRun;
 
-/** Records the access mode, if any, that a BEGIN or SET gives the transaction. */
+/** Records the isolation level and the access mode, if any, that a BEGIN or SET gives the transaction. */
+export function recordModes(context: LeaseContext, sql: string): void {
+  if (ISOLATION_LEVEL.test(sql)) recordIsolationLevel(context, sql);
+  recordAccessMode(context, sql);
+}
+
+function recordIsolationLevel({ transaction, link }: LeaseContext, sql: string): void {
+  const words = new Words(Buffer.from(sql, 'latin1'), 0, sql.length, link.standardStrings);
+  for (let followsLevel = false; words.next() && !words.is('characteristics'); followsLevel = words.is('level')) {
+    if (followsLevel) transaction.isSerializable = words.is('serializable');
+    else if (words.is('transaction_isolation')) transaction.isSerializable = /serializable/i.test(sql);
+  }
+}
+
+/** Records the access mode, if any, that a statement may give the transaction. */
 export function recordAccessMode({ transaction, link }: LeaseContext, sql: string): void {
   if (!ACCESS_MODE.test(sql)) return;
   // The match may be inside a string or a comment, or be overridden by a later READ WRITE.
@@ -34,7 +49,11 @@ export function recordAccessMode({ transaction, link }: LeaseContext, sql: strin
  * Returns false if the statement has to wait.
  */
 export const takeLease = (context: LeaseContext, demand: Demand, need: LeaseNeed): boolean =>
-  need === 'nothing' || ((need === 'scopes' || takeWhole(context)) && takeScopes(context, demand));
+  need === 'nothing' ||
+  ((need === 'scopes' || (takeWhole(context) && denialOf(context) === undefined)) && takeScopes(context, demand));
+
+const denialOf = (context: LeaseContext): PgError | undefined =>
+  awaitsSerializableSnapshot(context) ? context.transaction.lease.denial : undefined;
 
 /** Waits until the request that `takeLease` has made is granted. Returns an error if the wait fails or is cancelled. */
 export function* awaitLease(
@@ -49,6 +68,8 @@ export function* awaitLease(
     const error = yield* awaitWhole(context, style);
     if (error !== undefined || context.phase.isAborted()) return error;
   }
+  const denial = denialOf(context);
+  if (denial !== undefined) return denial;
   const { searchPath } = context.transaction;
   for (;;) {
     const error = yield* awaitScopes(context, style, demand, awaitReplies, spent);
@@ -75,6 +96,8 @@ function* awaitWhole(context: LeaseContext, style: Style): Coroutine<PgError | u
     timed: { style, mayQuery: false, hurry: () => ticket?.hurry() },
   });
   if (!context.transaction.mayHaveSnapshot) context.link.markIdle();
+  const admitted = ticket?.state === 'granted' ? context.commits.lease.admit(performance.now()) : undefined;
+  context.transaction.lease.denial = admitted instanceof PgError ? admitted : undefined;
   return error;
 }
 

@@ -22,6 +22,7 @@ export type LeaseContext = ContextWith<
   | 'willRun'
   | 'modes'
   | 'isSerializable'
+  | 'readsSerializably'
   | 'advisoryIfUsed'
   | 'retries'
   | 'retryBytes'

@@ -8,7 +8,7 @@ import type { Style } from '../../backend/injected.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
 import { waitFor } from '../../wait.ts';
 
-type ReadsContext = ContextWith<'reads' | 'stream'>;
+type ReadsContext = ContextWith<'modes' | 'reads' | 'stream'>;
 
 /** The parameter that clients at read level `session` receive in a ParameterStatus message after each commit. */
 const TOKEN = 'multimaster.token';
@@ -19,7 +19,7 @@ const SETTINGS = [LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING];
  * would last for the whole transaction.
  */
 const SHOW = SETTINGS.map((name) => `SHOW ${name}`);
-const CURRENT = `SELECT ${SETTINGS.map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
+const CURRENT = `SELECT ${[...SETTINGS, 'default_transaction_isolation'].map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
 
 /**
@@ -78,9 +78,10 @@ export function reportToken(context: ReadsContext, index: LogIndex): void {
 
 /**
  * Queries read_level, read_after and write_lease, and returns an error if one is invalid. Outside a transaction block,
- * this function then restores the last valid values. Inside a block, the rollback after the error does so.
+ * this function then restores the last valid values, and also records the default isolation level. Inside a block, the
+ * rollback after the error restores them.
  */
-function* querySettings(context: ReadsContext, style: Style): Coroutine<PgError | undefined> {
+export function* querySettings(context: ReadsContext, style: Style): Coroutine<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   const inBlock = link.status === 'T';
@@ -88,10 +89,11 @@ function* querySettings(context: ReadsContext, style: Style): Coroutine<PgError 
   yield* answered(...steps);
   const failed = steps.find((step) => step.failed !== undefined)?.error;
   if (failed !== undefined) return failed;
-  // SELECT returns one row of three columns, and the three SHOW statements return one value each.
-  const [level, after, lease] = steps.flatMap(({ rows }) => rows[0]);
+  // SELECT returns one row of four columns, and the three SHOW statements return one value each.
+  const [level, after, lease, isolation] = steps.flatMap(({ rows }) => rows[0]);
   const error = reads.applySettings([level ?? '', after ?? '', lease ?? ''], inBlock, context.commits.reads);
   if (inBlock) return error;
+  context.modes.defaultShown(isolation);
   const [validLevel, validAfter, validLease] = reads.texts;
   // Settings that are unset also get a value, because SHOW fails for an undefined custom setting.
   if (level !== validLevel || level === '')
