@@ -6,12 +6,17 @@ import { PgError } from '../../runtime/errors.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { PendingRequests } from '../../runtime/pending-requests.ts';
-import { backendOf, perform, type ProxyWaits } from './local-activity.ts';
+import { backendOf, perform, readSharedObjects, type ProxyWaits } from './local-activity.ts';
 import type { SharedConnection } from './shared-connection.ts';
 
 const ANSWER_TIMEOUT = 5000;
 /** A seal, and the request in hexadecimal; see catalog/sql/monitoring/activity.sql. */
 const NOTICE = /^([0-9a-f]{64}) ([0-9a-f]{1,400000})$/;
+
+const ADDRESS = z.object({ mailbox: z.number(), token: z.string() });
+
+/** Asks for the committed roles and databases of this server; see catalog/sql/roles/shared-objects.sql. */
+const SHARED_OBJECTS = z.object({ action: z.literal('shared objects') });
 
 const BACKEND_REQUEST = z.object({
   action: z.enum(ACTIVITY_ACTIONS),
@@ -21,8 +26,6 @@ const BACKEND_REQUEST = z.object({
   role: z.string(),
   sequences: z.array(z.string()).optional(),
   isSuperuser: z.boolean(),
-  mailbox: z.number(),
-  token: z.string(),
 });
 
 interface Options {
@@ -80,23 +83,34 @@ export class ClusterActivity {
   }
 
   async #answer(database: string, backend: number, notice: string): Promise<void> {
-    const { connection, nodes, log } = this.#options;
+    const { connection, log } = this.#options;
     const content = await this.#unseal(database, backend, notice);
     if (content === undefined) {
       log.debug({ pid: backend }, 'ignored a request about sessions without a valid seal');
       return;
     }
-    const { node: only, isSuperuser, mailbox, token, ...request } = BACKEND_REQUEST.parse(JSON.parse(content));
-    const asked = nodes()
+    const request: unknown = JSON.parse(content);
+    const { mailbox, token } = ADDRESS.parse(request);
+    const answer = SHARED_OBJECTS.safeParse(request).success
+      ? await connection.run(database, readSharedObjects).catch(failure)
+      : await this.#askNodes(database, BACKEND_REQUEST.parse(request));
+    await connection.run(database, (client) =>
+      client.ask('SELECT multimaster.post($1, $2, $3)', [mailbox, token, Buffer.from(JSON.stringify(answer))]),
+    );
+  }
+
+  async #askNodes(
+    database: string,
+    { node: only, isSuperuser, ...request }: z.infer<typeof BACKEND_REQUEST>,
+  ): Promise<ActivityAnswer[]> {
+    const asked = this.#options
+      .nodes()
       .filter((node) => node === (only ?? node))
       .map(async (node) => ({
         node,
         ...(await this.#ask(node, { ...request, database }, isSuperuser).catch(failure)),
       }));
-    const answers = Buffer.from(JSON.stringify(await Promise.all(asked)));
-    await connection.run(database, (client) =>
-      client.ask('SELECT multimaster.post($1, $2, $3)', [mailbox, token, answers]),
-    );
+    return await Promise.all(asked);
   }
 
   async #unseal(database: string, backend: number, notice: string): Promise<string | undefined> {

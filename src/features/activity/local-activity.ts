@@ -1,4 +1,4 @@
-import type { ActivityRequest } from '../../cluster/messages.ts';
+import type { ActivityAnswer, ActivityRequest } from '../../cluster/messages.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 
@@ -51,6 +51,10 @@ async function blockers(client: ControlClient, { self, tables, advisory, behindS
 export async function backendOf(client: ControlClient, pid: number, moved: readonly number[]): Promise<number> {
   if (moved.length !== 1) return pid;
   return (await client.ask('SELECT FROM pg_stat_get_activity($1)', [pid])).rowCount === 0 ? moved[0] : pid;
+}
+
+export async function readSharedObjects(client: ControlClient): Promise<ActivityAnswer> {
+  return (await client.ask<{ rows: string }>('SELECT multimaster.shared_objects()::text AS rows')).rows[0];
 }
 
 /**

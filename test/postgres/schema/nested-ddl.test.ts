@@ -122,7 +122,8 @@ describe('schema statements inside others', () => {
     await c.run(block('REASSIGN OWNED BY hidden_4 TO postgres;'));
     expect(await rows(`SELECT relowner::regrole FROM pg_class WHERE oid = 'hidden.t'::regclass`)).toEqual(['postgres']);
     const renamed = block('ALTER ROLE hidden_4 RENAME TO hidden_5; CREATE TABLE between (a int);');
-    expect((await c.refusal(2, renamed))?.code).toBe('0A000');
+    await c.on(2, renamed);
+    expect(await rows(roles)).toEqual([first, 'hidden_5|f|f|||f|{}']);
     const forged = `SELECT multimaster.tell_shared_objects('{"roles": {}}', 'x')`;
     expect((await c.refusal(1, forged))?.code).toBe('42501');
     await c.expectSame();

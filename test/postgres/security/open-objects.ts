@@ -215,6 +215,7 @@ export const PROXY_ONLY: Readonly<Record<string, string>> = {
   'create_cursor_table(integer,oid[],integer[])': 'It needs no TEMPORARY, as a cursor does not.',
   'emit_message(text,bytea)': 'For other callers it emits only what is true or without effect.',
   'end_effects()': 'The announced statement must have ended.',
+  'end_role_statement()': 'The announced statement must have ended.',
   'ready_for_bounds(regclass,text)': 'ALTER SEQUENCE must follow it.',
   'send_verifiers(name)': 'The session must have announced the change of the role.',
   'settle_new_tables()': 'The session must have announced the table.',

@@ -43,7 +43,10 @@ BEGIN
       UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl
       UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
     ) r WHERE {{is_own_row(r)}}
-  ) OR multimaster.changed_event_triggers() IS NOT NULL;
+  -- The REVOKE of a parameter's last privilege leaves neither a lock nor a row.
+  ) OR pg_stat_get_xact_tuples_deleted('pg_parameter_acl'::regclass) > 0
+    OR current_setting('track_counts') <> 'on' AND current_setting('multimaster.told_rows', true) <> ''
+    OR multimaster.changed_event_triggers() IS NOT NULL;
 END
 $function$;
 

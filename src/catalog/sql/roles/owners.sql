@@ -32,6 +32,7 @@ DECLARE
   searched oid[];
   catalog record;
   one record;
+  has_sent_roles boolean := false;
 BEGIN
   IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed() THEN RETURN; END IF;
   -- owners_changed() reads statistics counters, which may include an earlier transaction or a subtransaction that was
@@ -67,6 +68,11 @@ BEGIN
           AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
     $query$, catalog.owner, catalog.name, catalog.name)
     LOOP
+      -- The new owner may be a role that the same function has created or renamed.
+      IF NOT has_sent_roles AND multimaster.changed_shared_objects(NULL) THEN
+        PERFORM multimaster.tell_roles(multimaster.committed_shared_objects());
+      END IF;
+      has_sent_roles := true;
       PERFORM multimaster.run_on_others(format('ALTER %s %s OWNER TO %I', one.type, one.identity, one.owner));
     END LOOP;
   END LOOP;

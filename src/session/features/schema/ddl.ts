@@ -20,7 +20,7 @@ import { SelectList } from '../../backend/select-list.ts';
 import type { ClientText } from '../../backend/statements.ts';
 import { failureOf } from '../../commit/rollback.ts';
 import { awaitSchemaChanges, type SchemaWaitContext } from './schema-waits.ts';
-import { sendSharedObjects } from './shared-objects.ts';
+import { recordSentRoles, sendSharedObjects } from './shared-objects.ts';
 import {
   concernsTemporary,
   enterForSequence,
@@ -267,6 +267,7 @@ function* endDdl(context: DdlContext, style: Style): Coroutine<Buffer | undefine
   context.transaction.schema.sharedObjectsSent(ended.sharedRows ?? undefined);
   let failed = settled?.failed ?? verifiers?.failed ?? query.failed;
   const changedRoles = running !== undefined && running.roleRows !== ended.roleRows;
-  if (changedRoles && !replaysRoleChanges(running.statement)) failed ??= yield* sendSharedObjects(context, style);
+  if (changedRoles)
+    failed ??= yield* (replaysRoleChanges(running.statement) ? recordSentRoles : sendSharedObjects)(context, style);
   return failed && failureOf(context, failed);
 }

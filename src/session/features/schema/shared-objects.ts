@@ -1,3 +1,4 @@
+import { PROXY_MARK } from '../../../catalog/sql/constants.ts';
 import { textOf } from '../../../runtime/sql-text.ts';
 import { errorResponse } from '../../../wire/backend-messages.ts';
 import { answered, refused } from '../../context.ts';
@@ -30,6 +31,13 @@ export function* sendSharedObjects(context: BaseContext, style: Style): Coroutin
   yield* answered(sent);
   context.transaction.schema.sharedObjectsSent(sent.rows.at(0)?.at(1) ?? undefined);
   return sent.failed;
+}
+
+/** Records that the statement which has just ended brings its changes of roles to the other nodes. Returns the error. */
+export function* recordSentRoles(context: BaseContext, style: Style): Coroutine<Buffer | undefined> {
+  const recorded = context.injectFixed(style, `${PROXY_MARK}SELECT multimaster.end_role_statement()`);
+  yield* answered(recorded);
+  return recorded.failed;
 }
 
 /** Reads the committed state of roles and other server-wide objects, on another connection. Undefined on failure. */
