@@ -40,8 +40,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS
     'PASSWORD ' || quote_nullable(role.rolpassword), 'VALID UNTIL ' || quote_literal(role.rolvaliduntil))
 $function$;
 
--- Returns `known` in the middle of a client's statement, by asking the proxy. Returns null, which saves that request, if
--- the transaction has renamed and dropped no role.
+-- Returns `known` in the middle of a client's statement, by asking the proxy. Returns null, which saves that request,
+-- if the transaction has renamed and dropped no role.
 CREATE OR REPLACE FUNCTION multimaster.committed_shared_objects() RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
