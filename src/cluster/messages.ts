@@ -182,7 +182,15 @@ export type CancelMessage =
   | { readonly t: 'cancel'; readonly id: number; readonly pid: number; readonly key: Uint8Array }
   | { readonly t: 'cancel-answer'; readonly id: number; readonly isFound: boolean };
 
-export const ACTIVITY_ACTIONS = ['activity', 'blockers', 'find', 'cancel', 'terminate', 'positions'] as const;
+export const ACTIVITY_ACTIONS = [
+  'activity',
+  'blockers',
+  'find',
+  'cancel',
+  'terminate',
+  'positions',
+  'row versions',
+] as const;
 
 export interface ActivityRequest {
   readonly action: (typeof ACTIVITY_ACTIONS)[number];
@@ -192,6 +200,8 @@ export interface ActivityRequest {
   readonly pid: number;
   /** For `positions`: the qualified names of sequences. The sender has checked the role's privileges. */
   readonly sequences?: readonly string[] | undefined;
+  /** For `row versions`: the qualified names of the tables whose xmin or ctid the sender returns to a client. */
+  readonly tables?: readonly string[] | undefined;
 }
 
 /** Has either a JSON array of rows, or an error. */

@@ -4,6 +4,7 @@ import type { ProxyWaits } from '../features/activity/local-activity.ts';
 import { SharedConnection } from '../features/activity/shared-connection.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { PeerMessage } from '../cluster/messages.ts';
+import { SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
@@ -28,6 +29,7 @@ export function createActivity(
   const nodes = (): NodeId[] => dataNodes(config).map(({ id }) => id);
   const send = (to: NodeId, message: PeerMessage): boolean => links.send(to, message);
   const isMember = (id: NodeId): boolean => node.core.logState.members.has(id);
+  const knowsRowVersions = (): boolean => node.core.logState.version >= SINCE_0_11;
   const peers = (): NodeId[] => nodes().filter((id) => id !== self);
   const connection = new SharedConnection((key) =>
     connect(config, databases.nameOf(key), `${APPLICATION_NAME} activity`),
@@ -44,6 +46,6 @@ export function createActivity(
   };
   return {
     cancels: new Cancels({ peers, send, cancelHere, log }),
-    activity: new ClusterActivity({ self, nodes, isMember, send, connection, waits, log }),
+    activity: new ClusterActivity({ self, nodes, isMember, knowsRowVersions, send, connection, waits, log }),
   };
 }

@@ -24,6 +24,7 @@ import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './schema/ddl.ts';
 import { withEnabledSubscriptions } from './jobs/enabled-subscriptions.ts';
 import type { StatementKind } from './kinds.ts';
+import { rowVersionCheck } from './row-versions.ts';
 import { clusterJob, reindexJob, vacuumJob } from './jobs/jobs.ts';
 import {
   asJob,
@@ -207,20 +208,24 @@ function classifyStatement(
     return { type: 'local', forgets: { what: 'nothing', adds } };
   }
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;
-  if (calling.type === 'write' && QUERIES.has(name) && asksReadOnly(textOf(statement, sql, charset)))
-    return { ...calling, asksReadOnly: true };
+  if (calling.type === 'write' && QUERIES.has(name)) {
+    const text = textOf(statement, sql, charset);
+    const prelude = temporarySchemaCheck(statement.node, text) ?? rowVersionCheck(statement, text, charset === 'utf8');
+    const rewrite = instead === undefined ? asksReadOnly(text) && { asksReadOnly: true as const } : { instead };
+    return { ...(prelude !== undefined && { prelude }), ...calling, ...rewrite };
+  }
   const mayCommit = name === 'CallStmt' || (name === 'DoStmt' && mayEndTransactions(textOf(statement, sql, charset)));
-  const prelude = QUERIES.has(name) ? temporarySchemaCheck(statement.node, textOf(statement, sql, charset)) : undefined;
-  if (prelude !== undefined && calling.type === 'write') return { prelude, ...calling, ...(instead && { instead }) };
   return { ...calling, ...(mayCommit && { mayCommit }), ...(instead !== undefined && { instead }) };
 }
 
 /**
- * Whether a query reads default_transaction_read_only. The proxy keeps that setting on, and temporarily applies the
+ * Whether a query may read default_transaction_read_only. The proxy keeps that setting on, and temporarily applies the
  * client's value for such a query. Returns false if the query also has set_config(), which may change the setting. The
  * proxy's own temporary change would then hide the server's report of the client's change.
  */
-const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/i.test(sql) && !/set_config/i.test(sql);
+const asksReadOnly = (sql: string): boolean =>
+  /'default_transaction_read_only'|(?<!\bupdate\s{1,9}(?:pg_catalog\.)?)\bpg_settings\b/i.test(sql) &&
+  !/set_config/i.test(sql);
 
 function byRule(statement: StatementNode): StatementKind {
   return (

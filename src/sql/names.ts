@@ -4,6 +4,7 @@ import { LOCK_FUNCTIONS } from './advisory-locks/advisory.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
+import { ROW_VERSION_COLUMNS } from './row-versions.ts';
 import { CLUSTER_FUNCTIONS } from './cluster-functions.ts';
 import type { SequenceNames } from './sequences/last-value.ts';
 import { CURRENT_ID_FUNCTIONS, NO_STORED_XIDS, SNAPSHOT_FUNCTIONS, type StoredXids } from './stored-xids.ts';
@@ -96,7 +97,7 @@ export interface NameHashes {
   readonly needsParser: ReadonlySet<number>;
   /** The relations that take advisory locks when they are read. A query that names one needs the parser. */
   readonly locking: ReadonlySet<number>;
-  /** The names that need the parser because of session/query/node-state.ts: anywhere, or in a FROM clause. */
+  /** The names that need the parser because each node has its own answer: anywhere, or in a FROM clause. */
   readonly watched: ReadonlySet<number>;
   readonly sequences: ReadonlySet<number>;
 }
@@ -129,7 +130,7 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const xidUses = [...SNAPSHOT_FUNCTIONS, ...CURRENT_ID_FUNCTIONS, ...defaultTables, ...functions, ...views];
   const positions = ['pg_sequences', 'is_called', ...(isIncomplete(names) ? ['last_value'] : [])];
   return {
-    watched: new Set([...positions, ...xidUses].map(hashName)),
+    watched: new Set([...positions, ...xidUses, ...ROW_VERSION_COLUMNS, 'pg_settings'].map(hashName)),
     sequences: hashSequences(names.sequenceNames),
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
     // Treat any statement that mentions pg_temp as a possible write. `names` does not list temporary functions, but

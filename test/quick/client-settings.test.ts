@@ -184,4 +184,12 @@ describe('the settings and calls of an ordinary role', () => {
       expect(await c.rows(`SELECT nspname FROM pg_namespace WHERE nspname LIKE 'pgmm%'`)).toEqual([]);
     },
   );
+
+  it("pg_settings shows the client's access mode", async () => {
+    const sql = `SELECT string_agg(setting, ' ') AS modes FROM pg_settings WHERE name LIKE '%transaction_read_only'`;
+    expect((await app.query(sql)).rows).toEqual([{ modes: 'off off' }]);
+    expect((await app.query(`${sql} AND $1`, [true])).rows).toEqual([{ modes: 'off off' }]);
+    await run('SET default_transaction_read_only = on');
+    expect((await app.query(sql)).rows).toEqual([{ modes: 'on on' }]);
+  });
 });

@@ -89,6 +89,7 @@ const FILES: readonly string[] = [
   'monitoring/cluster-views.sql',
   'transactions/gate.sql',
   'monitoring/activity.sql',
+  'monitoring/row-versions.sql',
   'sequences/last-value.sql',
   'sequences/session-values.sql',
   'transactions/kept-cursors.sql',

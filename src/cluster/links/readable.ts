@@ -303,6 +303,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     role: text,
     pid: number,
     sequences: z.array(text).optional(),
+    tables: z.array(text).optional(),
   },
   activity: { id: count, rows: text.optional(), error: errorReport.optional() },
   report: {

@@ -6,7 +6,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { PendingRequests } from '../../runtime/pending-requests.ts';
-import { backendOf, perform, readSharedObjects, type ProxyWaits } from './local-activity.ts';
+import { backendOf, perform, readSharedObjects, recordRowVersions, type ProxyWaits } from './local-activity.ts';
 import type { SharedConnection } from './shared-connection.ts';
 
 const ANSWER_TIMEOUT = 5000;
@@ -17,6 +17,9 @@ const ADDRESS = z.object({ mailbox: z.number(), token: z.string() });
 
 /** Asks for the committed roles and databases of this server; see catalog/sql/roles/shared-objects.sql. */
 const SHARED_OBJECTS = z.object({ action: z.literal('shared objects') });
+
+/** Reports the tables whose xmin or ctid a query will return; see catalog/sql/monitoring/row-versions.sql. */
+const ROW_VERSIONS = z.object({ action: z.literal('row versions'), tables: z.array(z.string()) });
 
 const BACKEND_REQUEST = z.object({
   action: z.enum(ACTIVITY_ACTIONS),
@@ -32,6 +35,8 @@ interface Options {
   readonly self: NodeId;
   readonly nodes: () => readonly NodeId[];
   readonly isMember: (node: NodeId) => boolean;
+  /** Whether every node knows the action `row versions`. */
+  readonly knowsRowVersions: () => boolean;
   readonly send: (to: NodeId, message: ActivityMessage) => boolean;
   readonly connection: SharedConnection;
   readonly waits: ProxyWaits;
@@ -91,12 +96,33 @@ export class ClusterActivity {
     }
     const request: unknown = JSON.parse(content);
     const { mailbox, token } = ADDRESS.parse(request);
-    const answer = SHARED_OBJECTS.safeParse(request).success
-      ? await connection.run(database, readSharedObjects).catch(failure)
-      : await this.#askNodes(database, BACKEND_REQUEST.parse(request));
+    const answer = await this.#perform(database, request);
     await connection.run(database, (client) =>
       client.ask('SELECT multimaster.post($1, $2, $3)', [mailbox, token, Buffer.from(JSON.stringify(answer))]),
     );
+  }
+
+  async #perform(database: string, request: unknown): Promise<ActivityAnswer | ActivityAnswer[]> {
+    if (SHARED_OBJECTS.safeParse(request).success)
+      return await this.#options.connection.run(database, readSharedObjects).catch(failure);
+    const { data: report } = ROW_VERSIONS.safeParse(request);
+    if (report !== undefined) return await this.#reportRowVersions({ ...report, database, role: '', pid: 0 });
+    return await this.#askNodes(database, BACKEND_REQUEST.parse(request));
+  }
+
+  /** This node records the report last, because its record lets other sessions proceed without a report. */
+  async #reportRowVersions(request: ActivityRequest): Promise<ActivityAnswer> {
+    const { self, nodes, isMember, knowsRowVersions, connection, log } = this.#options;
+    const told = nodes()
+      .filter((node) => node !== self && isMember(node) && knowsRowVersions())
+      .map(async (node) => {
+        const { error } = await this.#ask(node, request, true).catch(failure);
+        if (error !== undefined) log.warn({ peer: node, error }, 'could not report the use of xmin or ctid');
+      });
+    await Promise.all(told);
+    return {
+      rows: await connection.run(request.database, (client) => recordRowVersions(client, request.tables, true)),
+    };
   }
 
   async #askNodes(

@@ -57,6 +57,15 @@ export async function readSharedObjects(client: ControlClient): Promise<Activity
   return (await client.ask<{ rows: string }>('SELECT multimaster.shared_objects()::text AS rows')).rows[0];
 }
 
+export async function recordRowVersions(
+  client: ControlClient,
+  tables: readonly string[] | undefined,
+  isOwn: boolean,
+): Promise<string> {
+  await client.ask('SELECT multimaster.record_row_versions($1, $2)', [tables, isOwn]);
+  return '[]';
+}
+
 /**
  * Performs a request on this node's server, and returns a JSON array of rows. The request's role is the current user,
  * so that PostgreSQL applies its own rules. Only built-in functions may run here, because they cannot reset the role.
@@ -70,6 +79,7 @@ export async function perform(client: ControlClient, request: ActivityRequest, w
     const sql = 'SELECT multimaster.known_positions($1) AS json';
     return (await client.ask<{ json: string }>(sql, [request.sequences])).rows[0].json;
   }
+  if (action === 'row versions') return await recordRowVersions(client, request.tables, false);
   await client.ask('BEGIN READ ONLY');
   await client.ask(`SELECT set_config('role', $1, true)`, [role]);
   const actions = {

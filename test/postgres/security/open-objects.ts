@@ -202,6 +202,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'switch_triggers(text)': 'It returns to "replica" only in a transaction that was in that mode, as a seal proves.',
   'take_origin(text,pg_lsn,double precision,text)': "It needs the committer's seal for this very transaction.",
   'take_subscription_everywhere(name)': "It acts only if the session's role has the privileges of a superuser owner.",
+  'use_row_versions(regclass[],boolean,boolean)': 'It has the effect of reading ctid, and needs the same privilege.',
   'tell_new_tables()': "It sends the other nodes the caller's new tables, and reads those as their owners.",
   'tell_session(text[],boolean,name[])': "It sends the caller's true roles, and the true values of its settings.",
   'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
