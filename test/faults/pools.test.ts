@@ -191,7 +191,7 @@ it('ends the writing sessions of a node that is cut off, unless it rejoins in ti
       await expect(client.query('SELECT 1')).rejects.toThrow(CONNECTION_LOST);
     }),
   );
-  await reader.query('BEGIN; SELECT random() FROM counter; COMMIT');
+  await expect(reader.query('TABLE counter')).rejects.toMatchObject({ code: '57P03', severity: 'ERROR' });
 
   const waiting = await Promise.all(writes.map(() => connect(3)));
   await Promise.all([...writes.map((write, at) => waiting[at].query(write)), cluster.dev('heal')]);

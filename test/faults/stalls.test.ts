@@ -113,7 +113,10 @@ describe.each([
 });
 
 describe('a node that is cut off or distant', () => {
-  const c = useStallingCluster({ relays: true }, { session: { readmission_timeout: 'off' } });
+  const c = useStallingCluster(
+    { relays: true },
+    { session: { readmission_timeout: 'off' }, reads: { outside_cluster: 'serve' } },
+  );
 
   it('commits no transaction that has taken a sequence value meanwhile', async () => {
     await c.on(3, 'CREATE SEQUENCE s', 'CREATE SEQUENCE cached CACHE 20', `CREATE VIEW v AS SELECT nextval('s')`);

@@ -5,7 +5,7 @@ import { isReady } from '../support/ready.ts';
 import { Fixture, useCluster } from '../support/fixture.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-const BAD = `INSERT INTO t VALUES (0, '1')`;
+const BAD = `INSERT INTO t VALUES (0, mute(1))`;
 const MANY = 'INSERT INTO t SELECT 0 FROM generate_series(1, 10000)';
 const unprepared = (sql: string): string => `DO $$ BEGIN ${sql}; COMMIT; END $$`;
 const REFUSED = {
@@ -13,12 +13,10 @@ const REFUSED = {
   message: 'could not decode the transaction for the other nodes: invalid internal value for enum: 1',
 };
 
-// The output function of this type fails, as that of jsonb does for a text of more than 1 GB.
+// The output function fails for the results of mute(), as that of jsonb does for a text of more than 1 GB.
 const SCHEMA = [
-  'CREATE TYPE mute',
-  `CREATE FUNCTION mute_in(cstring) RETURNS mute IMMUTABLE STRICT LANGUAGE internal AS 'int4in'`,
-  `CREATE FUNCTION mute_out(mute) RETURNS cstring IMMUTABLE STRICT LANGUAGE internal AS 'enum_out'`,
-  'CREATE TYPE mute (INPUT = mute_in, OUTPUT = mute_out, LIKE = int4)',
+  'CREATE TYPE mute AS ENUM ()',
+  `CREATE FUNCTION mute(int) RETURNS mute IMMUTABLE STRICT LANGUAGE internal AS 'int4up'`,
   'CREATE TABLE t (n int, m mute)',
 ];
 
