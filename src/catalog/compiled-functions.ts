@@ -40,7 +40,8 @@ export const OPERATOR_AND_CAST_FUNCTIONS = `
 
 /**
  * The C symbols of the built-in functions that may write. The *_to_xml functions are declared stable, but they read
- * views, which can call any function.
+ * views, which can call any function. The symbols of the advisory lock functions are missing, because the proxy gives
+ * those functions SQL bodies.
  */
 const WRITING_SYMBOLS = `SELECT b.prosrc FROM pg_catalog.pg_proc b
   WHERE b.oid < 16384 AND (b.provolatile = 'v' OR b.proname ~ '_to_xml')`;
@@ -51,4 +52,4 @@ const WRITING_SYMBOLS = `SELECT b.prosrc FROM pg_catalog.pg_proc b
  */
 export const MAY_WRITE = `(${IS_VOLATILE} OR CASE l.lanname
   WHEN 'c' THEN ${IS_UNKNOWN_CODE} AND p.oid NOT IN (${OPERATOR_AND_CAST_FUNCTIONS})
-  WHEN 'internal' THEN p.prosrc IN (${WRITING_SYMBOLS}) ELSE false END)`;
+  WHEN 'internal' THEN p.prosrc IN (${WRITING_SYMBOLS}) OR p.prosrc ~ '_advisory_' ELSE false END)`;

@@ -1,14 +1,7 @@
 import type { ClientBase } from 'pg';
 import { Multimap } from '../runtime/multimap.ts';
 import { forEachPaced } from '../runtime/pace.ts';
-import {
-  mayDeriveKeyFromOid,
-  mentionsLocks,
-  SESSION_LOCK,
-  UNLOCK,
-  wordsOf,
-  type HiddenLocks,
-} from '../sql/advisory-locks/advisory.ts';
+import { mayDeriveKeyFromOid, mentionsLocks, wordsOf, type HiddenLocks } from '../sql/advisory-locks/advisory.ts';
 import { migrates, type Routine } from '../sql/schema/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { DependencyGraph } from './model/dependency-graph.ts';
@@ -155,15 +148,9 @@ async function readCalls(definitions: Definitions): Promise<Calls> {
 /** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */
 async function findHiddenAdvisory({ graph, bodies, locking }: Calls, users: ObjectUsers): Promise<HiddenLocks> {
   const functions = await graph.reaching(locking);
-  const reaching = (matches: (body: string) => boolean): Promise<Set<string>> =>
-    graph.reaching([...functions].filter((name) => bodies.get(name).some(matches)));
-  const unlocking = await reaching((body) => UNLOCK.test(body));
-  const releasing = new Set(
-    [...(await reaching((body) => SESSION_LOCK.test(body)))].filter((name) => unlocking.has(name)),
-  );
-  const byOid = await reaching(mayDeriveKeyFromOid);
+  const byOid = await graph.reaching([...functions].filter((name) => bodies.get(name).some(mayDeriveKeyFromOid)));
   const { relation: relations } = await users.find(({ name }) => mentionsLocks(name) || functions.has(name));
-  return { functions, relations, releasing, byOid, fires: false };
+  return { functions, relations, byOid, fires: false };
 }
 
 /**

@@ -8,6 +8,7 @@ import type { Gid } from '../runtime/ids.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import type { Authentication } from './access/authentication.ts';
 import { INPUT_TOO_LARGE } from './access/limits.ts';
+import { onLockReport } from './features/advisory-locks/reports.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { reconcileLocks } from './features/advisory-locks/taking.ts';
 import { Context } from './context.ts';
@@ -144,6 +145,7 @@ export class Engine implements ConflictVictim {
       defersReady: () => this.#routed?.defersReady(!this.#isBusy) === true,
       changedNoRow: () => this.#context.transaction.mark('changed no row'),
       activityRequest: (notice) => options.onActivityRequest?.(notice),
+      lockReport: (notice) => onLockReport(this.#context, notice),
       temporaryMayLock: () => backend.temporary.mayLockUnseen(),
     });
     this.#context = new Context({

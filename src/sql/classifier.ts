@@ -97,11 +97,6 @@ export class Classifier {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).functions;
   }
 
-  /** The functions that both take and release a session-level advisory lock. */
-  get releasingFunctions(): ReadonlySet<string> {
-    return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).releasing;
-  }
-
   /** Whether a function of the database may derive advisory lock keys from OIDs. */
   get hidesLocksByOid(): boolean {
     return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;

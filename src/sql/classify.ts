@@ -18,7 +18,7 @@
  * DELETE or MERGE that needs special handling must make that lexer return `parse`.
  */
 import type { CopyStmt, DeclareCursorStmt, ExplainStmt, VariableShowStmt } from '@pgsql/types';
-import { classifyLocks, RELEASED } from './advisory-locks/advisory.ts';
+import { classifyLocks } from './advisory-locks/advisory.ts';
 import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './schema/ddl.ts';
@@ -48,7 +48,6 @@ import { parseBytes } from './text/parser.ts';
 import type { RawStatement } from './text/parser.ts';
 import { mayEndTransactions } from './text/procedure-text.ts';
 import { hasComputedBound, asNestedStatement } from './schema/partition-bounds.ts';
-import { isTemporaryReleasing } from './advisory-locks/releasing-routines.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
 import { foreseeLocks } from './schema/table-locks.ts';
@@ -194,7 +193,6 @@ function classifyStatement(
     : withoutNotify(statement, () => textOf(statement, sql, charset));
   if (kind.type === 'ddl' && namesTemporarySchema(statement)) {
     const definition = instead?.sql ?? textOf(statement, sql, charset);
-    if (hidden !== undefined && isTemporaryReleasing(statement, definition, hidden.releasing)) return RELEASED;
     return temporaryFunction(definition) ?? TEMPORARY_DDL;
   }
   if (kind.type === 'ddl' && instead !== undefined) return { ...kind, instead };

@@ -30,6 +30,8 @@ export const TAG_NOTICE = '00M01';
 export const TEMPORARY_LOCKING_NOTICE = '00M02';
 /** The SQLSTATE of the internal notice of catalog/sql/monitoring/activity.sql. Clients never receive it. */
 export const ACTIVITY_NOTICE = '00M03';
+/** The SQLSTATE of the internal notices of catalog/sql/locks/lock-reports.sql. Clients never receive them. */
+export const ADVISORY_LOCK_NOTICE = '00M04';
 
 /** The SQL that is sent in place of a client's statement, and the command tag that the client expects if it differs. */
 export interface Rewrite {
@@ -125,15 +127,12 @@ type Handling =
   /** Takes or releases cluster-wide advisory locks whose keys can be computed in advance. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /**
-   * A statement that may take advisory locks, which the proxy can find only after the statement has run.
-   *
-   * - `byOid`: the keys may be derived from OIDs, which differ between nodes.
-   * - `releases`: a CALL that may also release its locks. This is allowed only if the procedure commits.
+   * A statement that may take advisory locks, which the proxy can find only after the statement has run. With `byOid`,
+   * the keys may be derived from OIDs, which differ between nodes.
    */
   | {
       readonly type: 'locking';
       readonly byOid: boolean;
-      readonly releases?: true;
       readonly mayCommit?: true;
       readonly instead?: Rewrite;
     }

@@ -97,6 +97,7 @@ const FILES: readonly string[] = [
   'transactions/two-phase.sql',
   'commit/final-check.sql',
   'locks/late-locks.sql',
+  'locks/lock-reports.sql',
   'commit/early-triggers.sql',
   'security/own-access.sql',
   'commit/row-size.sql',

@@ -20,10 +20,9 @@ import {
   TYPE_PREFIX,
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
-import { literal } from '../../runtime/sql-text.ts';
-import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory-locks/advisory.ts';
+import { REPORT_LOCKS } from '../../sql/advisory-locks/advisory.ts';
 import { keptAsNotice } from '../../sql/schema/event-triggers.ts';
-import { ACTIVITY_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
+import { ACTIVITY_NOTICE, ADVISORY_LOCK_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
 import { DESCRIPTION_FORMAT } from '../descriptions/catalogs.ts';
@@ -107,6 +106,7 @@ export const VALUES: Values = {
   WRITER_HINT,
   SEQUENCES,
   ACTIVITY_NOTICE,
+  ADVISORY_LOCK_NOTICE,
   TAG_NOTICE,
   TEMPORARY_LOCKING_NOTICE,
   FRESH_FUNCTIONS: FRESH_FUNCTIONS.source,
@@ -114,13 +114,10 @@ export const VALUES: Values = {
   // Bytes that cannot be converted to UTF-8 are escaped as private-use characters (postgres/encoding/codec.ts). For
   // byte b, the character's four UTF-8 bytes, read as one number, are ESCAPE_UTF8 + (b >> 6) * 256 + (b & 63).
   ESCAPE_UTF8: Buffer.from(String.fromCodePoint(ESCAPE_BASE)).readUInt32BE(),
-  RELEASED_HINT: literal(RELEASED.hint),
-  RELEASED_REASON: literal(RELEASED.reason),
-  SESSION_LOCK: SESSION_LOCK.source,
+  REPORT_LOCKS,
   IN_BLOCKS: JSON.stringify(IN_BLOCKS),
   STATEMENT_SETTINGS: `{${STATEMENT_SETTINGS.join(',')}}`,
   STREAM_FROM_KB: STREAMING_THRESHOLD / 1024,
-  UNLOCK: UNLOCK.source,
 
   ALIAS_CLASS,
   ALIAS_COLUMNS,

@@ -1,4 +1,4 @@
-import { ACTIVITY_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
+import { ACTIVITY_NOTICE, ADVISORY_LOCK_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { RULE_COLUMN } from '../../sql/notifications/notify.ts';
 import {
   isFatal,
@@ -49,6 +49,8 @@ export interface LinkEvents {
   defersReady?(): boolean;
   /** Called when the server reports that the use of a temporary object may lock permanent rows. */
   temporaryMayLock(): void;
+  /** Called with a part of the report of an advisory lock. */
+  lockReport(notice: string): void;
   /** Called when the backend asks about the sessions of other nodes. */
   activityRequest(notice: string): void;
   /** Called when an UPDATE or DELETE has changed no row. */
@@ -313,6 +315,7 @@ export class ServerLink implements ServerSink {
   #notice(message: Buffer): boolean {
     const sqlstate = readSqlState(message);
     if (sqlstate === TEMPORARY_LOCKING_NOTICE) this.#events.temporaryMayLock();
+    else if (sqlstate === ADVISORY_LOCK_NOTICE) this.#events.lockReport(readErrorFields(message)['M'] ?? '');
     else if (sqlstate === ACTIVITY_NOTICE) this.#events.activityRequest(readErrorFields(message)['M'] ?? '');
     else if (!isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) {
       this.toClient.onNotice?.();

@@ -20,10 +20,7 @@ export interface Demand {
    * The text and parameters from which scopes are computed. Without them, the statement is assumed to lock anything.
    */
   readonly source?: StatementSource | undefined;
-  /**
-   * The statement's text, if it is a read. A function that it calls may later be redefined to take advisory locks, so
-   * the calls are checked at execution; see session/features/advisory-locks/unchecked-calls.ts.
-   */
+  /** The statement's text, if it is a read. A function that it calls may later be redefined to write. */
   readonly readText?: Buffer | undefined;
   /**
    * The value of `UnsafeSince.edition` when `kind` was last checked. That number grows whenever another function,

@@ -11,7 +11,6 @@ import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import { SelectList, type NamedRow } from '../backend/select-list.ts';
 import type { Context } from '../context.ts';
-import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
 import { fireLockingTriggers, finalCheckExpression } from '../features/transactions/final-check.ts';
 import { allocationExpression } from '../features/sequences/sequences.ts';
@@ -46,8 +45,7 @@ type Column =
   | 'wasReadOnly'
   | 'deferrable'
   | 'setReadOnly'
-  | 'advisoryLocks'
-  | 'checkCalls';
+  | 'advisoryLocks';
 
 /** The probe's result for a transaction that wrote. */
 export interface Written {
@@ -208,7 +206,6 @@ export function sendFullProbe(
     `multimaster.emit_message('pgmm:gid', ${literal(context.ensureGid())})::pg_catalog.text`,
   ].join(', ');
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
-  const callCheck = takeCallCheck(context);
   const listsLocks = mayHoldHiddenLocks(context);
   const columns = new SelectList<Column>({
     finding: `coalesce(${allocations ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
@@ -221,7 +218,6 @@ export function sendFullProbe(
     deferrable: chain ? setting('transaction_deferrable') : undefined,
     setReadOnly: SET_READ_ONLY,
     advisoryLocks: listsLocks ? `coalesce(${heldExpression()}, '')` : undefined,
-    checkCalls: listsLocks ? callCheck : undefined,
   });
   // Read transaction_read_only in the FROM clause, before SET_READ_ONLY in the select list changes it.
   const mode = chain ? `, ${setting('transaction_read_only')} AS was_read_only` : '';

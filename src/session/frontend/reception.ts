@@ -5,6 +5,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, tolerateSlowReader } from '../../runtime/sockets.ts';
 import type { KeepaliveSettings } from '../../runtime/sockets.ts';
+import { REPORT_LOCKS } from '../../sql/advisory-locks/advisory.ts';
 import { Classifier } from '../../sql/classifier.ts';
 import { NOTHING_KNOWN, type SafetyNames } from '../../sql/names.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
@@ -272,7 +273,9 @@ export class Reception {
       readOnly: plan.readOnly ?? readOnly ?? isServerReadOnly,
     });
     if ((plan.readOnly ?? readOnly) === undefined) this.#readOnlyWatch.add(session.engine);
-    session.start(startupMessage(packet.version, plan.parameters), rest);
+    const parameters = new Map(plan.parameters);
+    if (this.#classifier(plan.database).followsLocks) parameters.set(REPORT_LOCKS, 'on');
+    session.start(startupMessage(packet.version, parameters), rest);
   }
 
   /** Decides how to handle a StartupMessage. Returns undefined after sending an error to a refused client. */

@@ -1,4 +1,3 @@
-import { RELEASED } from '../../sql/advisory-locks/advisory.ts';
 import { commitsInternally, type JobStatement } from '../../sql/jobs/jobs.ts';
 import {
   rewriteOf,
@@ -15,7 +14,6 @@ import { Frontend } from '../../wire/codes.ts';
 import { readExecute } from '../../wire/frontend-fields.ts';
 import { answered, beginsSerializable, refused } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
-import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, setDenied } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { boundStatement, SYNC } from '../backend/injected.ts';
@@ -106,7 +104,6 @@ export class BatchExecutor {
     this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
     recordSnapshotImport(this.#context, kind);
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
-    recordCalls(this.#context, kind, prepared.source?.text ?? prepared.readText);
     if (prepared.setsReads) this.#context.reads.expectChange();
     else if (!needsTransaction(kind)) this.#context.reads.expectTransactionControl();
     const forward = (): void => this.#sender.forward(bytes, start, end, rewriteOf(kind));
@@ -129,7 +126,6 @@ export class BatchExecutor {
       case 'lock':
         return yield* this.#lock(prepared, kind.locks, readExecute(bytes, start, end), forward);
       case 'locking':
-        if (kind.releases === true) return yield* this.#block.refuse(refused(RELEASED.reason, RELEASED.hint));
         return yield* this.#block.locking(
           kind.byOid,
           this.#write({ type: 'write', certain: false, copyIn: false }, forward),
@@ -187,7 +183,7 @@ export class BatchExecutor {
     if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
     const bind = context.backend.statements.bindMessageOf(portal);
     if (!(yield* this.#sender.awaitReplies())) return true;
-    const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
+    const call = yield* examineCall(context, 'extended', textOf(prepared).bytes);
     // A gate works only if the procedure's last transaction ends when the call returns. That rules out a pipeline with
     // more statements before its Sync, because PostgreSQL would keep the transaction open for them.
     if (call === undefined || (yield* continuesPipeline(context))) return false;

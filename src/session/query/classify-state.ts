@@ -19,7 +19,6 @@ export interface ClassifyState {
   readonly readsMayWrite?: boolean;
   readonly queriesMayLock?: boolean;
   readonly transaction?: {
-    readonly advisory: { readonly releasing: ReadonlySet<string> | undefined };
     readonly schema?: { readonly any: boolean };
   };
 }

@@ -1,5 +1,4 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { RELEASED } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isAsciiSafe } from '../../sql/text/encodings.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
@@ -12,13 +11,11 @@ import {
   isHarmlessLocal,
   isPlain,
   isPlainWrite,
-  mayCall,
   mayCommit,
   takesSnapshot,
   unsupported,
 } from '../../sql/kinds.ts';
-import { charsetOf, readable } from '../../sql/text/reading.ts';
-import { callsReleasing } from '../../sql/advisory-locks/releasing-routines.ts';
+import { readable } from '../../sql/text/reading.ts';
 import { split } from '../../sql/text/split.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
 import { refused } from '../context.ts';
@@ -161,29 +158,13 @@ function classifyFinal(state: ClassifyState, statements: readonly Statement[], t
 const holdsCursor = (kind: StatementKind): boolean => kind.type === 'local' && kind.holdsCursor === true;
 
 /**
- * True if the statement calls a routine that both takes and releases an advisory lock, and that was defined earlier in
- * the same transaction.
- */
-export function releasesUnseen(
-  { transaction, link }: ClassifyState,
-  { kind, start, end }: Pick<Statement, 'kind' | 'start' | 'end'>,
-  text: Buffer,
-): boolean {
-  const releasing = transaction?.advisory.releasing;
-  if (releasing === undefined) return false;
-  if (!mayCall(kind) && kind.type !== 'locking' && kind.type !== 'lock') return false;
-  return callsReleasing(asBuffer(readable(text.subarray(start, end), link)), charsetOf(link), releasing);
-}
-
-/**
  * Refines a statement's kind by the functions and relations that it may use. For example, the query of a COPY TO or of
  * a cursor WITH HOLD may call a function that writes, so it is checked like a SELECT.
  */
 function refineByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
-  if (releasesUnseen(state, statement, text)) return { ...statement, kind: RELEASED };
-  if (state.queriesMayLock === true && (kind.type === 'read' || (statement.query && isPlainWrite(kind))))
-    return { ...statement, kind: { type: 'locking', byOid: false } };
+  if (state.queriesMayLock === true && (kind.type === 'read' || (isPlainWrite(kind) && !kind.copyIn)))
+    return { ...statement, kind: { type: 'locking', byOid: false, ...(mayCommit(kind) && { mayCommit: true }) } };
   const isCursor = holdsCursor(kind);
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
   const sql = asBuffer(readable(text.subarray(start, end), state.link)).toString('latin1');

@@ -14,7 +14,6 @@ import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { abortBlock, failDoomed, refuseNext, refuseQuery } from './fail.ts';
-import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { awaitReadLevel, querySettings } from '../features/reads/reads.ts';
 import { reportBeforeChange, reportBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary/temporary-tables.ts';
@@ -604,7 +603,6 @@ export class Dispatcher {
         const isPlain = routeExecute(context, prepared) !== 'batch' && !this.#lacksLease(demand);
         if (!isPlain || lacksSequences(context, demand)) return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
-        recordCalls(context, prepared.kind, prepared.source?.text ?? prepared.readText);
         if (locksTables(prepared.kind)) context.takeConflictPriority();
         if (prepared.kind.type === 'local') this.#openSegment().willForget(prepared.kind.forgets);
         if (prepared.setsReads) context.reads.expectChange();

@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import { RELEASED, withoutCalls } from '../../sql/advisory-locks/advisory.ts';
+import { withoutCalls } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { countCharacters } from '../../sql/text/encodings.ts';
 import type { JobStatement } from '../../sql/jobs/jobs.ts';
@@ -20,14 +20,12 @@ import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginsSerializable, refused, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { recordSnapshotImport } from '../features/lease/serializable.ts';
-import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
 import type { Demand } from '../backend/statements.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
-import { releasesUnseen } from './classify.ts';
 import { examineCall, runCall } from '../features/transactions/call.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
@@ -137,7 +135,7 @@ export class Script {
   *#committingCall(): Coroutine<boolean> {
     const [part] = this.#parts;
     if (this.#block.state !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
-    const call = yield* examineCall(this.#context, 'simple', { sql: this.#sql(part), kind: part.kind });
+    const call = yield* examineCall(this.#context, 'simple', this.#sql(part));
     if (call === undefined) return false;
     const takesLocks = part.kind.type === 'locking';
     yield* runCall(this.#context, call, { style: 'simple', messages: queryMessage, locks: part.locks, takesLocks });
@@ -187,7 +185,7 @@ export class Script {
   }
 
   *#part(part: Part): Coroutine {
-    const kind = releasesUnseen(this.#context, part, this.#text) ? RELEASED : part.kind;
+    const { kind } = part;
     const { reads } = this.#context;
     // An earlier statement of this Query has changed a setting such as multimaster.read_level. Wait until this node's
     // data is as current as the new value requires.
@@ -252,14 +250,19 @@ export class Script {
       case 'lock':
         return yield* this.#lock(part, kind.locks);
       case 'locking':
-        if (kind.releases === true) return yield* this.#block.refuse(refused(RELEASED.reason, RELEASED.hint));
         return yield* this.#locking(part, kind.byOid);
       case 'write':
-        return yield* this.#context.classifier.firesAdvisoryLocks ? this.#locking(part, false) : this.#plain(part);
       case 'read':
+        return yield* this.#mayLockUnseen(kind) ? this.#locking(part, false) : this.#plain(part);
       case 'local':
         return yield* this.#plain(part);
     }
+  }
+
+  /** An earlier statement of this Query may have defined a function that takes advisory locks. */
+  #mayLockUnseen(kind: StatementKind): boolean {
+    const { classifier, transaction } = this.#context;
+    return transaction.advisory.definesLocks || (kind.type === 'write' && classifier.firesAdvisoryLocks);
   }
 
   /** Waits for the write lease if the statements in `part` need it. Returns false if that ends in an error. */
@@ -303,7 +306,6 @@ export class Script {
     if (part.onlySets) recordModes(this.#context, this.#sql(part).toString('latin1'));
     else if (mayEndReadOnly(this.#context)) recordAccessMode(this.#context, this.#sql(part).toString('latin1'));
     this.#context.willRun(part.locks, part.onlySets, this.#words(part));
-    recordCalls(this.#context, part.kind, this.#sql(part));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);

@@ -2,7 +2,6 @@ import { POSSIBLE_WRITE, READ, WRITE } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
-import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { beginUnforeseen, confirmUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
@@ -75,7 +74,6 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   if (maySkipChecks(message.subarray(5))) recordSkippedChecks(context);
   const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;
   context.willRun(parts.locks, false, words);
-  recordCalls(context, kind, source?.text);
   const mayStepBack = skip === undefined && isContended(context, demand);
   if (mayStepBack && begin !== undefined) yield* answered(begin);
   let statement: ClientSegment;

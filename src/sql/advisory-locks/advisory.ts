@@ -28,9 +28,8 @@ const PREPARED = refused(
 );
 
 /**
- * The error for a statement that both takes and releases a session-level advisory lock. If the proxy cannot predict a
- * statement's locks, it lists the backend's locks afterwards, and acquires the new ones cluster-wide. A lock that the
- * statement has already released would be missing from that list.
+ * The error for a session-level advisory lock that was released before the cluster could confirm it. Another node may
+ * have held the lock at the same time.
  */
 export const RELEASED = refused(
   'a statement cannot take an advisory lock for the session and release it in a coordinated database',
@@ -98,8 +97,6 @@ const nameOf = (call: FuncCall | undefined): string => stringOf(call?.funcname?.
 export interface HiddenLocks {
   readonly functions: ReadonlySet<string>;
   readonly relations: ReadonlySet<string>;
-  /** The functions that both take and release a session-level lock. */
-  readonly releasing: ReadonlySet<string>;
   /** The functions whose lock keys may be derived from OIDs. */
   readonly byOid: ReadonlySet<string>;
   /** Whether a trigger, default, rule or similar object calls a locking function, so that any statement may lock. */
@@ -107,13 +104,7 @@ export interface HiddenLocks {
 }
 
 const NONE: ReadonlySet<string> = new Set();
-export const NOTHING_HIDDEN: HiddenLocks = {
-  functions: NONE,
-  relations: NONE,
-  releasing: NONE,
-  byOid: NONE,
-  fires: false,
-};
+export const NOTHING_HIDDEN: HiddenLocks = { functions: NONE, relations: NONE, byOid: NONE, fires: false };
 
 /**
  * Classifies a statement by its use of advisory locks. The result is:
@@ -136,11 +127,8 @@ export function classifyLocks(
   const used = new Set(name === 'DoStmt' ? wordsOf(textOfBlock(node)) : calledFunctions(statement, hidden));
   const hides = [...used].filter((one) => hidden.functions.has(one));
   const byOid = hides.some((one) => hidden.byOid.has(one));
-  if (hides.some((one) => hidden.releasing.has(one)))
-    return name === 'CallStmt' ? { type: 'locking', byOid, releases: true } : RELEASED;
   if (name === 'DoStmt') {
     const body = textOfBlock(node);
-    if (releasesWhatItTakes(body)) return RELEASED;
     return mentionsLocks(body) || hides.length > 0
       ? { type: 'locking', byOid: byOid || mayDeriveKeyFromOid(body) }
       : undefined;
@@ -156,7 +144,6 @@ export function classifyLocks(
       ? new LockReader(statement, sql, charset).read(node, calls)
       : undefined;
   if (known !== undefined) return known;
-  if (releasesWhatItTakes(calls.map((call) => `${nameOf(call)}(`).join(' '))) return RELEASED;
   return {
     type: 'locking',
     byOid: byOid || mayDeriveKeyFromOid(sql.toString('latin1', statement.start, statement.end)),
@@ -171,12 +158,6 @@ export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_
 /** Whether source code mentions an advisory lock function, or any of the `functions` that lock indirectly. */
 export const mayCallLockFunction = (source: string, functions: ReadonlySet<string>): boolean =>
   mentionsLocks(source) || (functions.size > 0 && [...wordsOf(source)].some((word) => functions.has(word)));
-
-export const SESSION_LOCK = /pg_(?:try_)?advisory_lock/i;
-export const UNLOCK = /pg_advisory_unlock/i;
-
-/** Whether source code may both take and release a session-level advisory lock. */
-export const releasesWhatItTakes = (source: string): boolean => SESSION_LOCK.test(source) && UNLOCK.test(source);
 
 /** Whether source code may compute a lock key from an OID. */
 export const mayDeriveKeyFromOid = (source: string): boolean =>
@@ -344,6 +325,9 @@ function isPrecomputable(expression: Node | undefined): boolean {
       return false;
   }
 }
+
+/** The setting that makes a backend report its advisory locks (catalog/sql/locks/lock-reports.sql). */
+export const REPORT_LOCKS = 'multimaster.report_locks';
 
 /** The setting that lists the pg_try_ calls whose locks the cluster denied, by index in the statement: `,1,3,`. */
 export const DENIED_SETTING = 'multimaster.denied_locks';

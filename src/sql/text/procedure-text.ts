@@ -1,5 +1,4 @@
 import { plainLiteral } from '../../runtime/sql-text.ts';
-import { wordsOf } from '../advisory-locks/advisory.ts';
 import { GrammarFailure } from './grammar.ts';
 import { withNotifyCalls } from '../notifications/notify.ts';
 import { parse, scan } from './parser.ts';
@@ -67,16 +66,6 @@ export class ProcedureText {
   /** Whether gates can be added. A gate is a cursor, so a text with CLOSE ALL cannot have gates. */
   get canBeGated(): boolean {
     return this.#tokens.length > 0 && !/\bclose\s+all\b/i.test(this.#text);
-  }
-
-  /**
-   * The words of the text, except those in PERFORM pg_advisory_unlock(…) statements, which get a gate. The caller
-   * searches these words for unlocks that would have no gate.
-   */
-  get ungatedWords(): string[] {
-    const gated = this.#steps.filter(({ type }) => type === 'unlock');
-    const others = this.#tokens.filter(({ start }) => !gated.some((step) => start >= step.start && start < step.end));
-    return others.flatMap((token) => [...wordsOf(token.text)]);
   }
 
   /** The names of the procedures that the text calls, as written. */

@@ -4,4 +4,5 @@
 
 DROP FUNCTION IF EXISTS
   multimaster.call_or_run(name, text[], text),
-  multimaster.is_in_blocks(regclass);
+  multimaster.is_in_blocks(regclass),
+  multimaster.refuse_releasing(name[]);

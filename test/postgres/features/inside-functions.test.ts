@@ -96,7 +96,7 @@ describe.each(BOTH_VERSIONS)('what functions hide from the proxy, on $name', ({ 
 
   describe('a new routine that takes and releases an advisory lock', () => {
     it.each<[string, Requests]>([
-      ['if it is temporary', [releasing('pg_temp.f')]],
+      ['if it is temporary', [releasing('pg_temp.f'), 'SELECT pg_temp.f()']],
       ['in its block', ['BEGIN', releasing('f'), 'SELECT f()']],
       ['in its Query', [`BEGIN; ${releasing('f')}; SELECT 1; SELECT f()`]],
       ['in its pipeline', [{ pipeline: ['BEGIN', releasing('f'), 'SELECT f()'] }]],

@@ -227,6 +227,7 @@ BEGIN
       BEGIN
         BEGIN
           SET LOCAL lock_timeout = '50ms';
+          SET LOCAL {{REPORT_LOCKS}} = off;
           IF is_of_database THEN PERFORM pg_catalog.pg_advisory_xact_lock_shared({{job_lock_key}}); END IF;
           -- Nothing blocked this backend, so there is no lock holder to wait for. Raise an error to roll back the
           -- subtransaction, which releases the lock if it was just acquired.

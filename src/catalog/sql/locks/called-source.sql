@@ -28,26 +28,9 @@ BEGIN
 END
 $function$;
 
--- Raises an error if one of the functions may both take and release a session-level advisory lock. Returns null.
-CREATE OR REPLACE FUNCTION multimaster.refuse_releasing(functions name[]) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  releasing name := (
-    SELECT f FROM unnest(functions) f, multimaster.reached_source(f) source
-    WHERE source ~* '{{SESSION_LOCK}}' AND source ~* '{{UNLOCK}}' LIMIT 1);
-BEGIN
-  IF releasing IS NULL THEN RETURN NULL; END IF;
-  RAISE feature_not_supported USING
-    MESSAGE = {{RELEASED_REASON}},
-    DETAIL = format('The transaction called function %I.', releasing),
-    HINT = {{RELEASED_HINT}};
-END
-$function$;
-
 -- @grants
 
 GRANT EXECUTE ON FUNCTION multimaster.reached_source(name) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.refuse_releasing(name[]) TO PUBLIC;
 
 -- @export not_built_in
 n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')

@@ -1,6 +1,7 @@
 -- Refuses advisory locks that are taken after the probe, when the proxy can no longer acquire them from the cluster.
 -- Deferred triggers are fired before the probe only if their source mentions an advisory lock. If any other deferred
--- trigger takes such a lock, the final check (commit/final-check.sql) aborts the transaction.
+-- trigger calls a lock function, that call fails (lock-reports.sql). If it takes a lock from C, the final check
+-- (commit/final-check.sql) aborts the transaction.
 --
 -- The setting multimaster.probed_locks has the array of advisory locks that the probe saw. It is an empty string if
 -- advisory locks are local to each node.
@@ -38,17 +39,18 @@ BEGIN
       ELSE pg_advisory_unlock(late.key)
     END) LOOP END LOOP;
   END LOOP;
-  IF FOUND THEN
-    RAISE EXCEPTION 'a deferred trigger took an advisory lock that the proxy could not coordinate'
-      USING ERRCODE = 'feature_not_supported', DETAIL = 'The lock would be valid only on this node.',
-        HINT = 'Name the lock function in the source of the trigger function, or take the same lock before COMMIT.';
-  END IF;
+  IF FOUND THEN {{refuse_late_lock}} END IF;
 END
 $function$;
 
 -- @grants
 
 GRANT EXECUTE ON FUNCTION multimaster.record_advisory_locks() TO PUBLIC;
+
+-- @define refuse_late_lock
+RAISE EXCEPTION 'a deferred trigger took an advisory lock that the proxy could not coordinate'
+  USING ERRCODE = 'feature_not_supported', DETAIL = 'The lock would be valid only on this node.',
+    HINT = 'Name the lock function in the source of the trigger function, or take the same lock before COMMIT.';
 
 -- @define own_advisory_locks
 pg_locks l WHERE l.locktype = 'advisory' AND l.pid = pg_backend_pid()

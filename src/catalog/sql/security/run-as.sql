@@ -137,7 +137,8 @@ $function$;
 -- Finds a helper table for run_as() that no other transaction is using, and returns its index. "slot" names the pool of
 -- tables to search. Creates a table if none is free.
 CREATE OR REPLACE FUNCTION multimaster.run_as_index(role oid, slot text) RETURNS oid
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+SET {{REPORT_LOCKS}} = off AS $function$
 DECLARE
   prefix text := 'role ' || slot || ' ' || role::text || ' ';
   relation oid;

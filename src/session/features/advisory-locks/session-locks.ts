@@ -9,6 +9,7 @@ import type {
   UnforeseenOptions,
 } from '../../../ports/locks.ts';
 import type { Gid } from '../../../runtime/ids.ts';
+import { LockReportReader, type ReportedLock } from './report-reader.ts';
 
 /**
  * The error that terminates a session which may have lost its advisory locks. The cluster could grant them to others.
@@ -28,6 +29,7 @@ export const LOCKS_LOST = new PgError(
  * takes no advisory locks, all flags stay false and no such query runs.
  */
 export class SessionLocks {
+  readonly reader = new LockReportReader();
   #dirty = false;
   /** Whether some of the locks may be released when the current transaction ends. */
   #untilEnd = false;
@@ -41,6 +43,8 @@ export class SessionLocks {
   #session: LockSession | undefined;
   /** Tracks the current statement or transaction, if it may take locks that its text does not show (unforeseen.ts). */
   #unforeseen: UnforeseenLocks | undefined;
+  /** The locks that the backend has reported in this transaction, and that the cluster has not been asked for. */
+  readonly #unconfirmed = new Map<string, ReportedLock>();
   /**
    * The locks that a rolled-back statement took. Session-level locks survive a rollback, and must still be unlocked.
    */
@@ -125,6 +129,7 @@ export class SessionLocks {
     this.#unforeseen = this.#session?.unforeseen({
       ...options,
       granted: (lock) => {
+        this.#unconfirmed.delete(nameOf(lock.key, lock.shared));
         this.granted(lock);
         this.endWithTransaction();
         // The cluster has granted the lock, but the backend may not hold it when the statement ends. Check the
@@ -142,8 +147,27 @@ export class SessionLocks {
     return this.#unforeseen?.ready !== false;
   }
 
+  /** Records a lock that the backend has taken without a grant of the cluster. */
+  reported(lock: ReportedLock): void {
+    const name = nameOf(lock.key, lock.shared);
+    if (lock.isOfSession || !this.#unconfirmed.has(name)) this.#unconfirmed.set(name, lock);
+  }
+
+  get unconfirmedCount(): number {
+    return this.#unconfirmed.size;
+  }
+
+  /** Returns the reported locks that the cluster has not been asked for, except those in `others`, and forgets all. */
+  takeUnconfirmed(others: readonly HeldLock[] = []): ReportedLock[] {
+    for (const { key, shared } of others) this.#unconfirmed.delete(nameOf(key, shared));
+    const locks = [...this.#unconfirmed.values()];
+    this.#unconfirmed.clear();
+    return locks;
+  }
+
   /** Asks the cluster for a lock that PostgreSQL has already granted. Returns undefined unless `isTracking`. */
   confirm(lock: HeldLock, wake: () => void): LockWait | undefined {
+    this.#unconfirmed.delete(nameOf(lock.key, lock.shared));
     return this.#unforeseen?.confirm(lock, wake);
   }
 
@@ -235,6 +259,7 @@ export class SessionLocks {
   }
 
   transactionEnded(): void {
+    if (this.#unconfirmed.size > 0 && this.takeUnconfirmed().some(({ isOfSession }) => isOfSession)) this.#dirty = true;
     if (!this.#untilEnd) return;
     this.#untilEnd = false;
     this.#transactional.clear();

@@ -1,12 +1,10 @@
 import { PgError } from '../../../runtime/errors.ts';
-import { mayCallLockFunction } from '../../../sql/advisory-locks/advisory.ts';
-import { releasingRoutine } from '../../../sql/advisory-locks/releasing-routines.ts';
+import { mayCallLockFunction, RELEASED } from '../../../sql/advisory-locks/advisory.ts';
 import { answered, refused } from '../../context.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
-import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
 import { refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 
@@ -43,13 +41,8 @@ export function* recordDefinition(context: AdvisoryContext, sql: Buffer, scope: 
   const { advisoryIfUsed, classifier, transaction } = context;
   if (!classifier.followsLocks) return;
   const source = context.decode(sql, 0, sql.length);
-  const name = releasingRoutine(
-    source,
-    new Set([...classifier.releasingFunctions, ...(transaction.advisory.releasing ?? [])]),
-  );
-  if (name !== undefined) transaction.advisory.definedReleasingRoutine(name);
   // Just after a schema change, side-effect analysis is out of date. The new object may then call a function that
-  // releases advisory locks, but is not yet in `releasingFunctions`.
+  // releases advisory locks, but is not yet in `lockingFunctions`.
   const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
   // Side-effect analysis never sees a temporary routine, so the routine must be classified here. If it may call
   // functions that have not been analyzed yet, assume that it takes advisory locks.
@@ -70,11 +63,8 @@ export function* confirmUnforeseen(
   style: Style,
   byOid: boolean,
 ): Coroutine<PgError | undefined> {
-  const check = takeCallCheck(context);
-  const query =
-    check === undefined ? context.injectFixed(style, HELD_SQL) : context.inject(style, `${HELD_SQL}, ${check}`);
+  const query = context.injectFixed(style, HELD_SQL);
   yield* answered(query);
-  if (query.error?.sqlstate === '0A000') return query.error;
   // The query fails if the transaction has lost a conflict, which is handled elsewhere.
   return query.failed === undefined
     ? yield* confirmLocks(context, style, heldLocks(query.rows.at(0)?.[0] ?? null), byOid)
@@ -96,7 +86,10 @@ export function* confirmLocks(
   const newLocks = held.filter((lock) => !advisory.has(lock));
   const hasReleased = held.length - newLocks.length < advisory.held.length;
   if (hasReleased) advisory.markDirty();
-  let error = byOid && newLocks.length > 0 ? yield* namedByOid(context, style, newLocks) : undefined;
+  // A transaction-level lock can end early only by a rollback to a savepoint, which also undoes the work under it.
+  const released = advisory.takeUnconfirmed(newLocks).find(({ isOfSession }) => isOfSession);
+  let error = released && releasedEarly(released);
+  if (byOid && newLocks.length > 0) error ??= yield* namedByOid(context, style, newLocks);
   for (const lock of newLocks) {
     if (error !== undefined) break;
     error = yield* confirmLock(context, lock);
@@ -109,6 +102,12 @@ export function* confirmLocks(
   else advisory.disown(newLocks);
   return error;
 }
+
+const releasedEarly = ({ key }: HeldLock): PgError =>
+  new PgError('0A000', RELEASED.reason, {
+    detail: `Advisory lock ${key} was released before the other nodes knew of it.`,
+    hint: RELEASED.hint,
+  });
 
 const BY_OID = refused(
   'the key of an advisory lock is the OID of a table, function, type or schema, which differs between nodes',
@@ -139,7 +138,7 @@ function* confirmLock(context: AdvisoryContext, lock: HeldLock): Coroutine<PgErr
   const refusal = refuseWrite(context);
   if (refusal !== undefined) return refusal;
   const wait = advisory.confirm(lock, context.wake);
-  if (wait === undefined) return context.classifier.changingSince === undefined ? UNTRACKED_LOCK : conflict(lock);
+  if (wait === undefined) return untrackedError(context, lock);
   yield* waitFor(context, 'advisory confirmation', { isOver: () => wait.result !== undefined });
   if (wait.result === undefined) wait.cancel(conflict(lock));
   const { result } = wait;
@@ -161,6 +160,10 @@ export function duplicateUnderLock(context: AdvisoryContext, sqlstate: string, m
   if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
   return context.advisory.mayHaveCaused(message.toString('latin1')) ? conflict() : undefined;
 }
+
+/** Returns the error for a lock that the proxy did not expect. After a schema change, a retry will expect it. */
+export const untrackedError = ({ classifier }: Pick<AdvisoryContext, 'classifier'>, lock: HeldLock): PgError =>
+  classifier.changingSince === undefined ? UNTRACKED_LOCK : conflict(lock);
 
 const UNTRACKED_LOCK = refused(
   'the transaction took an advisory lock that the proxy could not coordinate, and that is valid only on this node',
@@ -184,8 +187,12 @@ export function* unlockDisowned(context: AdvisoryContext, style: Style): Corouti
   const { advisory } = context;
   for (const lock of advisory.takeDisowned()) {
     const call = `pg_catalog.pg_advisory_unlock${lock.shared ? '_shared' : ''}(${argumentsOf(lock)})`;
-    for (let isHeld = yield* holds(context, style, lock); isHeld; isHeld = yield* holds(context, style, lock))
-      yield* answered(context.inject(style, `SELECT ${call}`));
+    while (yield* holds(context, style, lock)) {
+      const unlock = context.inject(style, `SELECT ${call}`);
+      yield* answered(unlock);
+      // What remains is a transaction-level lock.
+      if (unlock.rows.at(0)?.[0] === 'f') break;
+    }
   }
 }
 

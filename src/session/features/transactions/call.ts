@@ -17,7 +17,7 @@ import type { CommitError } from '../../commit/rollback.ts';
 import { restoreReadOnlyDefault } from '../../query/fail.ts';
 import { mayTakeHiddenLocks } from '../../query/route.ts';
 import { leaseFor } from '../lease/lease.ts';
-import { POSSIBLE_WRITE, type StatementKind } from '../../../sql/kinds.ts';
+import { POSSIBLE_WRITE } from '../../../sql/kinds.ts';
 
 /** All procedures to which one name may refer. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
@@ -36,11 +36,7 @@ export interface CommittingCall {
  * Determines whether a CALL or DO ends transactions. Returns undefined if it does not, or if gates cannot be added to
  * it. The statement then runs in one transaction block, where PostgreSQL refuses a procedure's COMMIT.
  */
-export function* examineCall(
-  context: Context,
-  style: Style,
-  { sql, kind }: { readonly sql: Buffer; readonly kind: StatementKind },
-): Coroutine<CommittingCall | undefined> {
+export function* examineCall(context: Context, style: Style, sql: Buffer): Coroutine<CommittingCall | undefined> {
   const { ddl, link, database } = context;
   const { mailbox } = ddl;
   if (mailbox === undefined || !link.standardStrings) return undefined;
@@ -57,29 +53,12 @@ export function* examineCall(
     }
     const texts = [statement, ...[...called.values()].flat().map(({ text }) => text)];
     if (!ends(statement) || !texts.every((text) => text.canBeGated)) return undefined;
-    if ('releases' in kind && !unlocksAtGates(context, statement, procedures)) return undefined;
     return { statement, procedures, openMailbox: () => mailbox(database) };
   } catch (error) {
     // Leave a text that cannot be parsed to PostgreSQL, which reports the error.
     if (error instanceof GrammarFailure) return undefined;
     throw error;
   }
-}
-
-/**
- * Whether a gate can be placed before every advisory unlock that the CALL or DO may run. Only the statement itself and
- * `procedures` are rewritten, so an unlock in any other function would have no gate.
- */
-function unlocksAtGates(
-  { classifier }: Context,
-  call: ProcedureText,
-  procedures: CommittingCall['procedures'],
-): boolean {
-  const copied = [...procedures.values()].flat();
-  const isUngated = (word: string): boolean =>
-    word.startsWith('pg_advisory_unlock') ||
-    (classifier.releasingFunctions.has(word) && !copied.some(({ name }) => name === word));
-  return ![call, ...copied.map(({ text }) => text)].some((text) => text.ungatedWords.some(isUngated));
 }
 
 function* findCalled(context: Context, style: Style, statement: ProcedureText): Coroutine<Map<string, Overloads>> {

@@ -14,9 +14,8 @@ import { loadParser } from '../../../../src/sql/text/parser.ts';
 beforeAll(loadParser);
 
 const HIDDEN = {
-  functions: new Set(['takes', 'takes_and_releases', 'takes_by_oid']),
+  functions: new Set(['takes', 'takes_by_oid']),
   relations: new Set(['locking_view']),
-  releasing: new Set(['takes_and_releases']),
   byOid: new Set(['takes_by_oid']),
   fires: false,
 };
@@ -127,18 +126,14 @@ describe('advisory lock calls', () => {
     expect(kindOf(sql)).toEqual({ type: 'locking', byOid: true });
   });
 
-  it.each([
-    'PREPARE p AS SELECT pg_advisory_lock(1)',
-    'DECLARE c CURSOR FOR SELECT pg_advisory_lock(1)',
-    'SELECT takes_and_releases()',
-    'DO $$ BEGIN PERFORM takes_and_releases(); END $$',
-    'DO $$ BEGIN PERFORM pg_advisory_lock(1); PERFORM pg_advisory_unlock(1); END $$',
-    'SELECT pg_advisory_lock(id), pg_advisory_unlock(id) FROM t',
-  ])('are refused if they could not be detected afterwards: %s', (sql) => {
-    const kind = kindOf(sql);
-    expect(kind.type).toBe('unsupported');
-    expect(kind).toHaveProperty('hint', expect.stringContaining('advisory_locks'));
-  });
+  it.each(['PREPARE p AS SELECT pg_advisory_lock(1)', 'DECLARE c CURSOR FOR SELECT pg_advisory_lock(1)'])(
+    'are refused if they could not be detected afterwards: %s',
+    (sql) => {
+      const kind = kindOf(sql);
+      expect(kind.type).toBe('unsupported');
+      expect(kind).toHaveProperty('hint', expect.stringContaining('advisory_locks'));
+    },
+  );
 
   it.each([
     "SELECT 'pg_advisory_lock(1)'",
