@@ -12,16 +12,17 @@ export async function httpRequest(
   url: URL,
   options: Pick<RequestOptions, 'method' | 'headers' | 'signal'>,
 ): Promise<HttpAnswer> {
-  const { request } = url.protocol === 'https:' ? clients.https : clients.http;
+  const client = url.protocol === 'https:' ? clients.https : clients.http;
   const message = await new Promise<IncomingMessage>((resolve, reject) => {
-    request(url, { ...options, agent: false }, resolve)
+    client
+      .request(url, { ...options, agent: false }, resolve)
       .on('error', reject)
       .end();
   });
   return { status: message.statusCode ?? 0, body: await text(message) };
 }
 
-/** Describes why `httpRequest` has failed. A timeout has its reason in `cause`, and several addresses give no message. */
+/** Describes why `httpRequest` has failed. A timeout's reason is in `cause`. Several addresses give no message. */
 export function requestFailure(error: unknown): string {
   const { message, cause, code } = error as NodeJS.ErrnoException;
   return cause instanceof Error ? cause.message : message || String(code);

@@ -16,7 +16,10 @@ export class FailureLog {
   }
 
   add(err: unknown, fields: object = {}, now = performance.now()): void {
-    if (now - this.#loggedAt < QUIET_TIME) return void this.#omitted++;
+    if (now - this.#loggedAt < QUIET_TIME) {
+      this.#omitted++;
+      return;
+    }
     this.#log.warn({ err, ...fields, ...(this.#omitted > 0 && { omitted: this.#omitted }) }, this.#message);
     [this.#loggedAt, this.#omitted] = [now, 0];
   }

@@ -208,7 +208,7 @@ function startsWith(bytes: Uint8Array, from: number, lowerCase: Uint8Array): boo
 }
 
 /** Returns the offset after the string constant that opens at `from`, or -1 if it is unterminated. */
-export function skipString(bytes: Uint8Array, from: number, end: number): number {
+function skipString(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   while (at < end) {
     if (bytes[at++] !== QUOTE) continue;
@@ -219,7 +219,7 @@ export function skipString(bytes: Uint8Array, from: number, end: number): number
 }
 
 /** Returns the offset after an E'…' string, or -1 if it is unterminated or may continue on the next line. */
-export function skipEscapeString(bytes: Uint8Array, from: number, end: number): number {
+function skipEscapeString(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   for (;;) {
     if (at >= end) return -1;
@@ -236,7 +236,7 @@ export function skipEscapeString(bytes: Uint8Array, from: number, end: number): 
 }
 
 /** Returns the offset after a block comment, which may be nested, or -1 if it is unterminated. */
-export function skipComment(bytes: Uint8Array, from: number, end: number): number {
+function skipComment(bytes: Uint8Array, from: number, end: number): number {
   let depth = 1;
   let at = from + 2;
   while (at + 1 < end) {
@@ -253,7 +253,7 @@ export function skipComment(bytes: Uint8Array, from: number, end: number): numbe
 }
 
 /** Returns the offset after a parameter such as $1 or a dollar-quoted string, or -1 if the string is unterminated. */
-export function skipDollar(bytes: Uint8Array, from: number, end: number): number {
+function skipDollar(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   if (at < end && bytes[at] !== 0x24 && START[bytes[at]] === 0) {
     while (at < end && WORD[bytes[at]] === 1) at++;

@@ -74,7 +74,7 @@ describe.runIf(has('postgresql-15', 'curl', 'mount namespaces (root)'))('the adv
     for (const { machine, dataDir } of nodes) {
       const findings = async (): Promise<unknown> => (await askStatus(machine.admin)).findings;
       await expect.poll(findings, { timeout: 30_000, interval: 200 }).toEqual([]);
-      await waitFor('the node votes', () => new IdentityFile(dataDir).current?.voice?.counts);
+      await waitFor('the node votes', () => new IdentityFile(dataDir).current?.voice.counts);
     }
     await nodes[2].machine.values('INSERT INTO invoice DEFAULT VALUES');
     const acknowledged = writers.acknowledged.flat();

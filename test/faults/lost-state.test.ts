@@ -30,7 +30,7 @@ describe('lost state on two nodes and a witness', { timeout: 120_000 }, () => {
     for (const machine of all) machine.configure(all, {}, witness);
     await Promise.all([witness.startProxy(), startAll([one, two])]);
     await one.values('CREATE TABLE t (id int PRIMARY KEY)');
-    await waitFor('all nodes vote', () => all.every((machine) => identityOf(machine).voice?.counts));
+    await waitFor('all nodes vote', () => all.every((machine) => identityOf(machine).voice.counts));
   });
   afterAll(() => Promise.all([one, two, witness].map((machine) => machine.remove())));
 
@@ -40,7 +40,7 @@ describe('lost state on two nodes and a witness', { timeout: 120_000 }, () => {
     expect(await causeOn(witness)).toBe('log-damaged');
     await witness.pgmm('adopt', '--lost-log');
     await witness.startProxy();
-    await waitFor('the witness votes', () => identityOf(witness).voice?.counts);
+    await waitFor('the witness votes', () => identityOf(witness).voice.counts);
     await expect.poll(async () => (await askStatus(witness.admin)).findings, { timeout: 30_000 }).toEqual([]);
   });
 
@@ -51,7 +51,7 @@ describe('lost state on two nodes and a witness', { timeout: 120_000 }, () => {
     for (const machine of [one, two]) {
       expect(await causeOn(machine)).toBe('state-damaged');
       await replaceLog(machine);
-      expect(identityOf(machine).voice?.counts).toBe(true);
+      expect(identityOf(machine).voice.counts).toBe(true);
       expect(readBypasses(machine.dataDir).unseen).toHaveLength(1);
     }
     await startAll([one, two]);

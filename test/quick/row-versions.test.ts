@@ -4,14 +4,14 @@ import { useDatabase } from '../support/fixture.ts';
 
 const c = useDatabase();
 const valueOf = async (node: number, sql: string) =>
-  String(Object.values((await c.client(node).query(sql)).rows[0])[0]);
+  String(Object.values((await c.client(node).query<object>(sql)).rows[0])[0]);
 const outcome = (node: number, sql: string, values?: unknown[]) =>
   c
     .client(node)
     .query(sql, values)
     .then(
       ({ rowCount }) => rowCount,
-      ({ code }: { code: string }) => code,
+      (error: unknown) => (error as { code: string }).code,
     );
 
 beforeEach(() =>

@@ -65,7 +65,8 @@ describe('the stored bytes of a value', () => {
   async function expectSameBytes(table: string): Promise<void> {
     const query = `
       SELECT t.id || ' ' || a.attname AS place, md5(i.t_attrs[a.attnum])
-      FROM ${table} t, heap_page_item_attrs(get_raw_page('${table}', (t.ctid::text::point)[0]::int), t.tableoid, true) i,
+      FROM ${table} t,
+        heap_page_item_attrs(get_raw_page('${table}', (t.ctid::text::point)[0]::int), t.tableoid, true) i,
         pg_attribute a
       WHERE i.lp = (t.ctid::text::point)[1] AND a.attrelid = t.tableoid AND a.attnum > 0`;
     const [first, ...others] = await Promise.all(

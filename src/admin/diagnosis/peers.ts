@@ -171,7 +171,7 @@ function lacksHistory(status: ClusterStatus, peers: readonly Peer[], { data }: P
   const committed = data?.committed ?? 0;
   if (data?.state !== 'excluded' || committed === 0) return false;
   const donors = [status.observed, ...having(peers, 'reachable').filter((peer) => peer.data !== undefined)];
-  return donors.every((donor) => (donor?.historyFrom ?? 0) > committed);
+  return donors.every((donor) => (donor.historyFrom ?? 0) > committed);
 }
 
 function needsCopy(peer: Peer): Finding {

@@ -166,7 +166,10 @@ export class Dispatcher {
     const context = this.#context;
     if (context.commits.readRefusal() !== undefined) {
       if (!usesData(this.#nextRequest())) return undefined;
-      if (findQuestions(context)?.names !== undefined) return void warnIfOutside(context);
+      if (findQuestions(context)?.names !== undefined) {
+        warnIfOutside(context);
+        return undefined;
+      }
     }
     return (yield* awaitReadable(context)) ?? refuseOrWarn(context);
   }

@@ -200,8 +200,8 @@ export function routeLease(
 }
 
 /**
- * Whether a SERIALIZABLE transaction has yet to take its snapshot. That needs the lease even for a reader: an open writer
- * on another node could make the snapshot inconsistent with every serial order, and only its own server could notice.
+ * Whether a SERIALIZABLE transaction has yet to take its snapshot. That needs the lease even for a reader: an open
+ * writer on another node could make the snapshot inconsistent with every serial order, which only its server can see.
  */
 export const awaitsSerializableSnapshot = (context: ContextWith<'readsSerializably'>): boolean =>
   !context.transaction.mayHaveSnapshot && context.readsSerializably;

@@ -2,6 +2,7 @@ import type pg from 'pg';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { WITH_WORKERS } from '../../support/cluster.ts';
 import { useCluster } from '../../support/fixture.ts';
+import { endOf } from '../../support/lease-cases.ts';
 
 const REPORT = 'SELECT n, (SELECT count(*)::int FROM receipt) AS receipts FROM batch';
 const LEVEL = 'ISOLATION LEVEL SERIALIZABLE';
@@ -34,16 +35,13 @@ describe.each([
   beforeAll(() => c.run('CREATE TABLE batch AS SELECT 1 AS n', 'CREATE TABLE receipt (batch int)'));
 
   /** Reads a closed batch while a transaction that adds a receipt to it is open. Returns how that transaction ends. */
-  async function lateReceipt(read: () => Promise<pg.QueryResult | undefined>): Promise<string | undefined> {
+  async function lateReceipt(read: () => Promise<pg.QueryResult | undefined>): Promise<string> {
     await c.on(1, 'UPDATE batch SET n = 1', 'DELETE FROM receipt');
     const [late, closer] = [await c.connect(1), await c.connect(1)];
     await late.query(`BEGIN ${LEVEL}; INSERT INTO receipt SELECT n FROM batch`);
     await closer.query(`BEGIN ${LEVEL}; UPDATE batch SET n = 2; COMMIT`);
     expect((await read())?.rows).toEqual([{ n: 2, receipts: 0 }]);
-    const ending = await late.query('COMMIT').then(
-      ({ command }) => command,
-      ({ code }: pg.DatabaseError) => code,
-    );
+    const ending = await endOf(late.query('COMMIT'));
     await Promise.all([late.end(), closer.end()]);
     return ending;
   }
@@ -55,7 +53,7 @@ describe.each([
       return await send(reader, REPORT);
     });
     await reader.end();
-    expect(ending).toBe(isSerializable ? '40001' : 'COMMIT');
+    expect(ending).toBe(isSerializable ? '40001' : 'ok');
   });
 
   it('is SERIALIZABLE as part of a Query', async () => {
@@ -68,12 +66,12 @@ describe.each([
     await server.query('ALTER SYSTEM SET default_transaction_isolation = serializable');
     await server.query('SELECT pg_reload_conf()');
     await expect
-      .poll(async () => (await server.query('SHOW default_transaction_isolation')).rows)
+      .poll(async () => (await server.query<object>('SHOW default_transaction_isolation')).rows)
       .toEqual([{ default_transaction_isolation: 'serializable' }]);
     const reader = await c.connect(2);
     expect(await lateReceipt(() => send(reader, REPORT))).toBe('40001');
     await send(reader, "SET default_transaction_isolation = 'read committed'");
-    expect(await lateReceipt(() => send(reader, REPORT))).toBe('COMMIT');
+    expect(await lateReceipt(() => send(reader, REPORT))).toBe('ok');
     await send(reader, 'RESET ALL');
     expect(await lateReceipt(() => send(reader, REPORT))).toBe('40001');
   });

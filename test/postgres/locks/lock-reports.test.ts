@@ -136,7 +136,8 @@ describe.each(BOTH_VERSIONS)('advisory locks that code takes, on $name', ({ post
         define('tries', 'IF pg_try_advisory_lock(5) THEN PERFORM pg_advisory_unlock(5); END IF'),
         trigger('guarded', 'fires'),
         'CREATE VIEW guarding AS SELECT guards()',
-        `CREATE FUNCTION stored() RETURNS boolean BEGIN ATOMIC SELECT pg_advisory_lock(1); SELECT pg_advisory_unlock(1); END`,
+        `CREATE FUNCTION stored() RETURNS boolean
+         BEGIN ATOMIC SELECT pg_advisory_lock(1); SELECT pg_advisory_unlock(1); END`,
       );
     });
 

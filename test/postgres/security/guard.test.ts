@@ -173,7 +173,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await app.query('DROP TABLE fresh; DROP FUNCTION planned');
   });
 
-  it('refuses setval() on a permanent sequence, and commits no value twice after direct calls of nextval()', async () => {
+  it('refuses setval() on a permanent sequence, and repeats no value after a direct nextval()', async () => {
     const clients = [await proxied(1), await proxied(2)];
     await clients[0].query('CREATE TABLE counted (id serial)');
     const insertOnEach = async (): Promise<void> => {

@@ -122,7 +122,8 @@ describe('an installer', () => {
       ['setup', 't'],
       ['tenant', 'f'],
     ]);
-    const granted = `SELECT x.privilege_type FROM pg_namespace, aclexplode(nspacl) x WHERE x.grantee = 'setup'::regrole`;
+    const granted = `SELECT x.privilege_type FROM pg_namespace, aclexplode(nspacl) x
+      WHERE x.grantee = 'setup'::regrole`;
     expect(await c.rows(granted)).toEqual([['USAGE']]);
   });
 

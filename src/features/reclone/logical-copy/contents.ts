@@ -77,7 +77,8 @@ SELECT n.nspname AS schema, c.relname AS name,
     SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped
       AND (${IS_USER_GENERATED} OR ${isLossy('a.atttypid')})
   ) AS "isDirect",
-  ARRAY(SELECT a.attname FROM ${COPIED_COLUMNS}) AS columns, ARRAY(SELECT ${SENT_COLUMN} FROM ${COPIED_COLUMNS}) AS items
+  ARRAY(SELECT a.attname FROM ${COPIED_COLUMNS}) AS columns,
+  ARRAY(SELECT ${SENT_COLUMN} FROM ${COPIED_COLUMNS}) AS items
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (
   SELECT true AS belongs, x.extcondition[k.place] AS condition, k.place

@@ -32,8 +32,7 @@ function mayUseTablesInFlight(context: InFlightContext, { showsData, statements,
   if (!showsData && !statements.some((kind) => takesSnapshot(kind) || kind.type === 'job')) return false;
   // The analysis omits temporary objects, and the objects that the transaction itself has changed.
   const { sideEffects } = context.classifier;
-  if (sideEffects === undefined || context.backend.temporary.any || context.transaction.schema?.any === true)
-    return true;
+  if (sideEffects === undefined || context.backend.temporary.any || context.transaction.schema.any) return true;
   const { tablesInFlight } = context.commits.reads;
   const isIndependent = (kind: StatementKind, i: number): boolean => {
     const names = words[i];
@@ -51,7 +50,10 @@ export function* awaitInFlight(context: InFlightContext): Coroutine<PgError | un
   yield* settled(context);
   const { commits, reads, stream } = context;
   const { received } = stream;
-  if (!commits.reads.hasCommitsInFlight || context.link.status === 'E') return void reads.inputIsCurrent(received);
+  if (!commits.reads.hasCommitsInFlight || context.link.status === 'E') {
+    reads.inputIsCurrent(received);
+    return undefined;
+  }
   const wait = commits.reads.wait({ strict: false, after: undefined, inFlight: true }, context.wake);
   const cancel = (): void => wait.cancel();
   yield* waitFor(context, 'read barrier', { isOver: () => wait.result !== undefined, cancel, onClose: cancel });

@@ -19,7 +19,8 @@ const SETTINGS = [LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING];
  * would last for the whole transaction.
  */
 const SHOW = SETTINGS.map((name) => `SHOW ${name}`);
-const CURRENT = `SELECT ${[...SETTINGS, 'default_transaction_isolation'].map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
+const current = (name: string): string => `pg_catalog.current_setting('${name}', true)`;
+const CURRENT = `SELECT ${[...SETTINGS, 'default_transaction_isolation'].map(current).join(', ')}`;
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
 
 /**

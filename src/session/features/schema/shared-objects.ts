@@ -33,7 +33,7 @@ export function* sendSharedObjects(context: BaseContext, style: Style): Coroutin
   return sent.failed;
 }
 
-/** Records that the statement which has just ended brings its changes of roles to the other nodes. Returns the error. */
+/** Records that the statement which has just ended replicates its own changes of roles. Returns the error. */
 export function* recordSentRoles(context: BaseContext, style: Style): Coroutine<Buffer | undefined> {
   const recorded = context.injectFixed(style, `${PROXY_MARK}SELECT multimaster.end_role_statement()`);
   yield* answered(recorded);
