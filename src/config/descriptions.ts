@@ -114,8 +114,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +
     'back, and the silent members are excluded, so keep this above `member.vote_timeout`.',
   'commit.visible':
-    'Where a transaction is committed when COMMIT returns, with `synchronous_commit = on`: on every member, or on the ' +
-    "client's node. See docs/reference/reads.md.",
+    'Where a transaction is committed when COMMIT returns, with `synchronous_commit = on`: on every member, or on ' +
+    "the client's node. See docs/reference/reads.md.",
   'commit.order':
     '`strict` commits in log order. `relaxed` commits several transactions at once, and a reader can briefly see a ' +
     'later commit before an earlier one. See docs/how-to/tuning.md.',
