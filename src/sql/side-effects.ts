@@ -21,6 +21,9 @@ export interface SideEffects {
   readonly indirect?: { readonly always: readonly string[]; readonly inWrites: readonly string[] } | undefined;
 }
 
+/** These read no user's table. An operator needs them most while a commit hangs. */
+const STATUS_NAMES = new Set(['multimaster', 'pg_stat_activity', 'pg_locks', 'pg_blocking_pids'].map(hashName));
+
 /** The names and key words of a statement, hashed with `hashName`. */
 export type WordHashes = readonly number[];
 
@@ -54,7 +57,8 @@ export class HashedSideEffects {
 
   /** Whether a statement reads only tables that it names. */
   readsOnlyNamed(words: WordHashes, mayWrite: boolean): boolean {
-    if (this.source.indirect === undefined || !this.allowsFastPath(words)) return false;
+    if (this.source.indirect === undefined) return false;
+    if (words.some((word) => this.#unbounded.has(word) && !STATUS_NAMES.has(word))) return false;
     return !words.some((word) => this.#indirect.has(word) || (mayWrite && this.#indirectInWrites.has(word)));
   }
 

@@ -74,9 +74,11 @@ describe.each([
         unrelated = (async () => {
           await other.query('SELECT FROM other WHERE n = $1', [1]);
           for (const sql of ['BEGIN', 'INSERT INTO other VALUES (1)', 'TABLE t', 'ROLLBACK']) await other.query(sql);
+          await other.query('SELECT pg_blocking_pids(pid) FROM pg_stat_activity JOIN pg_locks USING (pid)');
+          await other.query('TABLE multimaster.nodes');
           isAnswered = true;
         })();
-        for (let i = 0; i < 5; i++) await roundTrip(3);
+        for (let i = 0; i < 10; i++) await roundTrip(3);
         passes = isAnswered;
       });
       await unrelated;

@@ -305,7 +305,7 @@ describe('a session between transactions', () => {
     await move();
     const count = client.value(`SELECT count(*) FROM t WHERE n = ${n}`);
     const waits = `SELECT FROM multimaster.activity
-      WHERE application_name = 'moved' AND state = 'idle in transaction'
+      WHERE application_name = 'moved' AND state LIKE 'idle%' AND node IN (${others.map(({ id }) => id).join()})
         AND state_change < now() - '0.5s'::interval`;
     await Promise.race([count, waitFor('the session waits', async () => (await direct(waits)).length > 0)]);
     signal('SIGCONT');
