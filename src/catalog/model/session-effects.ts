@@ -75,10 +75,10 @@ export class SchemaEffectsCache {
   }
 }
 
-function runsCode({ functions, builtIns }: Definitions, relation: RelationDefinition): boolean {
+function runsCode(definitions: Definitions, relation: RelationDefinition): boolean {
   const matters = (oid: number): boolean => {
-    const own = functions.get(oid);
-    return own === undefined ? builtInEffects(builtIns.functions.get(oid)?.name ?? '') !== 0 : isUserDefined(own);
+    const own = definitions.functions.get(oid);
+    return (own !== undefined && isUserDefined(own)) || builtInEffects(functionOf(definitions, oid)?.name ?? '') !== 0;
   };
   return (
     relation.kind === 'f' ||

@@ -54,6 +54,9 @@ CREATE FUNCTION run(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXEC
 CREATE FUNCTION indirect() RETURNS void RETURN run('SELECT');
 CREATE EXTENSION pg_prewarm; CREATE ROLE hyphen LOGIN PASSWORD '\u00ad';
 CREATE EXTENSION dblink; SET password_encryption = md5; CREATE ROLE md5 LOGIN PASSWORD 'weak';
+CREATE SEQUENCE ticket; CREATE VIEW resetting AS SELECT setval('ticket', 100);
+CREATE FUNCTION reset_ticket() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN setval('ticket', 100); END $$;
+CREATE TABLE reset_by_default (n bigint DEFAULT setval('ticket', 100));
 CREATE TYPE mood AS ENUM ('good')`;
 
 const direct = (sql: string) => queryOnce(cluster.node(1).uri, sql);
@@ -766,10 +769,19 @@ describe('an open transaction', () => {
     expect(await client.value('SELECT 1')).toBe(1);
   });
 
-  it.each<[string, (client: Awaited<ReturnType<typeof raw>>) => Promise<unknown>]>([
+  type Act = (client: Awaited<ReturnType<typeof raw>>) => Promise<unknown>;
+  it.each<[string, Act]>([
     ['a cancelled statement', (client) => cancel(client)],
     ['a failed COPY', (client) => client.ask(send.query('COPY t (n) FROM STDIN'), send.copyData('x\n'))],
     ['an external effect of a statement with a quoted name', (client) => client.query('EXECUTE "Reload"')],
+    ...[
+      `SELECT setval('ticket', 100)`,
+      `SELECT pg_catalog."setval"('ticket', 100, false)`,
+      `DO $$ BEGIN PERFORM setval('ticket', 100); END $$`,
+      'SELECT reset_ticket()',
+      'TABLE resetting',
+      'INSERT INTO reset_by_default DEFAULT VALUES',
+    ].map((sql): [string, Act] => [sql, (client) => client.query(sql)]),
   ])('does not run again after %s', async (_, act) => {
     const client = await raw();
     await client.query('PREPARE "Reload" AS SELECT pg_reload_conf()');
