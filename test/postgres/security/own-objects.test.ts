@@ -67,7 +67,6 @@ describe.each(BOTH_VERSIONS)('an object of the proxy, on $name', ({ postgresBin:
     ['ALTER PUBLICATION pgmm RENAME TO mine', DENIED],
     [`COMMENT ON TABLE multimaster.membership IS 'mine'`, DENIED],
     ['REVOKE USAGE ON SCHEMA multimaster FROM PUBLIC', DENIED],
-    ['GRANT SELECT ON ALL TABLES IN SCHEMA multimaster TO PUBLIC', DENIED],
     ['REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC', DENIED],
     ['TRUNCATE multimaster.membership', DENIED],
     ['DELETE FROM multimaster.installation', DENIED],

@@ -16,6 +16,23 @@ BEGIN
 END
 $function$;
 
+-- Revokes the privileges that a GRANT has added to the proxy's objects. Returns false if there were none.
+CREATE OR REPLACE FUNCTION multimaster.revoke_added_privileges() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('REVOKE %s ON %s %s FROM %s', added.privilege_type,
+    CASE u.catalog WHEN 'pg_namespace'::regclass THEN 'SCHEMA'
+      WHEN 'pg_proc'::regclass THEN 'ROUTINE' ELSE 'TABLE' END,
+    string_agg(i.identity, ', '), CASE added.grantee WHEN 0 THEN 'PUBLIC' ELSE added.grantee::regrole::text END))
+  FROM ({{unattached_objects}}) u, pg_identify_object(u.catalog, u.object, 0) i, LATERAL (
+    SELECT x.grantee, x.privilege_type FROM aclexplode(u.now) x
+    EXCEPT SELECT x.grantee, x.privilege_type FROM aclexplode(u.before) x
+  ) added
+  WHERE u.is_member GROUP BY u.catalog, added.grantee, added.privilege_type;
+  RETURN FOUND;
+END
+$function$;
+
 -- Refuses a schema statement that has changed one of the proxy's objects.
 CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
@@ -39,10 +56,14 @@ BEGIN
     PERFORM multimaster.refuse_own(tg_tag);
   END IF;
   -- These commands do not report which objects they changed, so all of the proxy's objects are checked.
-  IF tg_tag IN ('GRANT', 'REVOKE', 'REASSIGN OWNED', 'DROP OWNED', 'ALTER EXTENSION') AND EXISTS (
-  {{unattached_objects}}) THEN
-    PERFORM multimaster.refuse_own(tg_tag);
+  IF tg_tag NOT IN ('GRANT', 'REVOKE', 'REASSIGN OWNED', 'DROP OWNED', 'ALTER EXTENSION') THEN RETURN; END IF;
+  IF NOT EXISTS ({{unattached_objects}}) THEN RETURN; END IF;
+  -- Scripts grant privileges in every schema that is not PostgreSQL's own.
+  IF tg_tag = 'GRANT' AND multimaster.revoke_added_privileges() THEN
+    RAISE WARNING 'no privileges were granted for the objects of pgmm' USING ERRCODE = '01007';
+    PERFORM multimaster.run_on_others(multimaster.call_statement('revoke_added_privileges', '{}'));
   END IF;
+  IF EXISTS ({{unattached_objects}}) THEN PERFORM multimaster.refuse_own(tg_tag); END IF;
 END
 $function$;
 
@@ -125,19 +146,21 @@ ARRAY(SELECT s.objid FROM (
 ) s WHERE s.classid = 'pg_catalog.{{catalog}}'::pg_catalog.regclass)
 
 -- @define own_objects
-SELECT 'pg_catalog.pg_namespace'::pg_catalog.regclass AS catalog, n.oid AS object, n.nspacl AS privileges
+SELECT 'pg_catalog.pg_namespace'::pg_catalog.regclass AS catalog, n.oid AS object, n.nspacl AS privileges,
+  pg_catalog.acldefault('n', n.nspowner) AS defaults
 FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster'
 UNION ALL
-SELECT 'pg_catalog.pg_class', c.oid, c.relacl
+SELECT 'pg_catalog.pg_class', c.oid, c.relacl,
+  pg_catalog.acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner)
 FROM pg_catalog.pg_class c WHERE c.oid = ANY ({{in_own_schema(pg_class)}}) AND c.relkind IN ('r', 'v', 'S')
 UNION ALL
-SELECT 'pg_catalog.pg_proc', p.oid, p.proacl
+SELECT 'pg_catalog.pg_proc', p.oid, p.proacl, pg_catalog.acldefault('f', p.proowner)
 FROM pg_catalog.pg_proc p WHERE p.oid = ANY ({{in_own_schema(pg_proc)}})
 UNION ALL
-SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL FROM pg_catalog.pg_event_trigger e
+SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL, NULL FROM pg_catalog.pg_event_trigger e
 WHERE e.evtname IN ({{TRIGGER_NAMES}})
 UNION ALL
-SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p WHERE p.pubname = 'pgmm'
+SELECT 'pg_catalog.pg_publication', p.oid, NULL, NULL FROM pg_catalog.pg_publication p WHERE p.pubname = 'pgmm'
 
 -- @define is_membership
 d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {{owning_extension}} AND d.deptype = 'e'
@@ -145,13 +168,13 @@ d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {
 -- @define unattached_objects
 -- The proxy's objects that must be added to extension plpgsql, so that pg_dump omits them. These include objects whose
 -- privileges have changed since they were last added, because pg_dump would dump that change.
-SELECT o.catalog, o.object, m.is_member FROM ({{own_objects}}) o
+SELECT o.catalog, o.object, m.is_member, p.now, p.before FROM ({{own_objects}}) o
   CROSS JOIN LATERAL (SELECT EXISTS (
     SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND {{is_membership}}
   )) m (is_member)
   LEFT JOIN pg_catalog.pg_init_privs i ON i.classoid = o.catalog AND i.objoid = o.object AND i.objsubid = 0
-  CROSS JOIN LATERAL (SELECT coalesce(o.privileges::text[], '{}'), coalesce(i.initprivs::text[], '{}')) p (now, before)
-  WHERE NOT m.is_member OR NOT (p.now @> p.before AND p.now <@ p.before)
+  CROSS JOIN LATERAL (SELECT coalesce(o.privileges, o.defaults), coalesce(i.initprivs, o.defaults)) p (now, before)
+  WHERE NOT m.is_member OR NOT (p.now::text[] @> p.before::text[] AND p.now::text[] <@ p.before::text[])
 
 -- @define has_superuser_privileges
 -- Whether the current role has the privileges of the bootstrap superuser, as every superuser has.
