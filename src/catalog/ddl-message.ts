@@ -18,6 +18,8 @@ export interface DdlStatement {
   readonly sessionRole: string;
   /** The settings that can change what the statement means, by name. */
   readonly settings: Readonly<Record<string, string>>;
+  /** The custom settings that the statement's expressions read (catalog/sql/ddl/custom-settings.sql). */
+  readonly custom?: Readonly<Record<string, string>> | undefined;
   /** True if the proxy generated the statement, for example to queue a job. Each node runs it as its proxy's role. */
   readonly own?: true;
 }
@@ -44,8 +46,9 @@ export class DdlMessages {
 
   /** Returns the signed message. `ordinal` must increase from one statement of the transaction to the next. */
   encode(gid: string, ordinal: number, ddl: DdlStatement): string {
-    const { statement, role, sessionRole, settings, own } = ddl;
-    return signed(this.#secret, 'ddl', JSON.stringify({ gid, ordinal, statement, role, sessionRole, settings, own }));
+    const { statement, role, sessionRole, settings, custom, own } = ddl;
+    const message = { gid, ordinal, statement, role, sessionRole, settings, custom, own };
+    return signed(this.#secret, 'ddl', JSON.stringify(message));
   }
 
   /** Returns the statement, or undefined if the message was not signed for this gid and ordinal. */
@@ -118,10 +121,14 @@ export function replayStatements(ddl: DdlStatement): string[] {
 
 /**
  * Returns SQL that runs the statement as the client's role. run_as() prevents any function that the statement calls
- * from switching back to the proxy's superuser role.
+ * from switching back to the proxy's superuser role. That role also sets the custom settings, so that PostgreSQL checks
+ * its privileges if a module defines one of them on this server.
  */
-function restricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
-  const statements = [...readyForBounds(statement).map((call) => `SELECT ${call}`), statement];
+function restricted({ statement, role, sessionRole, custom = {} }: DdlStatement, path: string): string[] {
+  const assignments = Object.entries(custom).map(
+    (one) => `pg_catalog.set_config(${one.map(literal).join(', ')}, true)`,
+  );
+  const statements = [...[...assignments, ...readyForBounds(statement)].map((call) => `SELECT ${call}`), statement];
   return [
     // run_as() restores all settings, so the statement's effects are passed out as its answer.
     `SELECT pg_catalog.set_config('multimaster.effects', answer, true) IS NULL

@@ -38,6 +38,7 @@ interface NestedStatement {
   readonly role: string;
   readonly sessionRole: string;
   readonly settings: Readonly<Record<string, string>>;
+  readonly custom?: Readonly<Record<string, string>> | null;
 }
 
 /**
@@ -58,6 +59,7 @@ export function readNestedStatement(body: string): DdlStatement {
     role,
     sessionRole: role,
     settings: withoutDefaults(settings),
+    custom: nested.custom ?? undefined,
   };
 }
 

@@ -12,6 +12,8 @@ export interface AnnouncedDdl {
   readonly sessionRole: string;
   /** The settings that can change what the statement means, by name. */
   readonly settings: Readonly<Record<string, string>>;
+  /** The custom settings that the statement's expressions read. */
+  readonly custom?: Readonly<Record<string, string>> | undefined;
 }
 
 /** A client's wait for a job, which is a statement that every node runs separately. */

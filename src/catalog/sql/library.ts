@@ -32,6 +32,7 @@ const FILES: readonly string[] = [
   'ddl/written-rows.sql',
   'ddl/unreported-effects.sql',
   'ddl/effects.sql',
+  'ddl/custom-settings.sql',
   'ddl/attached-partitions.sql',
   'commit/catalog-writes.sql',
   'security/run-as.sql',

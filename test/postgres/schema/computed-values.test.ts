@@ -50,6 +50,33 @@ it.each([
   await c.rows(`SELECT bt_index_check(indexrelid, true) FROM pg_index WHERE indrelid = 's.t'::regclass`);
 });
 
+// Each case has its own setting, because a setting stays defined in a backend that has used it once.
+it.each([
+  [`ALTER TABLE s.t ADD n int NOT NULL DEFAULT current_setting('app.n1')::int`],
+  [`ALTER TABLE s.t ADD n int DEFAULT current_setting('App.N2')::int + 0 * random()`],
+  [`ALTER TABLE s.t ADD n int DEFAULT 7 CHECK (n = current_setting('app.n3')::int)`],
+  [inBlock(`ALTER TABLE s.t ADD n int DEFAULT current_setting('app.n4')::int`)],
+  [inBlock(`EXECUTE 'ALTER TABLE s.t ADD n int DEFAULT current_setting(''app.n5'')::int'`)],
+  [`CREATE DOMAIN s.tenant int DEFAULT current_setting('app.n6')::int; ALTER TABLE s.t ADD n s.tenant`],
+  [
+    `CREATE FUNCTION s.inner() RETURNS int STABLE RETURN current_setting('app.n7')::int;
+      CREATE FUNCTION s."Outer"() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN s.inner(); END';
+      ALTER TABLE s.t ADD n int DEFAULT s."Outer"()`,
+  ],
+  [`ALTER TABLE s.t ADD n text; ALTER TABLE s.t ALTER n TYPE int USING current_setting('app.n8')::int`],
+  [
+    `CREATE DOMAIN s.tenant int; ALTER TABLE s.t ADD n s.tenant DEFAULT 7`,
+    `ALTER DOMAIN s.tenant ADD CHECK (VALUE = current_setting('app.n9')::int)`,
+  ],
+  [
+    `ALTER TABLE s.t ADD n int DEFAULT 7, ADD CONSTRAINT k CHECK (n = current_setting('app.n0')::int) NOT VALID`,
+    'ALTER TABLE s.t VALIDATE CONSTRAINT k',
+  ],
+])('a replay has the custom setting of %s', async (...statements) => {
+  await c.on(1, `SET ${/app\.n\d/i.exec(statements.join())![0]} = 7`, ...statements);
+  expect(await c.rows('SELECT DISTINCT n::text FROM s.t')).toEqual([['7']]);
+});
+
 it.each(['author', 'COLUMN IF NOT EXISTS "a ""b"'])('ADD %s is refused if only the origin gets null', async (name) => {
   const add = `ALTER TABLE s.t ADD ${name} text DEFAULT nullif(current_setting('application_name'), 'migration')`;
   const refusal = await c.refusal(1, 'SET application_name = migration', add);

@@ -35,6 +35,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'The session calls it at COMMIT or around a schema statement.',
     'changed_event_triggers()',
     'changed_shared_objects(bigint)',
+    'custom_settings(text,text[])',
     'explain_locks(regclass[])',
     'future_xid()',
     'note_catalog_locks()',

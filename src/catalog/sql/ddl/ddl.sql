@@ -135,6 +135,10 @@ BEGIN
   IF tag IN ('GRANT', 'REVOKE') THEN
     body := body || jsonb_build_object('temporary', multimaster.temporary_names(concat(called, sources[1])));
   END IF;
+  IF tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN
+    body := body || jsonb_build_object('custom',
+      multimaster.custom_settings(coalesce(body ->> 'source', body ->> 'stack'), '{}'));
+  END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
     -- Replay substitutes this partition bound into the client's SQL, so backslashes must be doubled if the client has
     -- standard_conforming_strings off.

@@ -10,6 +10,7 @@ import { IN_BLOCKS } from '../../../upgrade/readers/sequence-scheme.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../../sql/text/grammar.ts';
+import { Words } from '../../../sql/text/words.ts';
 import { withoutPassword } from '../../../sql/schema/role-password.ts';
 import { readyForBounds } from '../../../sql/sequences/sequence-bounds.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -87,12 +88,41 @@ export function* describeDdl(
     if (query.failed !== undefined) return failureOf(context, query.failed);
     statement = statement.slice(0, start) + fromHex(query.rows[0][0] ?? '') + statement.slice(end);
   }
+  const custom = yield* readCustomSettings(context, style, statement);
+  if (Buffer.isBuffer(custom)) return custom;
   return {
     statement,
+    custom,
     role: role ?? '',
     sessionRole: sessionRole ?? '',
     settings: { ...withoutDefaults(settings), ...IN_BLOCKS },
   };
+}
+
+/** Whether a statement may evaluate an expression for the stored rows. */
+function mayEvaluate(statement: string): boolean {
+  if (!/\b(?:add|type|validate|attach|expression)\b/i.test(statement)) return false;
+  const bytes = Buffer.from(statement);
+  const words = new Words(bytes, 0, bytes.length);
+  return words.next() && words.is('alter') && words.next() && (words.is('table') || words.is('domain'));
+}
+
+/** Returns the custom settings that a replay of the statement needs, or an ErrorResponse. */
+function* readCustomSettings(
+  context: DdlContext,
+  style: Style,
+  statement: string,
+): Coroutine<AnnouncedDdl['custom'] | Buffer> {
+  if (!mayEvaluate(statement)) return undefined;
+  const depends = context.classifier.dependsOnSession;
+  const known = literal(`{${typeof depends === 'object' ? depends.names.join(',') : ''}}`);
+  const text = `multimaster.from_utf8(pg_catalog.decode('${Buffer.from(statement).toString('hex')}', 'hex'))`;
+  const values = `multimaster.custom_settings(${text}, ${known})::pg_catalog.text`;
+  const query = context.inject(style, `SELECT ${inUtf8(values)}`);
+  yield* answered(query);
+  if (query.failed !== undefined) return failureOf(context, query.failed);
+  const [[json]] = query.rows;
+  return json === null ? undefined : (JSON.parse(fromHex(json)) as AnnouncedDdl['custom']);
 }
 
 /** An error in one of the proxy's own steps around a schema statement. */
