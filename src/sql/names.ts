@@ -126,8 +126,8 @@ function hashSequences(names: SequenceNames = ''): ReadonlySet<number> {
 export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
-  const { defaultTables, functions, views } = names.storedXids ?? NO_STORED_XIDS;
-  const xidUses = [...SNAPSHOT_FUNCTIONS, ...CURRENT_ID_FUNCTIONS, ...defaultTables, ...functions, ...views];
+  const { idTables, defaultTables, functions, views } = names.storedXids ?? NO_STORED_XIDS;
+  const xidUses = [SNAPSHOT_FUNCTIONS, CURRENT_ID_FUNCTIONS, idTables, defaultTables, functions, views].flat();
   const positions = ['pg_sequences', 'is_called', ...(isIncomplete(names) ? ['last_value'] : [])];
   return {
     watched: new Set([...positions, ...xidUses, ...ROW_VERSION_COLUMNS, 'pg_settings'].map(hashName)),

@@ -1,24 +1,27 @@
 import { readName } from '../runtime/sql-text.ts';
 
-// Recognizes SQL that stores a snapshot, or compares stored transaction IDs with one (docs/how-to/outbox.md).
+// Recognizes SQL that stores a snapshot, or compares stored transaction IDs (docs/how-to/outbox.md).
 
 /** The objects of a database that take part in that, by their unqualified names. */
 export interface StoredXids {
   /** The tables with a column that stores transaction IDs, by its type or default. That alone is harmless. */
   readonly idTables: readonly string[];
+  /** The names of those columns. */
+  readonly idColumns: readonly string[];
   /** The tables in which only a column's name suggests that. They count in a statement that has such a name. */
   readonly guessedTables: readonly string[];
   /** The tables that store snapshots. */
   readonly snapshotTables: readonly string[];
   /** Those of them in which a default takes the snapshot, so that an INSERT need not call a function. */
   readonly defaultTables: readonly string[];
-  /** The functions and views that store or compare snapshots, also through others. */
+  /** The functions and views that store snapshots or compare IDs, also through others. */
   readonly functions: readonly string[];
   readonly views: readonly string[];
 }
 
 export const NO_STORED_XIDS: StoredXids = {
   idTables: [],
+  idColumns: [],
   guessedTables: [],
   snapshotTables: [],
   defaultTables: [],
@@ -31,8 +34,7 @@ export const XID_POLICIES = ['allow', 'warn', 'refuse'] as const;
 export type XidPolicy = (typeof XID_POLICIES)[number];
 
 export const XID_RISK =
-  'Each node counts its own transaction IDs, so a reader that compares them with a snapshot ' +
-  'skips rows without an error.';
+  'Each node counts its own transaction IDs, so a reader that compares them skips rows, or finds wrong ones.';
 
 export const ID_COLUMN = /(?:^|_)(?:t?xid|tx_id|xact_id|transaction_id)$/;
 
@@ -59,6 +61,9 @@ const OWN_ID = String.raw`(?:pg_catalog \. )?(?:${CURRENT_ID_FUNCTIONS.join('|')
 const OWN_ID_SEARCH = new RegExp(
   String.raw` (?:where|and|or|on) (?:\( )*(?:[\w. ]{1,200} = (?:\( select )?${OWN_ID}|${OWN_ID} = )`,
 );
+/** These match the tokens after and before an operand of a comparison by order. It can have a cast, or begin a row. */
+const ORDER_AFTER = /^(?:: : \w+ )*(?:, [\w. ]+ \) )?(?:(?:not )?between |<(?! >)|>)/;
+const ORDER_BEFORE = /(?<![-<=>#@] )[<>](?: =)?(?: \w+ \.)?$/;
 const BEFORE_RELATION = ['from', 'join', 'table', 'only'];
 
 /** Splits a text into names and signs. The contents of strings count too, because they may be dynamic SQL. */
@@ -77,10 +82,15 @@ function idTablesOf(tokens: readonly string[], { idTables, guessedTables }: Stor
   return namesColumn ? [...idTables, ...guessedTables] : idTables;
 }
 
-/** Returns the table in which a statement looks for rows by the ID of its own transaction. */
-export function findOwnIdSearch(tokens: readonly string[], known: StoredXids): string | undefined {
-  if (!OWN_ID_SEARCH.test(`${tokens.join(' ')} `)) return undefined;
-  return idTablesOf(tokens, known).find((name) => tokens.includes(name));
+/** Returns the table whose IDs a statement compares by order, or with the ID of its own transaction. */
+function findIdComparison(tokens: readonly string[], known: StoredXids): string | undefined {
+  const isNamed = (name: string): boolean => tokens.includes(name);
+  if (OWN_ID_SEARCH.test(`${tokens.join(' ')} `)) return idTablesOf(tokens, known).find(isNamed);
+  const isOrdered = (token: string, at: number): boolean =>
+    known.idColumns.includes(token) &&
+    (ORDER_AFTER.test(tokens.slice(at + 1, at + 12).join(' ')) ||
+      ORDER_BEFORE.test(tokens.slice(Math.max(at - 5, 0), at).join(' ')));
+  return tokens.some(isOrdered) ? known.idTables.find(isNamed) : undefined;
 }
 
 /** Returns the object through which a statement or a function's body is affected, such as `table "outbox"`. */
@@ -99,6 +109,7 @@ export function findXidUse(tokens: readonly string[], known: StoredXids): string
     if (!named.has('xmin') && COMPARISON.test(`${tokens.join(' ')} `))
       table ??= read.find(([first, name]) => /^(?!pg_)[^(]/.test(first) && !calls.has(name))?.[1];
   }
+  table ??= findIdComparison(tokens, known);
   return table && `table "${table}"`;
 }
 

@@ -19,6 +19,8 @@ beforeAll(async () => {
     CREATE VIEW finished AS SELECT * FROM audit WHERE tx < ${XMIN};
     CREATE FUNCTION poll() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT count(*) FROM finished';
     CREATE FUNCTION ticker() RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.tick DEFAULT VALUES; END';
+    CREATE FUNCTION own_rows() RETURNS SETOF audit LANGUAGE sql AS 'SELECT * FROM audit WHERE tx = pg_current_xact_id()';
+    CREATE FUNCTION unread(xid8) RETURNS SETOF audit STABLE LANGUAGE sql AS 'SELECT * FROM audit WHERE tx > $1';
     CREATE FUNCTION horizon() RETURNS xid8 RETURN ${XMIN}`,
   );
 });
@@ -35,6 +37,18 @@ describe('stored transaction IDs', () => {
     ['PREPARE p AS TABLE finished', 'view "finished"'],
     ['SELECT poll()', 'function "poll"'],
     ['DO $$BEGIN PERFORM ticker(); END$$', 'function "ticker"'],
+    // The rows of another node's transaction can have the same ID.
+    ['SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx', 'table "audit"'],
+    ['DELETE FROM audit a WHERE poll > 0 AND pg_catalog.pg_current_xact_id() = a.tx', 'table "audit"'],
+    ['UPDATE payment p SET id = 1 WHERE (p.transaction_id = (SELECT txid_current()))', 'table "payment"'],
+    ['SELECT own_rows()', 'function "own_rows"'],
+    // The application passes a position from one query to the next.
+    [`SELECT FROM audit WHERE tx >= '7' AND tx < '9'`, 'table "audit"'],
+    [`SELECT FROM audit a WHERE '7' <= a.tx`, 'table "audit"'],
+    [`DELETE FROM audit WHERE "tx" BETWEEN '7' AND '9'`, 'table "audit"'],
+    [`SELECT FROM audit a WHERE (a.tx, a.poll) > ('7', 1)`, 'table "audit"'],
+    ['SELECT FROM audit WHERE tx::text::bigint > 7', 'table "audit"'],
+    [`SELECT unread('7')`, 'function "unread"'],
   ])('are refused in %s', async (text, object) => {
     const { client } = await on(2);
     for (const name of [undefined, 'extended'])
@@ -55,28 +69,19 @@ describe('stored transaction IDs', () => {
     `SELECT FROM plain WHERE xmin::text::bigint < ${OLD_XMIN}`,
     `INSERT INTO plain VALUES (${OLD_XMIN})`,
     'TABLE tick',
+    `SELECT tx FROM audit WHERE tx = '7' OR tx <> '8' AND '9' <> tx AND poll > 0`,
+    'SELECT FROM payment WHERE transaction_id > 7',
   ])('do not concern %s', async (sql) => {
     const session = await on(3);
     await session.rows(sql);
     expect(session.notices).toEqual([]);
   });
 
-  // The rows of another node's transaction can have the same ID.
-  it.each([
-    'SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx',
-    'DELETE FROM audit a WHERE poll > 0 AND pg_catalog.pg_current_xact_id() = a.tx',
-    'UPDATE payment p SET id = 1 WHERE (p.transaction_id = (SELECT txid_current()))',
-  ])('cause a warning in %s', async (sql) => {
-    const session = await on(3);
-    await session.rows(sql);
-    expect(session.notices.join()).toContain('are not unique in the cluster');
-  });
-
   it('are named by check and by the status', async () => {
     const node = c.cluster.node(1);
     const { client } = await sessionOn({ ...node, uri: node.postgresUri });
     const found = JSON.stringify(await checkStoredXids(client, 'db'));
-    expect(found).toContain('table tick, function poll, function ticker, view finished:');
+    expect(found).toContain('function own_rows, function poll, function ticker, function unread, view finished:');
     expect((await waitForFinding(c.cluster, 2, 'stored-transaction-ids')).explanation).toContain('function ticker in');
   });
 });

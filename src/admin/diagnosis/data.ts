@@ -51,7 +51,7 @@ export function diagnoseStoredXids(status: ClusterStatus): Finding[] {
     finding(
       'stored-transaction-ids',
       [],
-      'An application stores snapshots, or compares stored transaction IDs with one',
+      'An application stores snapshots, or compares stored transaction IDs',
       'Each node counts its own transaction IDs, so the application can skip rows without an error. ' +
         `This concerns ${objects.slice(0, 5).join(', ')}${more}. See docs/how-to/outbox.md.`,
       [runHere(status, 'check', 'to list all such objects')],

@@ -1,5 +1,6 @@
 import { forEachPaced } from '../../runtime/pace.ts';
-import { findXidUse, ID_COLUMN, SNAPSHOT_FUNCTIONS, tokensOf, type StoredXids } from '../../sql/stored-xids.ts';
+import { CURRENT_ID_FUNCTIONS, findXidUse, ID_COLUMN, SNAPSHOT_FUNCTIONS, tokensOf } from '../../sql/stored-xids.ts';
+import type { StoredXids } from '../../sql/stored-xids.ts';
 import type { Expression } from './expression.ts';
 import type { Definitions } from './objects.ts';
 import type { ColumnDefinition, RelationDefinition } from './relations.ts';
@@ -27,6 +28,7 @@ UNION SELECT adrelid FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ':funcid (${
 export async function findStoredXids({ relations, functions, builtIns }: Definitions): Promise<StoredXids> {
   const found: Record<keyof StoredXids, string[]> = {
     idTables: [],
+    idColumns: [],
     guessedTables: [],
     snapshotTables: [],
     defaultTables: [],
@@ -48,12 +50,15 @@ export async function findStoredXids({ relations, functions, builtIns }: Definit
     const withIds = columns.some(isId) ? found.idTables : found.guessedTables;
     const list = columns.some(isSnapshot) ? found.snapshotTables : withIds;
     if (storesXids(relation) && !list.includes(name)) list.push(name);
+    for (const column of kind === 'v' ? [] : columns.filter(isId))
+      if (!found.idColumns.includes(column.name)) found.idColumns.push(column.name);
   });
   for (const { name, words, source, body, isInSystemSchema, isCompiled } of functions.values())
     if (!isInSystemSchema && !isCompiled)
       candidates.push({ list: found.functions, name, words, source, query: asTokens(body) });
   // Each round examines the definitions that name an object of the previous round.
-  for (let added = [...SNAPSHOT_FUNCTIONS, ...found.defaultTables]; added.length > 0;) {
+  const first = [...SNAPSHOT_FUNCTIONS, ...CURRENT_ID_FUNCTIONS, ...found.defaultTables, ...found.idTables];
+  for (let added = first; added.length > 0;) {
     const [names, next] = [new Set(added), [] as string[]];
     await forEachPaced(candidates, ({ list, name, words, source, query }) => {
       if (list.includes(name) || ![words, query].some((all) => all.some((word) => names.has(word)))) return;

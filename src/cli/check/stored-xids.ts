@@ -12,9 +12,9 @@ export async function checkStoredXids(client: pg.Client, database: string): Prom
   const { storedXids = NO_STORED_XIDS } = await new SchemaModel(client).open();
   const [title, objects] = [`transaction IDs in ${database}`, describeStoredXids(storedXids)];
   if (objects.length > 0) {
-    const found = `${objects.join(', ')}: these store snapshots, or compare stored transaction IDs with one`;
+    const found = `${objects.join(', ')}: these store snapshots, or compare stored transaction IDs`;
     return [warning(title, found, `${XID_RISK} See docs/how-to/outbox.md.`)];
   }
   const tables = storedXids.idTables.join(', ');
-  return tables === '' ? [] : [ok(title, `may be stored in ${tables}; no query may compare them with a snapshot`)];
+  return tables === '' ? [] : [ok(title, `may be stored in ${tables}; no query may compare them`)];
 }

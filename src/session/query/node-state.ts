@@ -7,7 +7,7 @@ import { MAX_HANDOVERS, readsAnyPosition } from '../../sql/sequences/handover-li
 import { withClusterPositions } from '../../sql/sequences/last-value.ts';
 import { charsetOf, readable } from '../../sql/text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../../sql/repeated-words.ts';
-import { findOwnIdSearch, findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
+import { findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
 import { Words } from '../../sql/text/words.ts';
 import type { ClassifyState } from './classify-state.ts';
 
@@ -106,28 +106,18 @@ const localPosition = (sequence: string): PgError =>
     hint: 'Call multimaster.pg_sequence_last_value(), or read multimaster.pg_sequences.',
   });
 
-/** Returns the error or warning for a statement that stores a snapshot, or compares stored IDs with one. */
+/** Returns the error or warning for a statement that stores a snapshot, or compares stored IDs. */
 export function xidProblem(state: ClassifyState, statements: readonly Statement[], text: Buffer): PgError | undefined {
   const { classifier, storedXids: policy = 'allow' } = state;
   if (policy === 'allow') return undefined;
-  const tokens = statements.map((one) => tokensIn(examinedPart(text, one)));
-  const search = (find: typeof findXidUse): string | undefined =>
-    tokens.map((some) => find(some, classifier.storedXids)).find((found) => found !== undefined);
-  const object = search(findXidUse);
-  if (object === undefined) return ownIdWarning(search(findOwnIdSearch));
+  const object = statements
+    .map((one) => findXidUse(tokensIn(examinedPart(text, one)), classifier.storedXids))
+    .find((found) => found !== undefined);
+  if (object === undefined) return undefined;
   const message = `the transaction IDs or snapshots of ${object} are valid on only one node`;
   return new PgError(policy === 'refuse' ? '0A000' : '01000', message, {
     severity: policy === 'refuse' ? 'ERROR' : 'WARNING',
     detail: XID_RISK,
-    hint: XID_HINT,
-  });
-}
-
-function ownIdWarning(table: string | undefined): PgError | undefined {
-  if (table === undefined) return undefined;
-  return new PgError('01000', `the transaction IDs in table "${table}" are not unique in the cluster`, {
-    severity: 'WARNING',
-    detail: "Each node counts its own transaction IDs, so the search can find the rows of another node's transaction.",
     hint: XID_HINT,
   });
 }
