@@ -62,11 +62,14 @@ export function aborted(gid: Gid): ErrorReport {
   return { sqlstate: '40000', message: 'transaction was rolled back', detail: `Transaction "${gid}".` };
 }
 
+const EPOCH_ENDED = 'could not commit: this node left the cluster before the transaction was decided';
+export const isEpochEnded = ({ message }: Pick<ErrorReport, 'message'>): boolean => message === EPOCH_ENDED;
+
 /** The error for a transaction that was rolled back because this node was excluded before the decision. */
 export function epochEnded(gid: Gid): ErrorReport {
   return {
     sqlstate: '40001',
-    message: 'could not commit: this node left the cluster before the transaction was decided',
+    message: EPOCH_ENDED,
     detail: `Transaction "${gid}" was rolled back on every node.`,
     hint: 'The transaction might succeed if retried.',
   };

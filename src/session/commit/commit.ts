@@ -146,6 +146,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   }
   let outcome = decision.value();
   context.phase.endCommit();
+  if (outcome.type === 'aborted') context.membership.commitFailed(outcome.error);
   if (outcome.type === 'committed') {
     context.retries.committed();
     context.link.keepReadOnly();

@@ -1,5 +1,7 @@
 import { afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { epochEnded } from '../../../src/commit/core/reports.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
+import type { Gid } from '../../../src/runtime/ids.ts';
 import { Context } from '../../../src/session/context.ts';
 import { LOCKS_LOST, SessionLocks } from '../../../src/session/features/advisory-locks/session-locks.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
@@ -168,6 +170,13 @@ describe.each([
     bench.engine.closed();
     expect(vi.getTimerCount()).toBe(0);
   });
+});
+
+it('runs a pipeline again that an exclusion has aborted, although the node is already back', async () => {
+  const { sqlstate, message } = epochEnded('pgmm:test' as Gid);
+  bench.outcomes.push({ type: 'aborted', error: new PgError(sqlstate, message) });
+  expect(results(await bench.say(send.run(INSERT), send.run(INSERT), send.sync()))).toEqual(['Z I']);
+  expect(bench.begun).toHaveLength(2);
 });
 
 it('reports an earlier commit of the same Query before the error of a write that an exclusion interrupts', async () => {

@@ -1,3 +1,6 @@
+import { isEpochEnded } from '../../../commit/core/reports.ts';
+import type { PgError } from '../../../runtime/errors.ts';
+
 /** What a session remembers about its node's membership. Only the files of this folder assign the fields. */
 export class MembershipState {
   /** Whether the node refused writes when the current statement arrived. */
@@ -21,5 +24,10 @@ export class MembershipState {
 
   willCommitWrite(): void {
     this.hasWritten = true;
+  }
+
+  /** The node can be a member again by the time that the session learns of the error. */
+  commitFailed(error: PgError): void {
+    this.wasExcluded ||= isEpochEnded(error);
   }
 }
