@@ -31,7 +31,6 @@ const SESSIONS = NODES.length;
 const HEAL_TIMEOUT = 120_000;
 
 const KINDS = [
-  // The remote_apply variant is left out. Its commits wait only for members, so an excluded node may show older data.
   listAppend('local'),
   listAppend('strict'),
   bank,

@@ -53,8 +53,6 @@ export class Session {
    */
   #staged: 'request' | 'reply' | undefined;
   process = 0;
-  /** Whether the connection has been warned of old data. */
-  isWarned = false;
   transactions = 0;
   /** The number of transactions with an unknown outcome. `doubts` lists those whose gid is known. */
   unknown = 0;
@@ -142,8 +140,6 @@ export class Session {
     const connectionString = this.#target.uris()[this.node - 1];
     const client = new pg.Client({ connectionString, connectionTimeoutMillis: HANG_TIMEOUT });
     client.on('error', () => undefined);
-    this.isWarned = false;
-    client.on('notice', ({ message }) => (this.isWarned ||= message?.startsWith('data may be out of date') === true));
     this.#client = client;
     await client.connect();
     if (this.#options.remoteApply) await client.query('SET synchronous_commit = remote_apply');

@@ -10,11 +10,11 @@ interface Row {
 }
 
 /**
- * The transactions that must see an append once it is acknowledged:
+ * The settings of the transactions. With each of them, all must see an append once it is acknowledged.
  *
- * - `local`: those on the writer's node.
- * - `remote_apply`: all, because the writer waits for every node.
- * - `strict`: those with the read level `strict`, which two out of three use.
+ * - `local`: the defaults.
+ * - `remote_apply`: that value of `synchronous_commit`.
+ * - `strict`: two out of three have that read level.
  */
 export type Recency = 'local' | 'remote_apply' | 'strict';
 
@@ -74,7 +74,7 @@ export function listAppend(recency: Recency): WorkloadKind {
           for (const node of nodes) {
             const { rows } = await node.query<Row>(`SELECT key, items FROM ${table}`);
             const final = new Map(rows.map(({ key, items }) => [key, items]));
-            findings.push(...check({ transactions, final }, { process: true, realtime: recency === 'remote_apply' }));
+            findings.push(...check({ transactions, final }, { process: true, realtime: true }));
           }
           return { reads, findings };
         },

@@ -2,9 +2,8 @@ import type { Outcome } from '../checker/history.ts';
 import { always, type Finding, type WorkloadKind } from './workload.ts';
 
 /**
- * Increments and reads one counter on all nodes. A node must never show a lower value than before, in any session and
- * across restarts. A strict read must return at least the highest value that any session saw before the read began.
- * A default read must return at least the highest acknowledged value, unless its session has been warned.
+ * Increments and reads one counter on all nodes. At any read level, a read must return at least the highest value that
+ * any session saw or committed before the read began.
  */
 export const monotonic: WorkloadKind = {
   name: 'monotonic',
@@ -12,25 +11,18 @@ export const monotonic: WorkloadKind = {
   forbids: always,
   create: () => {
     const findings: Finding[] = [];
-    /** The highest value that each node has shown. `highest` is the maximum over all nodes. */
-    const shown = new Map<number, number>();
     let highest = 0;
-    let acknowledged = 0;
     let reads = 0;
     const raisers = new Map<number, string>();
     const raised: Record<Outcome, number> = { committed: 0, aborted: 0, unknown: 0 };
 
-    const show = (node: number, n: number): void => {
-      shown.set(node, Math.max(shown.get(node) ?? 0, n));
-      highest = Math.max(highest, n);
-    };
     const raise = (outcome: Outcome, node: number, n: number): void => {
       raised[outcome] += 1;
       if (outcome !== 'committed') return;
       const other = raisers.get(n);
       if (other !== undefined) findings.push({ kind: 'lost-update', detail: `to ${n} on ${other} and node ${node}` });
       raisers.set(n, `node ${node}`);
-      show(node, n);
+      highest = Math.max(highest, n);
     };
 
     return {
@@ -49,26 +41,18 @@ export const monotonic: WorkloadKind = {
             },
           );
           raise(outcome, node, n);
-          if (outcome !== 'committed') return;
-          acknowledged = Math.max(acknowledged, n);
-          // The node was a member, so the next outage needs another warning.
-          session.isWarned = false;
           return;
         }
         const strict = rng.chance(0.5);
-        const floor = strict ? highest : (shown.get(node) ?? 0);
-        const current = acknowledged;
+        const floor = highest;
         const outcome = await session.transact(async (client) => {
           if (strict) await client.query('SET LOCAL multimaster.read_level = strict');
           n = (await client.query<{ n: number }>('SELECT n FROM monotonic')).rows[0].n;
         });
         if (outcome === 'aborted') return;
         reads += 1;
-        if (n < floor)
-          findings.push({ kind: strict ? 'stale-read' : 'went-back', detail: `node ${node}: ${floor} to ${n}` });
-        if (n < current && !session.isWarned)
-          findings.push({ kind: 'silent-stale-read', detail: `node ${node}: ${n} after ${current}` });
-        show(node, n);
+        if (n < floor) findings.push({ kind: 'stale-read', detail: `node ${node}: ${floor} to ${n}` });
+        highest = Math.max(highest, n);
       },
       finish: async (nodes) => {
         const most = raised.committed + raised.unknown;
