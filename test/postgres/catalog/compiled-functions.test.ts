@@ -52,7 +52,8 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
     const library = join(directory, 'erase.so');
     const linked = ['-nostdlib', '-Wl,--no-as-needed', join(DEBIAN_BIN, '../lib/tablefunc.so')];
     execFileSync('gcc', ['-shared', '-fPIC', '-o', library, ...linked, '-xc', '-'], { input: SOURCE });
-    c = await Fixture.start({ asSuperuser: true, postgresBin: DEBIAN_BIN });
+    const settings = { reads: { outside_cluster: 'serve' } };
+    c = await Fixture.start({ asSuperuser: true, postgresBin: DEBIAN_BIN, settings });
     await c.on(
       1,
       ...['tablefunc', 'hstore', 'citext', 'pg_trgm'].map((name) => `CREATE EXTENSION ${name}`),

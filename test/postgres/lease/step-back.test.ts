@@ -267,13 +267,11 @@ describe.each([0, 2])('a blocked statement, with %i workers', (workers) => {
 
   it('runs again under its scopes after reading the search path', async () => {
     const client = await session(2, 'BEGIN');
-    const end = endOf(client.query(`${VAGUE} AND (SELECT enter_tenant()) AND NOT EXISTS (TABLE twin)`));
+    const both = 'UPDATE post SET n = n + 1 WHERE abs(id) IN (1, 3)';
+    const end = endOf(client.query(`${both} AND (SELECT enter_tenant()) AND NOT EXISTS (TABLE twin)`));
     await stepsBack(client);
-    const next = await session(2, 'BEGIN');
-    const locked = next.query('SELECT FROM post WHERE id = 1 FOR UPDATE');
-    await waitFor('the next holder is blocked', () => has(next, IN_POSTGRES));
+    const next = await session(2, 'BEGIN', 'SELECT FROM post WHERE id = 3 FOR UPDATE');
     await holder.query('COMMIT');
-    await locked;
     await stepsBack(client);
     await next.query('COMMIT');
     expect(await end).toBe('ok');
