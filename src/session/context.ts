@@ -24,6 +24,7 @@ import type { ClientText } from './backend/statements.ts';
 import type { TimeSlice } from './time-slice.ts';
 import { Transaction } from './transaction.ts';
 import { SessionModes } from './modes.ts';
+import type { Questions } from './query/questions.ts';
 import { RetryState } from './query/retry-state.ts';
 import { SequenceFailures } from './features/sequences/sequence-state.ts';
 import type { HeaderRefusal } from '../wire/proxy-header.ts';
@@ -131,6 +132,8 @@ export class Context implements ContextParts {
   readonly fail: (error: PgError) => void;
   /** The session's last warning about state of which each server has its own. */
   lastWarning: { readonly notice: PgError; isSent: boolean } | undefined;
+  /** Set if the current request has arrived in a failed transaction block; see query/postponed-waits.ts. */
+  postponedWaits: { readonly questions: Questions | undefined } | undefined;
   /** Set if the client is a router. */
   router: RouterHooks | undefined;
   #transaction = new Transaction();
@@ -278,7 +281,7 @@ export class Context implements ContextParts {
     if (this.transaction.isMarked('gid revealed') && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.advisoryIfUsed?.transactionEnded();
-    this.reads.transactionEnded();
+    this.reads.forgetSnapshot();
     this.#transaction = new Transaction();
     if (this.link.status !== 'T') this.modes.endChain();
     // If the finished transaction lost a conflict, clear that state now. As long as it is set, the session counts as

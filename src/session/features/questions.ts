@@ -3,7 +3,7 @@ import { answered, settled } from '../context.ts';
 import type { ContextWith, Coroutine } from '../context.ts';
 import { showPrepared } from './transactions/two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import type { Questions } from '../query/find-questions.ts';
+import type { Questions } from '../query/questions.ts';
 import { waitForResult } from '../wait.ts';
 
 type QuestionsContext = ContextWith<'ensureGid'>;

@@ -25,6 +25,7 @@ import type { Block, Forward } from './block.ts';
 import { examineCall, runCall } from '../features/transactions/call.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { keepListening } from '../features/notifications/listening.ts';
+import { runPostponedWaits } from './postponed-waits.ts';
 import { awaitReadLevel } from '../features/reads/reads.ts';
 import { reportBeforeExecute } from '../features/session-state.ts';
 import { becomeSerializable, recordSnapshotImport } from '../features/lease/serializable.ts';
@@ -264,7 +265,9 @@ export class BatchExecutor {
   *awaitCurrentData(): Coroutine {
     const context = this.#context;
     if (!(yield* this.#sender.awaitReplies())) return;
-    const refusal = yield* awaitCurrentData(context);
+    const refusal = yield* context.postponedWaits === undefined
+      ? awaitCurrentData(context)
+      : runPostponedWaits(context, 'extended');
     const error = context.phase.isAborted() ? context.phase.reportAbort() : refusal;
     if (error !== undefined) yield* this.#block.refuse(error);
   }

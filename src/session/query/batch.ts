@@ -1,4 +1,4 @@
-import { isSetting } from '../../sql/kinds.ts';
+import { isSetting, takesSnapshot, type StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
@@ -19,7 +19,7 @@ import { RecordedBatch } from './recorded-batch.ts';
 import { runWithRetries } from './buffered-retry.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
-import { mayReadOldData, needsCurrentData } from '../features/membership/proof.ts';
+import { mayReadOldData } from '../features/membership/proof.ts';
 import { endBatchWithQuery } from './query-in-batch.ts';
 
 /**
@@ -143,7 +143,7 @@ export class Batch {
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#executor.beforeBlock();
         yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bytes.subarray(start, end)));
-        if (this.#needsCurrentData(type)) yield* this.#executor.awaitCurrentData();
+        if (this.#needsCurrentData(prepared.kind)) yield* this.#executor.awaitCurrentData();
         if (this.#sender.failed) return;
         if (this.#block.state !== 'none')
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
@@ -175,8 +175,9 @@ export class Batch {
   }
 
   /** Without a transaction, the statement reads no data. */
-  #needsCurrentData(type: number): boolean {
-    return this.#block.state !== 'none' && needsCurrentData(this.#context, type);
+  #needsCurrentData(kind: StatementKind): boolean {
+    if (this.#block.state === 'none') return false;
+    return this.#context.postponedWaits === undefined ? mayReadOldData(this.#context) : takesSnapshot(kind);
   }
 
   /** The same as `#sender.failed`, for use after a `yield`, where TypeScript wrongly assumes that it is unchanged. */
@@ -193,7 +194,7 @@ export class Batch {
     }
     const { prepared, replacement } = yield* registerParseOrWait(this.#context, bytes, start, end);
     yield* this.#executor.ensureBlockAndLease(prepared);
-    if (this.#needsCurrentData(Frontend.parse)) yield* this.#executor.awaitCurrentData();
+    if (this.#needsCurrentData(prepared.kind)) yield* this.#executor.awaitCurrentData();
     if (this.#sender.failed) {
       this.#context.backend.statements.withdraw(prepared);
       return;

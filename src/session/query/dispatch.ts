@@ -4,7 +4,6 @@ import type { Statement } from '../../sql/classify.ts';
 import { settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { parseOnly, queryMessage } from '../backend/injected.ts';
-import type { Style } from '../backend/injected.ts';
 import { asParsed, classify } from './classify.ts';
 import type { Classification, Classified, Plain } from './classify.ts';
 import { isExtended, isStatement, lookAhead, executesStatement, type NextRequest } from './look-ahead.ts';
@@ -23,7 +22,7 @@ import { Script } from './script.ts';
 import { checkOnly, lockingCall, runWrapped } from './wrapped.ts';
 import type { WrappedMessage } from './wrapped.ts';
 import { answerQuestions } from '../features/questions.ts';
-import { isSetting, locksTables, POSSIBLE_WRITE } from '../../sql/kinds.ts';
+import { isSetting, locksTables, POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
@@ -31,7 +30,7 @@ import { boundDemand, type Demand } from '../backend/statements.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordFunctionCall, recordInBlock, recordSettings, recordText } from './effects.ts';
 import { findQuestions, SEARCHED_BYTES } from './find-questions.ts';
-import type { Questions } from './find-questions.ts';
+import type { Questions } from './questions.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
 import { routeExecute, routeFunctionCall, routeLease, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
@@ -49,7 +48,7 @@ import {
   awaitProof,
   awaitReadable,
   isMembershipInDoubt,
-  needsCurrentData,
+  mayReadOldData,
   refuseOrWarn,
   usesData,
   warnIfOutside,
@@ -116,6 +115,7 @@ export class Dispatcher {
         this.#checkDefaultLevel() ?? this.#checkReadLevel() ?? this.#checkInFlight() ?? this.#checkQuestions();
       if (first !== undefined) return first;
       this.#hasAwaitedReadLevel = false;
+      this.#context.postponedWaits = link.status === 'E' ? { questions: findQuestions(this.#context) } : undefined;
     }
     if (link.status === 'I' && link.open === undefined && isExtended(type)) return this.#implicitBatch();
     if (!stream.next()) return 'wait';
@@ -236,12 +236,14 @@ export class Dispatcher {
     if (!context.reads.active || this.#hasAwaitedReadLevel || context.link.status === 'E') return undefined;
     const ahead = lookAhead(context);
     if (!ahead.whole && !ahead.showsData && context.stream.buffered < this.#retryBytes) return 'wait';
-    return ahead.showsData ? this.#awaitReadLevel(ahead.extended ? 'extended' : 'simple') : undefined;
+    return ahead.showsData ? this.#awaitReadLevel(ahead) : undefined;
   }
 
-  *#awaitReadLevel(style: Style): Coroutine {
+  *#awaitReadLevel({ extended, statements }: NextRequest): Coroutine {
     const context = this.#context;
-    const error = yield* awaitReadLevel(context, style);
+    // Other statements can begin a new transaction.
+    if (!statements.every(takesSnapshot)) context.reads.forgetSnapshot();
+    const error = yield* awaitReadLevel(context, extended ? 'extended' : 'simple');
     if (context.phase.isAborted()) return;
     if (error === undefined) this.#hasAwaitedReadLevel = true;
     else yield* this.refuse(error);
@@ -560,6 +562,11 @@ export class Dispatcher {
     return 'passed';
   }
 
+  #mayNeedCurrentData(type: number): boolean {
+    if (type !== Frontend.parse && type !== Frontend.bind) return false;
+    return this.#context.postponedWaits !== undefined || mayReadOldData(this.#context);
+  }
+
   /**
    * Forwards an extended-protocol message in a transaction block. If the message needs more than forwarding, such as a
    * wait for the lease, `Batch` handles it and all further messages up to the Sync.
@@ -572,7 +579,7 @@ export class Dispatcher {
     // A statement earlier in this batch may have changed a setting such as multimaster.read_level. This message may
     // then have to wait until this node has committed more of the log, which `Batch` handles. It also
     // handles a statement that arrives after the end of the membership proof, or while commits are in flight.
-    if (context.link.open !== undefined && (context.reads.changed || needsCurrentData(context, type)))
+    if (context.link.open !== undefined && (context.reads.changed || this.#mayNeedCurrentData(type)))
       return new Batch(context, context.link.open).run(true);
     switch (type) {
       case Frontend.parse: {

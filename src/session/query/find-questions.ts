@@ -3,6 +3,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { readBind } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
 import { asksPrepared } from './prepared-view.ts';
+import type { Questions } from './questions.ts';
 
 const MARK = new Needle('multimaster');
 const FUNCTION = new RegExp(
@@ -14,25 +15,6 @@ const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events
 const GID = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
 /** Only this many bytes at the start of a message are searched. The rest is assumed to be bulk data. */
 export const SEARCHED_BYTES = 64 * 1024;
-
-/**
- * Describes which information about the cluster the client's next request needs, for example because it uses
- * multimaster.outcome() or multimaster.nodes. Only the proxy has this information, and features/questions.ts supplies
- * it to the backend.
- */
-export interface Questions {
-  /**
-   * The gids that appear in the request's texts and parameters. Undefined if the request uses none of the proxy's
-   * functions and views.
-   */
-  readonly names: ReadonlySet<string> | undefined;
-  readonly asksViews: boolean;
-  /** True if a statement mentions pg_prepared_xacts. */
-  readonly prepared: boolean;
-  readonly extended: boolean;
-  /** True if the whole request has arrived: a Query, or all messages up to a Sync or Flush. */
-  readonly whole: boolean;
-}
 
 /** Scans the client's next Query or batch. Returns undefined if it needs no information from the proxy. */
 export function findQuestions({ stream, backend }: Context): Questions | undefined {

@@ -34,6 +34,7 @@ import { statementWords } from './effects.ts';
 import { failTransaction } from './fail.ts';
 import { keepListening } from '../features/notifications/listening.ts';
 import { awaitReadLevel } from '../features/reads/reads.ts';
+import { runPostponedWaits } from './postponed-waits.ts';
 import { withCopyData } from './wrapped.ts';
 import { recordSkippedChecks, reportBeforeChange, reportBeforeReset } from '../features/session-state.ts';
 import { recordSessionEffects, openIfNeeded } from '../features/temporary/temporary-tables.ts';
@@ -187,6 +188,11 @@ export class Script {
   *#part(part: Part): Coroutine {
     const { kind } = part;
     const { reads } = this.#context;
+    if (this.#context.postponedWaits !== undefined && takesSnapshot(kind)) {
+      const refusal = yield* runPostponedWaits(this.#context, 'simple');
+      const error = this.#context.phase.isAborted() ? this.#context.phase.reportAbort() : refusal;
+      if (error !== undefined) return yield* this.#block.refuse(error);
+    }
     // An earlier statement of this Query has changed a setting such as multimaster.read_level. Wait until this node's
     // data is as current as the new value requires.
     if (reads.changed && takesSnapshot(kind)) {

@@ -1,9 +1,10 @@
 import type pg from 'pg';
-import { beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { WITH_WORKERS } from '../../support/cluster.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { withoutCommits } from '../../support/stopped-backends.ts';
 import { waitFor } from '../../support/wait-for.ts';
+import { describe as transcript, RawClient, send } from '../session/session-raw.ts';
 
 const NODES = [1, 2, 3];
 const has = async (client: pg.Client, id: number): Promise<boolean> =>
@@ -39,6 +40,18 @@ describe.each([
   /** A request that is sent later and passes the same proxy ensures that the earlier ones have arrived. */
   const roundTrip = async (node: number): Promise<unknown> => await (await c.connect(node)).query('BEGIN; COMMIT');
 
+  /** Opens a session whose transaction block has failed. The result sends a request, and returns the reply. */
+  async function inFailedBlock(node: number): Promise<(...messages: Buffer[]) => Promise<string[]>> {
+    const client = await RawClient.connect(Number(new URL(c.cluster.node(node).uri).port));
+    onTestFinished(() => client.destroy());
+    const ask = async (...messages: Buffer[]): Promise<string[]> => {
+      client.send(...messages);
+      return transcript(await client.ready());
+    };
+    await ask(send.query('BEGIN; SAVEPOINT s; SELECT 1 / 0'));
+    return ask;
+  }
+
   it.each([
     ['a peer', 3],
     ['the origin', 1],
@@ -55,6 +68,47 @@ describe.each([
     });
     expect(await Promise.all(answers)).toEqual(answers.map(() => true));
   });
+
+  it.each(['ROLLBACK', 'ROLLBACK TO s', 'COMMIT', 'ROLLBACK AND CHAIN'])(
+    'a row that was seen is found by the request that leaves a failed block with %s',
+    async (command) => {
+      const [id, writer] = [++last, await c.connect(1)];
+      const statements = [command, `SELECT 'found' FROM t WHERE id = ${id}`];
+      const requests = [
+        [send.query(statements.join('; '))],
+        [...statements.map((sql) => send.run(sql)), send.sync()],
+        [send.run(command), send.query(statements[1])],
+      ];
+      const clients = await Promise.all(requests.map(() => inFailedBlock(3)));
+      let written: Promise<unknown> | undefined;
+      const answers: Promise<string[]>[] = [];
+      await withoutCommits(c.cluster, 3, async () => {
+        written = writer.query(`INSERT INTO t VALUES (${id})`);
+        await waitFor('node 2 shows the row', () => has(c.client(2), id));
+        answers.push(...requests.map(async (request, i) => await clients[i](...request)));
+        for (let i = 0; i < 10; i++) await roundTrip(3);
+      });
+      await written;
+      expect((await Promise.all(answers)).map((lines) => lines.includes('D |found'))).toEqual([true, true, true]);
+    },
+  );
+
+  it.each(['ROLLBACK', 'ROLLBACK TO s'])(
+    'the request that leaves a failed block with %s gets a new token',
+    async (command) => {
+      const statements = [command, `SELECT split_part(multimaster.token(), ':', 2)`];
+      for (const request of [
+        [send.query(statements.join('; '))],
+        [...statements.map((sql) => send.run(sql)), send.sync()],
+      ]) {
+        const ask = await inFailedBlock(1);
+        await c.on(1, `INSERT INTO t VALUES (${++last})`);
+        const [least] = Object.values((await c.on(1, statements[1])).rows[0]);
+        const row = (await ask(...request)).find((line) => line.startsWith('D |'));
+        expect(Number(row?.slice(3))).toBeGreaterThanOrEqual(Number(least));
+      }
+    },
+  );
 
   it('a commit delays only the statements that can read its tables', async () => {
     await c.run('CREATE TABLE parted (id int) PARTITION BY HASH (id)');

@@ -413,6 +413,24 @@ it.for([
   expect(barrier).toHaveBeenCalledOnce();
 });
 
+it.for([
+  ['SELECT 1', 'repeatable read', 'SELECT 2', 0],
+  ['SELECT 1', 'repeatable read', 'COMMIT; SELECT 2', 1],
+  ['SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT 1', 'read committed', 'SELECT 2', 1],
+] as const)('after %s in %s, the strict read %s waits %i times', async ([sql, level, next, waits]) => {
+  const bench = new Bench();
+  bench.server.rows.set(`current_setting('multimaster.read_level'`, ['strict', '', 'on', 'read committed']);
+  bench.server.rows.set('SHOW transaction_isolation', ['repeatable read']);
+  for (const first of ['SET multimaster.read_level = strict', 'SELECT 1', 'BEGIN ISOLATION LEVEL REPEATABLE READ'])
+    await bench.say(send.query(first));
+  const barrier = vi.spyOn(bench.options.commits.reads, 'wait');
+  await bench.say(send.query(sql));
+  bench.server.rows.set('SHOW transaction_isolation', [level]);
+  barrier.mockClear();
+  await bench.say(send.query(next));
+  expect(barrier).toHaveBeenCalledTimes(waits);
+});
+
 it('a statement is refused if the results that it needs from the proxy could not be stored', async () => {
   const bench = new Bench();
   bench.server.pauseBefore.push("SELECT pg_catalog.set_config('multimaster.answers'");

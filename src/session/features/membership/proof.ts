@@ -4,7 +4,6 @@ import { takesSnapshot } from '../../../sql/kinds.ts';
 import { noticeResponse } from '../../../wire/backend-messages.ts';
 import { settled, type Coroutine } from '../../context.ts';
 import { waitFor } from '../../wait.ts';
-import { Frontend } from '../../../wire/codes.ts';
 import type { NextRequest } from '../../query/look-ahead.ts';
 import { awaitInFlight, mayMissCommits, type InFlightContext } from '../reads/in-flight.ts';
 import { awaitMembership, needsMembership, type ReadmissionContext } from './readmission.ts';
@@ -29,10 +28,6 @@ export function isMembershipInDoubt({ commits, membership }: ProofContext): bool
  */
 export const mayReadOldData = (context: ProofContext): boolean =>
   context.link.status !== 'E' && (isMembershipInDoubt(context) || mayMissCommits(context, context.stream.consumed));
-
-/** The same for the current message of a batch. */
-export const needsCurrentData = (context: ProofContext, type: number): boolean =>
-  (type === Frontend.parse || type === Frontend.bind) && mayReadOldData(context);
 
 /** Waits until a statement in a batch sees whatever any client has seen. Returns the error that refuses it, if any. */
 export function* awaitCurrentData(context: ProofContext): Coroutine<PgError | undefined> {

@@ -11,6 +11,9 @@ export const LEASE_SETTING = 'multimaster.write_lease';
 /** The values of the three settings. */
 type SettingValues = readonly [level: string, after: string, lease: string];
 
+/** What is known of the current transaction's snapshot. Once it is `taken`, the isolation level cannot change. */
+type Snapshot = 'none' | 'taken' | 'of statement' | 'of transaction';
+
 /**
  * A session's cache of multimaster.read_level, read_after and write_lease.
  *
@@ -34,7 +37,7 @@ export class ReadState {
   usesLease: boolean | undefined;
   #currentInput = 0;
   #after: LogIndex | undefined;
-  #keepsSnapshot: boolean | undefined;
+  #snapshot: Snapshot = 'none';
   /** The highest log index for which a read has already waited. */
   #reached = 0;
   /** The last valid values of the settings, which are restored if the client sets an invalid one. */
@@ -58,20 +61,20 @@ export class ReadState {
     return this.#texts;
   }
 
-  /**
-   * Whether the current transaction uses one snapshot for all statements, as under REPEATABLE READ. Undefined until its
-   * isolation level is known.
-   */
-  get keepsSnapshot(): boolean | undefined {
-    return this.#keepsSnapshot;
+  get snapshot(): Snapshot {
+    return this.#snapshot;
+  }
+
+  willTakeSnapshot(): void {
+    this.#snapshot = 'taken';
   }
 
   isolationShown(level: string | null | undefined): void {
-    this.#keepsSnapshot = level !== 'read committed';
+    this.#snapshot = level === 'repeatable read' || level === 'serializable' ? 'of transaction' : 'of statement';
   }
 
-  transactionEnded(): void {
-    this.#keepsSnapshot = undefined;
+  forgetSnapshot(): void {
+    this.#snapshot = 'none';
   }
 
   /** Called before a statement that may change the settings. */

@@ -42,33 +42,33 @@ export function* awaitReadLevel(context: ReadsContext, style: Style): Coroutine<
   yield* settled(context);
   const { reads, link } = context;
   if (link.status === 'E') return undefined;
-  if (link.status === 'I') reads.transactionEnded();
+  if (link.status === 'I') reads.forgetSnapshot();
   if (reads.unsettled) {
     const error = yield* querySettings(context, style);
     if (error !== undefined) return error;
   }
   const { needs } = reads;
-  if (needs === undefined || reads.keepsSnapshot === true) return undefined;
+  if (needs === undefined || (link.status === 'T' && (yield* hasLastingSnapshot(context, style)))) return undefined;
   const { received } = context.stream;
   const wait = context.commits.reads.wait(needs, context.wake);
   const cancel = (): void => wait.cancel();
-  yield* waitFor(context, 'read barrier', {
-    isOver: () => wait.result !== undefined,
-    cancel,
-    onClose: cancel,
-    meanwhile: link.status === 'T' ? learnIsolation(context, style) : undefined,
-  });
+  yield* waitFor(context, 'read barrier', { isOver: () => wait.result !== undefined, cancel, onClose: cancel });
   if (wait.result === undefined) wait.cancel();
   else if (wait.result !== 'ready') return wait.result;
   else reads.satisfied(received);
   return undefined;
 }
 
-function* learnIsolation(context: ReadsContext, style: Style): Coroutine {
-  if (context.reads.keepsSnapshot !== undefined) return;
-  const shown = context.injectFixed(style, SHOW_ISOLATION);
-  yield* answered(shown);
-  context.reads.isolationShown(shown.rows.at(0)?.[0]);
+/** The isolation level is read only after the block's first read, because that request can still change it. */
+function* hasLastingSnapshot(context: ReadsContext, style: Style): Coroutine<boolean> {
+  const { reads } = context;
+  if (reads.snapshot === 'none') reads.willTakeSnapshot();
+  else if (reads.snapshot === 'taken') {
+    const shown = context.injectFixed(style, SHOW_ISOLATION);
+    yield* answered(shown);
+    reads.isolationShown(shown.rows.at(0)?.[0]);
+  }
+  return reads.snapshot === 'of transaction';
 }
 
 /** At read level `session`, sends the client a token with which reads on other nodes can wait for this commit. */
