@@ -19,7 +19,8 @@ beforeAll(async () => {
     CREATE VIEW finished AS SELECT * FROM audit WHERE tx < ${XMIN};
     CREATE FUNCTION poll() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT count(*) FROM finished';
     CREATE FUNCTION ticker() RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.tick DEFAULT VALUES; END';
-    CREATE FUNCTION own_rows() RETURNS SETOF audit LANGUAGE sql AS 'SELECT * FROM audit WHERE tx = pg_current_xact_id()';
+    CREATE FUNCTION own_rows() RETURNS SETOF audit LANGUAGE sql
+      AS 'SELECT * FROM audit WHERE tx = pg_current_xact_id()';
     CREATE FUNCTION unread(xid8) RETURNS SETOF audit STABLE LANGUAGE sql AS 'SELECT * FROM audit WHERE tx > $1';
     CREATE FUNCTION horizon() RETURNS xid8 RETURN ${XMIN}`,
   );
