@@ -31,7 +31,7 @@ export function registerProcessMetrics(registry: Registry, build: Build | undefi
   const labelNames = ['version', 'commit', 'protocol', 'nodejs'];
   const info = new Gauge({ name: 'pgmm_build_info', help, labelNames, registers });
   if (build !== undefined)
-    info.labels(build.version, String(build.commit), String(build.protocolVersion), process.versions.node).set(1);
+    info.labels(build.version, build.commit, String(build.protocolVersion), process.versions.node).set(1);
 
   new Counter({
     name: 'process_cpu_seconds_total',

@@ -31,15 +31,22 @@ describe('the holder of the write lease', () => {
     for (const client of c.clients) client.on('error', () => undefined);
   });
 
+  it('is the node that alone asks for scopes', async () => {
+    await (await connect(3)).query('BEGIN; UPDATE counter SET n = -1000');
+    await expect.poll(writers).toEqual([3]);
+  });
+
   it.each([
     ['killed', ['kill', '3'], ['start', '3']],
     ['paused', ['pause', '3'], ['resume', '3']],
     ['left without its PostgreSQL', ['pause', '3', 'postgres'], ['resume', '3', 'postgres']],
     ['cut off', ['partition', '3', '1,2'], ['heal']],
   ])('is %s with a row locked: the others continue, and /writer does not move back', async (_name, fault, cure) => {
-    const [holder, ...others] = await Promise.all([3, 1, 2].map(connect));
+    const [holder, mover, ...others] = await Promise.all([3, 3, 1, 2].map(connect));
     await holder.query('BEGIN; UPDATE counter SET n = -1000');
-    await expect.poll(writers).toEqual([3]);
+    // The lease would follow the holder only if no other node asked for a scope later, as a proxy can on its own.
+    const moveLease = () => mover.query('BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT; ROLLBACK').then(writers);
+    await expect.poll(moveLease).toEqual([3]);
     await c.cluster.dev(...fault);
     const before = (await others[0].query<{ n: number }>('TABLE counter')).rows[0].n;
     await Promise.all(
@@ -56,6 +63,6 @@ describe('the holder of the write lease', () => {
     await waitFor('node 3 is a member again', () => isOk(3, '/readyz'), { timeoutMs: 120_000 });
     await expect.poll(writers).toEqual([expect.toBeOneOf([1, 2])]);
     expect((await others[0].query('TABLE counter')).rows).toEqual([{ n: before + 10 }]);
-    await Promise.all([holder, ...others].map((client) => client.end()));
+    await Promise.all([holder, mover, ...others].map((client) => client.end()));
   });
 });

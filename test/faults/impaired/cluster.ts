@@ -47,7 +47,7 @@ export class ImpairedCluster {
   }
 
   async status(node: number): Promise<StatusAnswer> {
-    return (await askStatus(this.cluster.node(node).metrics)) as StatusAnswer;
+    return await askStatus(this.cluster.node(node).metrics);
   }
 
   /** Returns the epoch of each member, and 0 for the other nodes. */

@@ -145,7 +145,7 @@ export class Scene {
       expect(others).toEqual([first, first]);
     }
     for (const { dataDir } of this.all)
-      await waitFor('the node votes', () => new IdentityFile(dataDir).current?.voice?.counts);
+      await waitFor('the node votes', () => new IdentityFile(dataDir).current?.voice.counts);
   }
 
   /** Returns all machines to their first state. */

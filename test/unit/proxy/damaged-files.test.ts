@@ -38,7 +38,7 @@ describe('pgmm adopt --lost-log on a witness', () => {
     expect(await findDamaged(config)).toEqual([]);
     expect(readdirSync(dir, { recursive: true })).toContainEqual(expect.stringMatching(`^damaged-.*/${name}`));
     const { current } = new IdentityFile(dir);
-    expect(current?.voice?.counts).toBe(false);
+    expect(current?.voice.counts).toBe(false);
     expect(current?.log).not.toBe(voter.log);
     expect(readBypasses(dir).unseen).toHaveLength(Number(name === 'bypasses.json'));
   });

@@ -126,7 +126,7 @@ function eventItem({ kind, node, reason, at }) {
 /** @type {(status: Status) => Generator<Item>} */
 function* factItems(status) {
   const { version, startedAt, clients, postgres, leader, log, witnesses, links, referee, bypasses } = status;
-  const { commit = 'unknown', protocolVersion = 'unknown' } = status;
+  const { commit, protocolVersion } = status;
   const build = `pgmm ${version} (commit ${commit}, protocol ${protocolVersion})`;
   yield { text: build, detail: `since ${time(startedAt)}, ${plural(clients, 'client')}` };
   yield { text: `PostgreSQL: ${status.serverState}`, detail: postgres.address };
