@@ -7,6 +7,7 @@ import { literal } from '../runtime/sql-text.ts';
 import { contains, descendants, fieldsOf, quotedName, stringsOf, unwrap, type StatementNode } from './text/tree.ts';
 
 export const ROW_VERSION_COLUMNS = ['xmin', 'ctid'];
+const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'] as const;
 const MENTION = new RegExp(ROW_VERSION_COLUMNS.join('|'), 'i');
 
 /** Returns the SQL that must run before a query, if it uses one of the columns in either way. */
@@ -18,7 +19,10 @@ export function rowVersionCheck(statement: StatementNode, text: string, isUtf8: 
   const compares = [...operandsOf(statement.node)].some(
     ([left, right]) => (isColumn(left) && isGiven(right)) || (isColumn(right) && isGiven(left)),
   );
-  const names = [relation ?? [], ...descendants(statement.node, 'RangeVar')].flat().map((one) => quotedName(one));
+  // The parser does not mark the target of a statement as a RangeVar.
+  const nested = WRITES.flatMap((type) => [...descendants(statement.node, type)]);
+  const targets = [{ relation }, ...nested].flatMap((one) => one.relation ?? []);
+  const names = [...targets, ...descendants(statement.node, 'RangeVar')].map((one) => quotedName(one));
   const tables = [...new Set(names)]
     .filter((name) => isUtf8 || /^[ -~]*$/.test(name))
     .map((name) => `pg_catalog.to_regclass(${literal(name)})`);

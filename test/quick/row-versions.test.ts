@@ -28,6 +28,12 @@ it.each([
   ['SELECT b."xmin" FROM t AS b WHERE id = 1', 'UPDATE t SET v = 1 WHERE id = 1 AND xmin = $1 RETURNING xmin'],
   ['UPDATE t SET v = 2 WHERE id = 1 RETURNING XMIN::text', 'SELECT FROM t WHERE $1 = xmin::text'],
   ['SELECT array_agg(ctid)::text FROM "Tä" WHERE id = 1', 'DELETE FROM t WHERE ctid = ANY ($1)'],
+  ['SELECT xmin FROM t', 'WITH u AS (UPDATE t SET v = 1 WHERE id = 1 AND xmin = $1 RETURNING 1) TABLE u'],
+  [
+    'WITH i AS (INSERT INTO t VALUES (3, 0) RETURNING ctid AS place) TABLE i',
+    'WITH d AS (DELETE FROM t WHERE ctid = $1 RETURNING id) SELECT FROM d',
+  ],
+  ['SELECT ctid FROM t', 'MERGE INTO t USING (SELECT) s ON t.ctid = $1 WHEN MATCHED THEN DELETE'],
   [
     'SELECT * FROM (SELECT ctid AS place FROM t WHERE id = 2) s',
     'DELETE FROM "Tä" WHERE ctid IN (SELECT unnest(ARRAY[$1::tid]))',

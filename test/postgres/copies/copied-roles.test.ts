@@ -26,7 +26,7 @@ it('a logical copy replaces the grantors of memberships, and the privileges on p
   const [from, to] = servers.map(({ host, port }) => ({ host, port, user: 'postgres', database: 'postgres' }));
   const reader = await ServerConnection.connect({ ...from, applicationName: 'test' });
   const globals = await readGlobals(reader, ['postgres']).finally(() => reader.end());
-  const { roles, grants, settings, parameters } = globals;
+  const { roles, grants = [], settings, parameters } = globals;
   const client = new ControlClient({ ...to, applicationName: 'test' });
   await client.connect();
   try {
