@@ -8,7 +8,14 @@ import { build } from 'esbuild';
 /** The modules that begin a process or a thread. */
 export const ENTRY_POINTS = ['main.ts', 'proxy/worker.ts', 'sql/classifier-thread.ts'];
 /** These packages load files of their own, or serve only optional features. */
-const EXTERNAL = ['msgpackr', 'libpg-query', 'pg-native', 'ioredis', '@opentelemetry/exporter-trace-otlp-http'];
+const EXTERNAL = [
+  'msgpackr',
+  'libpg-query',
+  'pg-native',
+  'ioredis',
+  'debug',
+  '@opentelemetry/exporter-trace-otlp-http',
+];
 const BROWSER_SCRIPTS = 'admin/page/browser';
 /** Reserves the line for `prologue`, so that the source maps stay valid. */
 const PROLOGUE = '// prologue';

@@ -141,6 +141,7 @@ export const arbitraryValues = (major: number): Readonly<Partial<Record<string, 
   ltree: quoted(labels),
   ltxtquery: quoted(text`${word}${one('', '@', '*%')} & !(${word} | ${word})`),
   query_int: quoted(text`${integer(0, 99)} & !(${integer(0, 99)} | ${integer(0, 99)})`),
-  seg: quoted(text`${one('', '<', '~')}${integer(1, 99)}.${integer(1, 999)} .. ${integer(100, 999)}`),
+  // PostgreSQL 18.4 omits the upper bound from the text if the lower one has `~`, so such a value is refused there.
+  seg: quoted(text`${one('', '<')}${integer(1, 99)}.${integer(1, 999)} .. ${integer(100, 999)}`),
   upc: quoted(one('220356483481')),
 });

@@ -32,7 +32,7 @@ it.each([
   [['--version'], ['commander']],
   [
     ['status', '--help'],
-    ['commander', 'yaml', 'zod'],
+    ['commander', 'damerau-levenshtein', 'follow-redirects', 'yaml', 'zod'],
   ],
 ])('loads only the packages that %j needs', (words, packages) => {
   const sources = atExit(words, '[...pgmmSourceLines.values()].flatMap(JSON.parse).map((one) => one.file).join()');
