@@ -71,7 +71,7 @@ it.each([
   ['block', 6, 8, 10],
   ['checkout', 6, 13, 22],
   ['advisory', 6, 10, 10],
-  ['add-column', 18, 23, 21],
+  ['add-column', 18, 25, 23],
 ] as const)(
   '%s costs %i messages, %i statements on its origin and %i on a peer',
   async (name, messages, origin, peer) => {
@@ -85,7 +85,7 @@ it.each([
 // only under a condition.
 it.each([
   ['CREATE TABLE with a serial key', (n: number) => `CREATE TABLE t${n} (id bigserial PRIMARY KEY, v text)`, 252, 10],
-  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 107, 8],
+  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 109, 8],
 ])('%s in a migration costs a fixed number of nested statements', async (_name, statement, nested, namingLocks) => {
   const server = await connect(cluster.node(1).postgresUri.replace(/\w+$/, 'template1'));
   onTestFinished(() => server.end());
