@@ -120,6 +120,7 @@ export class Metrics {
   readonly leaseWaiting: Gauge;
   readonly leaseWaits: Histogram;
   readonly leaseEvents: Readonly<Record<(typeof LEASE_EVENTS)[number], CounterChild>>;
+  readonly sequenceTurns: Counter<'event'>;
   readonly unorderedSequences: Counter<'reason'>;
   readonly wideScopes: Counter<'scope' | 'reason' | 'shape'>;
   readonly recloneBytes: Gauge;
@@ -237,9 +238,16 @@ export class Metrics {
       'Requests for a whole table or database. The log has the statement of each shape. See docs/how-to/tuning.md.',
       ['scope', 'reason', 'shape'],
     );
+    this.sequenceTurns = counter(
+      'sequence_turns_total',
+      'Turns at sequences that this node has `received`, that it has given up beside a running statement (`parked`), ' +
+        'and commits that have failed because another node may have taken their values (`lost`).',
+      ['event'],
+    );
+    for (const event of ['received', 'parked', 'lost']) this.sequenceTurns.inc({ event }, 0);
     this.unorderedSequences = counter(
       'sequence_unordered_total',
-      'Statements that may have taken sequence values out of order. See docs/reference/sequences.md.',
+      'Statements that may have taken sequence values out of order, while a node has release 0.10.',
       ['reason'],
     );
     for (const reason of ['rate', 'handover', 'unforeseen']) this.unorderedSequences.inc({ reason }, 0);

@@ -108,7 +108,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
       await client.query(`${fragment('attach_own_objects')} COMMIT; ${BEGIN_INSTALLING}`);
       await recordInstallation(client, options);
     });
-    await adaptExistingRelations(budget, isNewNode);
+    await adaptExistingRelations(client, budget, isNewNode);
     // The publication comes last, because a published table without a replica identity cannot be updated.
     await ensurePublication(client);
     await client.query(fragment('attach_own_objects'));
@@ -317,7 +317,7 @@ async function ensurePublication(client: ClientBase): Promise<void> {
  * If `isNewNode` is false, only catalogs are read, to avoid a deadlock: a transaction in doubt may hold a lock on any
  * table or sequence, and may be unable to finish until the proxy has started.
  */
-async function adaptExistingRelations(budget: LockBudget, isNewNode: boolean): Promise<void> {
+async function adaptExistingRelations(client: ClientBase, budget: LockBudget, isNewNode: boolean): Promise<void> {
   await budget.forEach(fragment('triggers_to_keep_from_replay'), 'multimaster.keep_from_replay(item::oid, true)');
   await budget.forEach(
     `SELECT c.oid FROM pg_class c
@@ -342,6 +342,7 @@ async function adaptExistingRelations(budget: LockBudget, isNewNode: boolean): P
     `multimaster.align_sequence(item::oid, ${isNewNode})`,
   );
   if (!isNewNode) return;
+  await client.query(fragment('renew_filenodes'));
   await budget.forEach(
     `SELECT c.oid FROM multimaster.sequence_block b
      JOIN pg_class c ON c.oid = b.sequence

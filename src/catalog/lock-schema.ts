@@ -1,11 +1,11 @@
 import { caselessName, FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
 import type { Column, GeneralSchema, Key, Relation, Routine, Trigger, Uses, ValueKind } from '../sql/scopes/schema.ts';
 import { comparesXmin, UNREPEATABLE } from '../sql/unrepeatable.ts';
-import type { Expression } from './model/expression.ts';
+import { NEXTVAL, SET_CONFIG, type Expression } from './model/expression.ts';
 import type { Definitions, FunctionDefinition } from './model/objects.ts';
 import { FIRST_USER_OID } from './model/query.ts';
 import type { ColumnDefinition, KeyDefinition, RelationDefinition, TriggerDefinition } from './model/relations.ts';
-import { isUnsafeBuiltin } from './unsafe-functions.ts';
+import { isUnsafeBuiltin, READS_POSITION } from './unsafe-functions.ts';
 
 const BUILTIN_TYPES: GeneralSchema['types'] = [
   [16, 'bool', 'boolean'],
@@ -23,8 +23,6 @@ const BUILTIN_TYPES: GeneralSchema['types'] = [
   [1700, 'numeric', 'numeric'],
   [2950, 'uuid', 'uuid'],
 ];
-
-const SET_CONFIG = 2078;
 
 const RELATION_KINDS: Partial<Record<string, Relation['kind']>> = { r: 'table', p: 'partitioned', v: 'view' };
 
@@ -275,7 +273,12 @@ export class LockSchemaBuilder {
       UNREPEATABLE.test((builtIns.functions.get(oid) ?? routines.get(oid))?.name ?? ''),
     );
     const sequences = expressions.flatMap((one) => one?.sequences ?? []);
-    if (functions.length + relations.length + sequences.length === 0 && !setsConfig && !isUnrepeatable)
+    const names = functionsIn(expressions).map((oid) => (builtIns.functions.get(oid) ?? routines.get(oid))?.name ?? '');
+    const isComputed = expressions.some((one) => one?.calls?.includes(NEXTVAL) === true && one.sequences?.length === 0);
+    const readsAny = relations.includes(builtIns.sequencesView) || names.some((name) => READS_POSITION.has(name));
+    const anySequence =
+      isComputed || names.some((name) => name.startsWith('setval')) ? 'takes' : readsAny ? 'reads' : undefined;
+    if (functions.length + relations.length + sequences.length === 0 && !setsConfig && !isUnrepeatable && !anySequence)
       return undefined;
     return {
       setsConfig,
@@ -283,6 +286,7 @@ export class LockSchemaBuilder {
       functions,
       relations,
       sequences: sequences.length > 0 ? sequences : undefined,
+      anySequence,
       locksRows: expressions.some((one) => one?.locksRows),
       writes: expressions.some((one) => one?.writes),
     };

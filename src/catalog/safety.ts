@@ -11,7 +11,7 @@ import type { Definitions, FunctionDefinition, FunctionSummary } from './model/o
 import { FIRST_USER_OID, OidQuery } from './model/query.ts';
 import type { RelationDefinition } from './model/relations.ts';
 import { DEFERRED_TEMPORARY_TRIGGERS, ROW_EXPRESSIONS } from './sql/fragments.ts';
-import { isUnsafeBuiltin } from './unsafe-functions.ts';
+import { isUnsafeBuiltin, READS_POSITION } from './unsafe-functions.ts';
 import type { SequenceNames } from '../sql/sequences/last-value.ts';
 import type { StoredXids } from '../sql/stored-xids.ts';
 import { findStoredXids, storesXids, XID_RELATIONS } from './model/stored-xids.ts';
@@ -76,12 +76,17 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
   const calls = await readCalls(definitions);
   const users = await ObjectUsers.of(definitions, relations);
   const volatileNames = await calls.graph.reaching(calls.unsafe);
+  const showsPosition = (oid: number): boolean =>
+    oid === definitions.builtIns.sequencesView || definitions.relations.get(oid)?.kind === 'S';
   const tainted = await users.find(
     ({ name, schema }, own) =>
       // The test is by schema, because a test of the OID would miss the proxy's wrappers of built-in functions.
       (schema === 'pg_catalog' && isUnsafeBuiltin(name)) ||
+      READS_POSITION.has(name) ||
       (own !== undefined && isUserDefined(own) && volatileNames.has(name)),
-    relations.filter(([, { onRead }]) => onRead?.locksRows).map(([oid]) => oid),
+    relations
+      .filter(([, { onRead }]) => onRead?.locksRows === true || onRead?.relations.some(showsPosition))
+      .map(([oid]) => oid),
   );
   const deferring = relations.filter(([, relation]) => hasDeferrableTrigger(relation)).map(([oid]) => oid);
   return {
@@ -106,6 +111,9 @@ type Relations = readonly (readonly [oid: number, relation: RelationDefinition])
 
 const isInUserSchema = ({ schemas }: Definitions, { schema }: { readonly schema: number }): boolean =>
   schemas.get(schema)?.isSystem !== true;
+
+/** A function that reads a position does not write, but it needs the turn at the sequence as if it did. */
+const UNSAFE_WORDS = new Set(['execute', 'last_value', 'is_called', ...READS_POSITION]);
 
 /** The calls among user-defined functions, by name. A function counts as called if a body contains its name. */
 interface Calls {
@@ -137,7 +145,7 @@ async function readCalls(definitions: Definitions): Promise<Calls> {
     const body = `${called.join(' ')} ${routine.source}`;
     const words = [...called, ...wordsOf(called.join(' ')), ...routine.words];
     calls.bodies.add(name, body);
-    if (!mayWrite && words.some((word) => word === 'execute' || isUnsafeBuiltin(word))) calls.unsafe.push(name);
+    if (!mayWrite && words.some((word) => UNSAFE_WORDS.has(word) || isUnsafeBuiltin(word))) calls.unsafe.push(name);
     if (mentionsLocks(body)) calls.locking.push(name);
     if (migrates({ name, body })) calls.migrating.push({ name, body });
     for (const word of words) if (names.has(word)) calls.graph.add(name, word);

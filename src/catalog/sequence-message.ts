@@ -3,21 +3,24 @@ import { literal } from '../runtime/sql-text.ts';
 import type { NamedSequence } from '../sql/scopes/sequences.ts';
 import { signed, verified } from './signature.ts';
 
-/**
- * The allocations that multimaster.claim_values() and multimaster.extend_values() return for the other nodes
- * (catalog/sql/sequences/blocks.sql). `blocks` lists the values of the sequence that each node has.
- */
+const POSITION = z.string().regex(/^-?\d+$/);
+
+/** The changes that a transaction sends to the other nodes; see catalog/sql/sequences/keys.sql. */
 const ALLOCATIONS = z.array(
-  z.object({
-    sequence: z.string(),
-    fresh: z.boolean(),
-    blocks: z.array(z.tuple([z.int(), z.string(), z.boolean()])),
-    /**
-     * In a handover, the node that continues the sender's block (catalog/sql/sequences/order.sql). Sent from protocol
-     * version 8 on.
-     */
-    recipient: z.int().optional(),
-  }),
+  z.union([
+    z.object({ sequence: z.string(), key: z.string(), era: z.int(), reserved: POSITION }),
+    /** Without a key, it precedes a change of the sequence's bounds. */
+    z.object({ sequence: z.string(), key: z.string().optional(), defined: POSITION }),
+    /** The other kinds concern the proxies before SINCE_0_11; see upgrade/postgres/sequence-blocks/. */
+    z.object({
+      sequence: z.string(),
+      fresh: z.boolean(),
+      blocks: z.array(z.tuple([z.int(), z.string(), z.boolean()])),
+      /** In a handover, the node that continues the sender's block. */
+      recipient: z.int().optional(),
+    }),
+    z.object({ sequence: z.string(), converted: POSITION.nullable() }),
+  ]),
 );
 type Allocations = z.infer<typeof ALLOCATIONS>;
 
@@ -53,8 +56,19 @@ export class SequenceMessages {
   }
 }
 
-function replayStatements({ sequence, fresh, blocks, recipient }: Allocations[number], mayRefuse: boolean): string[] {
-  const [relation, rows] = [`${literal(sequence)}::pg_catalog.regclass`, literal(JSON.stringify(blocks))];
+function replayStatements(allocation: Allocations[number], mayRefuse: boolean): string[] {
+  const name = literal(allocation.sequence);
+  const relation = `${name}::pg_catalog.regclass`;
+  if ('reserved' in allocation)
+    return [`SELECT multimaster.reserve_values(${literal(allocation.key)}, ${allocation.era}, ${allocation.reserved})`];
+  if ('defined' in allocation) {
+    const key = allocation.key === undefined ? 'NULL' : literal(allocation.key);
+    return [`SELECT multimaster.replay_key(${relation}, ${key}, ${allocation.defined})`];
+  }
+  if ('converted' in allocation)
+    return [`SELECT multimaster.leave_blocks(${relation}, ${name}, ${allocation.converted ?? 'NULL'})`];
+  const { fresh, blocks, recipient } = allocation;
+  const rows = literal(JSON.stringify(blocks));
   return [
     ...(mayRefuse && !fresh ? [`SELECT multimaster.check_blocks(${relation}, ${rows})`] : []),
     ...(recipient === undefined
@@ -68,6 +82,10 @@ function replayStatements({ sequence, fresh, blocks, recipient }: Allocations[nu
 export interface SequenceAllocations {
   /** The allocations to send to the other nodes, as JSON, or undefined if there are none. */
   readonly toSend: string | undefined;
+  /** The names of the sequences in `toSend`. */
+  readonly names: readonly string[];
+  /** The sequences that have got a new key. `altered` is false if the transaction has created them. */
+  readonly defined: readonly { readonly oid: number; readonly altered: boolean }[];
   /** The name of a sequence, if any, from which the transaction got values that belong to another node. */
   readonly lost: string | undefined;
   /** The OIDs of the sequences for which this node needs a new block of values. */
@@ -81,7 +99,13 @@ export interface SequenceAllocations {
   readonly unordered: readonly NamedSequence[];
 }
 
+export const NO_ALLOCATIONS: SequenceAllocations = {
+  ...{ toSend: undefined, lost: undefined },
+  ...{ names: [], defined: [], due: [], apart: [], unordered: [] },
+};
+
 type Finding =
+  | (Allocations[number] & SequenceAllocations['defined'][number])
   | (Allocations[number] & { readonly unordered?: NamedSequence })
   | { readonly lost: number; readonly sequence: string }
   | { readonly due: number }
@@ -93,12 +117,16 @@ export function readAllocations(answer: string | null): SequenceAllocations | un
   // If the JSON has non-ASCII characters, it arrives as an array of one string: its UTF-8 bytes in hexadecimal.
   const json = answer.startsWith('["') ? Buffer.from(answer.slice(2, -2), 'hex').toString() : answer;
   const findings = JSON.parse(json) as Finding[];
-  const toSend = findings.filter((one) => 'blocks' in one);
+  const toSend = findings.filter(
+    (one): one is Extract<Finding, Allocations[number]> => !('lost' in one || 'due' in one || 'apart' in one),
+  );
   return {
     toSend: toSend.length === 0 ? undefined : JSON.stringify(toSend),
+    names: toSend.map(({ sequence }) => sequence),
+    defined: findings.filter((one) => 'altered' in one),
     lost: findings.find((one) => 'lost' in one)?.sequence,
     due: findings.flatMap((one) => ('lost' in one ? [one.lost] : 'due' in one ? [one.due] : [])),
     apart: findings.filter((one) => 'apart' in one),
-    unordered: toSend.flatMap((one) => one.unordered ?? []),
+    unordered: toSend.flatMap((one) => ('unordered' in one ? (one.unordered ?? []) : [])),
   };
 }

@@ -61,3 +61,8 @@ export function isUnsafeBuiltin(name: string): boolean {
   if (names.has(name)) return true;
   return !EXCEPTIONS.has(name) && PREFIXES.some((prefix) => name.startsWith(prefix));
 }
+
+/** The functions and views that show the position of a sequence. A statement that uses one needs the turn first. */
+export const READS_POSITION: ReadonlySet<string> = new Set([
+  ...['pg_sequences', 'pg_sequence_last_value', 'pg_get_sequence_data', 'cluster_position', 'dumped_position'],
+]);

@@ -3,6 +3,7 @@ import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection, SettingValues } from '../commit/core/types.ts';
 import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
+import type { TurnEnvelope } from '../ports/turn-messages.ts';
 import type { LineageReport } from './core/lineage.ts';
 import type { HealthReport } from './core/health/report.ts';
 import type { ProofMessage, ProofRequest } from './core/proof/messages.ts';
@@ -85,6 +86,7 @@ export type PeerMessage =
   | LeaseMessage
   | TableUsersMessage
   | OpenSchemaMessage
+  | TurnMessage
   | HandoverMessage
   | ComparisonMessage
   | CancelMessage
@@ -171,7 +173,14 @@ export type TableUsersMessage =
 export type OpenSchemaMessage =
   ({ readonly t: 'schema-statement' } & SchemaStatement) | { readonly t: 'schema-end'; readonly gid: Gid };
 
-/** The messages that hand over a sequence block (features/sequences/handovers.ts). */
+/** A message between a node and the arbiter of the turns at a database's sequences. */
+export interface TurnMessage {
+  readonly t: 'turns';
+  readonly database: string;
+  readonly message: TurnEnvelope;
+}
+
+/** The messages by which a proxy before SINCE_0_11 hands over a sequence block (features/sequences/blocks/handovers.ts). */
 export type HandoverMessage =
   /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }

@@ -26,6 +26,7 @@ import {
   type Heartbeat,
   type ComparisonMessage,
   type HandoverMessage,
+  type TurnMessage,
   type ActivityMessage,
   type BulkMessage,
   type CancelMessage,
@@ -74,6 +75,7 @@ export interface ClusterNodeOptions {
   readonly test?: ((need: Need) => Promise<TestedEvent>) | undefined;
   /** Called after NodeCore has handled events, and before anything acts on its new state. */
   readonly onStepped?: (() => void) | undefined;
+  readonly onTurns?: ((from: NodeId, message: TurnMessage) => void) | undefined;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
   readonly onComparison?: ((from: NodeId, message: ComparisonMessage) => void) | undefined;
   readonly onCancel?: ((from: NodeId, message: CancelMessage) => void) | undefined;
@@ -394,6 +396,8 @@ export class ClusterNode implements LocalNode {
       case 'schema-statement':
       case 'schema-end':
         return this.#options.commits?.lease.schemaWaits.onMessage(message);
+      case 'turns':
+        return this.#options.onTurns?.(from, message);
       case 'want-block':
       case 'block-answer':
         return this.#options.onHandover?.(from, message);

@@ -169,11 +169,11 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'spool.inline': 'Larger transactions go to a file in `data_dir`. At most `memory`.',
 
   'sequences.ordered':
-    'Keep the values of sequences in time order across nodes. If this is off, each node stays in its own block. See ' +
+    'Keep the values of sequences in time order across nodes. If this is off, busy sequences get lanes. See ' +
     'docs/reference/sequences.md.',
   'sequences.strict':
-    'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate. See ' +
-    'docs/reference/sequences.md.',
+    'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate while a ' +
+    'node has release 0.10. See docs/reference/sequences.md.',
   'sequences.stride': 'The highest node id allowed. It cannot be changed later.',
 
   'session.workers': 'Processes that run client sessions. See docs/how-to/tuning.md.',

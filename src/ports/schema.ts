@@ -31,10 +31,12 @@ export interface ClusterJobs {
   submit(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait;
 }
 
-/** Allocates sequence values to this node (catalog/sql/sequences/blocks.sql). */
+/** Allocates sequence values to this node (upgrade/postgres/sequence-blocks/blocks.sql). */
 export interface Sequences {
   /** All data nodes. */
   readonly nodes: readonly NodeId[];
+  /** Whether a node has a version before SINCE_0_11, so that new sequences need blocks. */
+  readonly isMixed: boolean;
   /**
    * Builds the logical message that reports a transaction's sequence allocations to the other nodes. `allocations`
    * comes from multimaster.claim_values().
@@ -55,26 +57,51 @@ export interface Sequences {
   extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean>;
 }
 
-export interface SequenceGrant {
-  /** The names of the requested sequences whose order is strict. */
-  readonly strict: readonly string[];
-  /** One of them that could not be obtained, so that the statement must fail. */
-  readonly refused: string | undefined;
+/** What a statement needs before it runs; see the type `Need` in features/sequences/core/types.ts. */
+export interface SequenceNeed {
+  readonly sequences: readonly NamedSequence[];
+  readonly isAll: boolean;
+  readonly isExact: boolean;
+  readonly isBulk: boolean;
 }
 
-export interface SequenceTurn {
-  /** Resolves within a limited time, and never rejects. */
-  readonly granted: Promise<SequenceGrant>;
-  /** Lets other nodes have the sequences. Must be called when the statement has ended or stopped waiting. */
+/** A sequence that a committing transaction may have used; see catalog/sequence-uses.ts. */
+export interface SequenceUse {
+  readonly oid: number;
+  readonly file: number;
+  readonly position: string;
+  readonly wasSet: boolean;
+}
+
+export interface SequenceCommit {
+  readonly uses: readonly SequenceUse[];
+  /** The OIDs of the existing sequences that the transaction has altered or restarted. */
+  readonly altered: readonly number[];
+  /** When the transaction began, and when its session last had no cached values, by performance.now(). */
+  readonly since: number;
+  readonly cachedSince: number;
+}
+
+export interface SequenceGrant {
+  /** The name of a sequence because of which the statement or the commit must fail. */
+  readonly refused?: string | undefined;
+}
+
+export interface SequenceWait {
+  /** A promise never rejects. */
+  readonly granted: SequenceGrant | Promise<SequenceGrant>;
+  /** Must be called when the statement has ended, or nobody waits any longer. It may be called again. */
   readonly end: () => void;
 }
 
 /** Moves sequences to this node before a statement uses them, so that values increase over time across nodes. */
 export interface SequenceMover {
-  beginTurn(database: string, sequences: readonly NamedSequence[]): SequenceTurn;
-  /** Reports statements that have run without a turn because of their rate. Returns whether the order is strict. */
-  reportSkipped(database: string, sequence: NamedSequence, statements: number): Promise<boolean>;
-  /** Reports a commit with values that are out of order. Returns the name of a sequence whose order is strict. */
+  beginTurn(database: string, need: SequenceNeed): SequenceWait;
+  /** Finds out whether a transaction's values are unique, and reserves them. */
+  check(database: string, commit: SequenceCommit): SequenceWait;
+  /** Called when a transaction has changed the keys or reservations of the named sequences, or of any. */
+  changed(database: string, names?: readonly string[]): void;
+  /** Reports a commit with values of a block that are out of order. Returns a sequence whose order is strict. */
   reportUnordered(database: string, sequences: readonly NamedSequence[]): Promise<string | undefined>;
 }
 

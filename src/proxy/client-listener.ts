@@ -59,7 +59,12 @@ export function createClientListener(
       ports,
       log,
       failed,
-      settings: () => ({ config, signingSecret: signingSecret(), nodes: dataNodes(config).map(({ id }) => id) }),
+      settings: () => ({
+        config,
+        signingSecret: signingSecret(),
+        nodes: dataNodes(config).map(({ id }) => id),
+        isMixed: ports.ddl.sequences.isMixed,
+      }),
       metrics: {
         ...counted,
         workers: (ready) => metrics.workers.set(ready),

@@ -61,7 +61,7 @@ export function createJobs(
 
 export function createSubscriptions(
   config: Config,
-  { node, databases, ...parts }: JobParts & Pick<SubscriptionsOptions, 'jobs' | 'sequences'>,
+  { node, databases, ...parts }: JobParts & Pick<SubscriptionsOptions, 'jobs' | 'sequences' | 'sequenceMover'>,
 ): Subscriptions {
   return new Subscriptions({
     ...parts,

@@ -30,6 +30,7 @@ export interface NodeParts extends Pick<
   ClusterNodeOptions,
   | 'persistVotingRight'
   | 'nodeList'
+  | 'onTurns'
   | 'onHandover'
   | 'onComparison'
   | 'onCancel'
@@ -71,6 +72,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
   const node = new ClusterNode({
     settings: nodeSettings(config, () => created.node.core.logState),
     nodeList: parts.nodeList,
+    onTurns: parts.onTurns,
     onHandover: parts.onHandover,
     onComparison: parts.onComparison,
     onCancel: parts.onCancel,

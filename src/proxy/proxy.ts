@@ -52,12 +52,10 @@ import { ServerAdmission } from './admission.ts';
 import { LineageCheck } from './lineage-check.ts';
 import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
-import type { SequenceKeeper } from '../features/sequences/sequence-keeper.ts';
-import type { SequenceOrder } from '../features/sequences/sequence-order.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
-import { createSequences } from './sequence-parts.ts';
+import { createSequences, type SequenceParts } from './sequence-parts.ts';
 import { IdentityKeeper } from './identity-keeper.ts';
 import { createCatchUp, createHistoryClient, createReplica } from './replica-parts.ts';
 import { Voter } from './voter.ts';
@@ -100,8 +98,7 @@ export class Proxy {
   readonly #status: NodeStatusSource;
   readonly #metrics = new Metrics(BUILD);
   readonly #events: EventLog;
-  readonly #sequences: SequenceKeeper;
-  readonly #sequenceOrder: SequenceOrder;
+  readonly #sequences: SequenceParts;
   readonly #comparing: ComparisonParts;
   readonly #sessions: ActivityParts;
   readonly #identity: IdentityKeeper;
@@ -181,8 +178,9 @@ export class Proxy {
     const jobParts = { node: this.#node, commits: this.#commits, registry, databases: this.#databases, log };
     this.#jobs = createJobs(config, jobParts, this.#signingSecret);
     const dataParts = { ...jobParts, links, replica: this.#replica, metrics: this.#metrics };
-    [this.#sequences, this.#sequenceOrder] = createSequences(config, dataParts, this.#signingSecret);
-    this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
+    this.#sequences = createSequences(config, dataParts, this.#signingSecret);
+    const { keeper: sequences, turns: sequenceMover } = this.#sequences;
+    this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences, sequenceMover });
     this.#comparing = createComparison(config, dataParts);
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
@@ -242,8 +240,8 @@ export class Proxy {
     services.every(5000, () => void this.#databases.poll());
     services.add(this.#jobs);
     services.add(this.#recloner);
-    services.add(this.#sequences);
-    services.add(this.#sequenceOrder);
+    services.add(this.#sequences.keeper);
+    services.add(this.#sequences.turns);
     services.add(this.#comparing.comparison);
     services.add(this.#subscriptions);
     services.every(1000, () => this.#subscriptions.poll());
@@ -253,6 +251,7 @@ export class Proxy {
     // At shutdown, leave the cluster before stopping the services that wait for PostgreSQL, which may hang. The other
     // members' commits wait for this node until it has left.
     services.add({ stop: () => this.#voter.departure.leave() });
+    services.add({ stop: () => this.#sequences.turns.reserveExactly() });
     services.add({
       start: () => this.#listener.start(),
       stop: async () => {
@@ -288,7 +287,7 @@ export class Proxy {
       absentNodes: () => absentNodes(this.#config, this.#node),
       replica: () => this.#replica,
       clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
-      connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences],
+      connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences.keeper, this.#sequences.turns],
       dropped: (key) => this.#forgetDatabase(key),
     });
   }
@@ -299,8 +298,8 @@ export class Proxy {
       this.#data,
       this.#conflicts,
       this.#catchUp,
-      this.#sequenceOrder,
-      this.#sequences,
+      this.#sequences.turns,
+      this.#sequences.keeper,
       this.#commits.advisoryLocks,
     ];
     for (const part of parts) part?.forgetDatabase(key);
@@ -345,7 +344,8 @@ export class Proxy {
     return createNode(this.#config, {
       check: (resource) => checks.run(resource),
       onStepped: () => {
-        if (this.#settings.follow(this.#node.core.logState)) this.#workers?.renewSettings();
+        const hasUpgraded = this.#sequences.follow();
+        if (this.#settings.follow(this.#node.core.logState) || hasUpgraded) this.#workers?.renewSettings();
       },
       lastIndex: lastIndexOf(this.#disk.restored),
       raft,
@@ -366,7 +366,8 @@ export class Proxy {
       cause: (reason) => this.#status.cause(reason),
       persistVotingRight: (founders) => this.#disk.identity.persistVotingRight(founders),
       nodeList: () => this.#voter.nodes,
-      onHandover: (from, message) => void this.#sequenceOrder.onMessage(from, message),
+      onTurns: (from, message) => this.#sequences.turns.onMessage(from, message),
+      onHandover: (from, message) => void this.#sequences.blocks.onMessage(from, message),
       onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
       onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
       onActivity: (from, message) => void this.#sessions.activity.onMessage(from, message),
@@ -445,7 +446,7 @@ export class Proxy {
       replica: () => this.#replica,
       commits: () => this.#commits,
       checkJobs: (database) => this.#jobs.poll(database),
-      checkSequences: (database, sequences) => this.#sequenceOrder.changed(database, sequences),
+      checkSequences: (database, sequences) => this.#sequences.turns.changed(database, sequences),
       catchUp: this.#catchUp,
       links: this.#voter.links,
       fetchTimeout: this.#config.member.voteTimeout,
@@ -475,8 +476,8 @@ export class Proxy {
       ddl: {
         jobs: this.#subscriptions,
         mailbox: (database) => mailboxes.open(database),
-        sequences: this.#sequences,
-        sequenceMover: this.#sequenceOrder,
+        sequences: this.#sequences.keeper,
+        sequenceMover: this.#sequences.turns,
         sharedObjects: (database) =>
           findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
       },

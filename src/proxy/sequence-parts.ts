@@ -5,26 +5,48 @@ import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import { SEQUENCE_WRITER } from '../replication/apply/locks/process-kinds.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import { SequenceKeeper } from '../features/sequences/sequence-keeper.ts';
-import { SequenceOrder } from '../features/sequences/sequence-order.ts';
+import { SequenceKeeper } from '../features/sequences/blocks/sequence-keeper.ts';
+import { SequenceOrder } from '../features/sequences/blocks/sequence-order.ts';
+import { FIRST_VERSION, SINCE_0_11 } from '../commit/core/protocol-version.ts';
+import { AllocationWriter } from '../features/sequences/allocation-writer.ts';
+import { ClusterSequences } from '../features/sequences/cluster-sequences.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
+import type { Gid } from '../runtime/ids.ts';
 import type { JobParts } from './job-parts.ts';
 import { dataNodes } from './parts.ts';
 
 type Parts = JobParts & { readonly links: PeerLinks; readonly replica: LocalReplica; readonly metrics: Metrics };
 
+export interface SequenceParts {
+  readonly keeper: SequenceKeeper;
+  readonly blocks: SequenceOrder;
+  readonly turns: ClusterSequences;
+  /** Must be called after each event that the node handles. Returns true if `keeper.isMixed` has changed. */
+  readonly follow: () => boolean;
+}
+
 export function createSequences(
   config: Config,
   { node, commits, databases, log, links, replica, metrics }: Parts,
   signingSecret: () => string,
-): [SequenceKeeper, SequenceOrder] {
+): SequenceParts {
+  // A new log has FIRST_VERSION until all nodes have reported theirs, or one has reported an earlier one.
+  const isMixed = (): boolean => {
+    const { recordedVersion } = node.core.logState;
+    return recordedVersion > FIRST_VERSION && recordedVersion < SINCE_0_11;
+  };
+  const open = (database: string): Promise<ControlClient> =>
+    connect(config, databases.nameOf(database), SEQUENCE_WRITER);
+  const carry = (gid: Gid, claims: string): string => new SequenceMessages(signingSecret()).encode(gid, claims);
+  const writing = { commits, objects: databases, carry, connect: open, log };
   const shared = { nodes: () => dataNodes(config).map(({ id }) => id), databases: () => replica.databases, log };
   const keeper: SequenceKeeper = new SequenceKeeper({
     ...shared,
-    commits,
-    objects: databases,
+    ...writing,
     safety: (database) => replica.lastKnown(database)?.safety,
-    carry: (gid, claims) => new SequenceMessages(signingSecret()).encode(gid, claims),
-    connect: (database) => connect(config, databases.nameOf(database), SEQUENCE_WRITER),
+    isMixed,
+    converts: () => Math.min(...node.core.logState.members.keys()) === config.node,
+    onConverted: (database, names) => turns.changed(database, names),
     reportUnordered: (database, sequences) => order.reportUnordered(database, sequences),
   });
   const order = new SequenceOrder({
@@ -41,5 +63,24 @@ export function createSequences(
     send: (to, message) => links.send(to, message),
     countDisorder: (reason, statements) => metrics.unorderedSequences.inc({ reason }, statements),
   });
-  return [keeper, order];
+  const turns = new ClusterSequences({
+    self: config.node,
+    core: () => node.core,
+    isMixed,
+    blocks: order,
+    keepsOrder: () => config.sequences.ordered,
+    send: (to, database, message) => links.send(to, { t: 'turns', database, message }),
+    writer: keeper.writer,
+    mover: new AllocationWriter({ ...writing, settings: 'SET synchronous_commit = off' }),
+    count: (event) => metrics.sequenceTurns.inc({ event }),
+  });
+  let wasMixed = isMixed();
+  const follow = (): boolean => {
+    turns.follow();
+    if (wasMixed === isMixed()) return false;
+    wasMixed = !wasMixed;
+    keeper.scanSoon();
+    return true;
+  };
+  return { keeper, blocks: order, turns, follow };
 }

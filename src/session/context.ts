@@ -252,7 +252,8 @@ export class Context implements ContextParts {
 
   /** Opens the transaction block in which the proxy wraps a client's implicit transaction. */
   injectBegin(style: Style): InjectedSegment {
-    this.resetTransaction();
+    // The block's first statement may already have its turns at sequences.
+    this.resetTransaction({ keepsTurns: true });
     return this.injectFixed(style, this.link.clientReadOnly ? 'BEGIN READ ONLY' : 'BEGIN READ WRITE');
   }
 
@@ -274,15 +275,15 @@ export class Context implements ContextParts {
   }
 
   /** Releases the lease and the other resources of the finished transaction, and resets its state. */
-  resetTransaction(): void {
+  resetTransaction({ keepsTurns = false } = {}): void {
     const { gid } = this.transaction;
     this.transaction.lease.release();
-    this.transaction.sequenceTurn.end();
+    if (!keepsTurns) this.transaction.sequenceTurn.end();
     if (this.transaction.isMarked('gid revealed') && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.advisoryIfUsed?.transactionEnded();
     this.reads.forgetSnapshot();
-    this.#transaction = new Transaction();
+    this.#transaction = new Transaction(keepsTurns ? this.transaction.sequenceTurn : undefined);
     if (this.link.status !== 'T') this.modes.endChain();
     // If the finished transaction lost a conflict, clear that state now. As long as it is set, the session counts as
     // already aborted, and a new conflict could not abort the next transaction. This cannot wait until the session is

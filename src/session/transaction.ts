@@ -59,7 +59,7 @@ export class Transaction {
   readonly lease = new TransactionLease();
   readonly schema = new SchemaChanges();
   readonly advisory = new TransactionLocks();
-  readonly sequenceTurn = new SequenceTurnState();
+  readonly sequenceTurn: SequenceTurnState;
   readonly fastPath = new FastPath();
   readonly searchPath = new CachedSearchPath();
   /** The access mode that BEGIN or SET has specified. If in doubt, it is 'read write'. */
@@ -70,11 +70,16 @@ export class Transaction {
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;
   #startedAt: number | undefined;
+  readonly #createdAt = performance.now();
   #hasRun = false;
   #hasAnalyzed = false;
   #hasTableLockPriority = false;
   #clientPrepared: ClientPrepared | undefined;
   #beforeProbe: BeforeProbe | undefined;
+
+  constructor(sequenceTurn = new SequenceTurnState()) {
+    this.sequenceTurn = sequenceTurn;
+  }
 
   /** Undefined until the transaction first needs a gid. */
   get gid(): Gid | undefined {
@@ -89,6 +94,11 @@ export class Transaction {
   /** The milliseconds since the first statement was sent. */
   get age(): number {
     return this.#startedAt === undefined ? 0 : performance.now() - this.#startedAt;
+  }
+
+  /** A time before the transaction's first statement. */
+  get since(): number {
+    return this.#startedAt ?? this.#createdAt;
   }
 
   get times(): StatementTimes {

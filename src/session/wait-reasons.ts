@@ -65,6 +65,8 @@ export const WAIT_REASONS = {
   'table users': { cancel: 'fails', timeout: 'delegated', conflict: 'fails' },
   /** The statement's sequences are moving to this node, so that their values are in time order. */
   'sequence handover': { cancel: 'fails', timeout: 'fails', conflict: 'ends' },
+  /** The values that the transaction has taken from sequences are being checked and reserved. */
+  'sequence check': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
   /** The cluster has yet to grant an advisory lock that the statement names. */
   'advisory lock': { cancel: 'delegated', timeout: 'delegated', conflict: 'fails' },
   /**

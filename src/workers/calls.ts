@@ -59,6 +59,8 @@ export interface Settings {
   readonly tls: ListenerTls | undefined;
   /** All nodes that store data, which excludes witnesses. */
   readonly nodes: readonly NodeId[];
+  /** Whether a node has a version before SINCE_0_11. */
+  readonly isMixed: boolean;
 }
 
 /** A value with a version number that the core assigns. `value` is omitted if the worker already has that version. */
@@ -214,8 +216,10 @@ export interface SchemaCalls {
   extendSequence: Sequences['extend'];
   suspectSequences: Sequences['extendAfterDuplicate'];
   beginSequenceTurn(number: number, ...request: Parameters<SequenceMover['beginTurn']>): Promise<SequenceGrant>;
+  /** The times are those of the machine's clock. */
+  checkSequences(number: number, ...request: Parameters<SequenceMover['check']>): Promise<SequenceGrant>;
   endSequenceTurn(number: number): void;
-  reportSkipped: SequenceMover['reportSkipped'];
+  sequencesChanged: SequenceMover['changed'];
   reportUnordered: SequenceMover['reportUnordered'];
   sharedObjects(database: string): Promise<SharedObjects>;
   /** Returns the number of the new mailbox. */

@@ -1,4 +1,5 @@
 import type { StatementTimes } from '../commit/core/types.ts';
+import type { SequenceCommit } from '../ports/schema.ts';
 
 /**
  * Returns the machine's monotonic time. Processes share this clock, whereas performance.now() counts from the start of
@@ -16,4 +17,10 @@ export const toOwnTime = (machine: number): number => machine + performance.now(
 export const convertTimes = (times: StatementTimes, convert: (time: number) => number): StatementTimes => ({
   startedAt: convert(times.startedAt),
   schemaChangedAt: times.schemaChangedAt && convert(times.schemaChangedAt),
+});
+
+export const convertCommit = (commit: SequenceCommit, convert: (time: number) => number): SequenceCommit => ({
+  ...commit,
+  since: convert(commit.since),
+  cachedSince: convert(commit.cachedSince),
 });

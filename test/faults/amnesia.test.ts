@@ -119,7 +119,6 @@ describe('a node whose data or log has been lost or replaced', () => {
       await back(2);
       await refusedWith(3, 'other-node');
       await cluster.dev('kill', '3', 'proxy');
-      expect((await direct(3, 'TABLE multimaster.sequence_run')).rowCount).toBe(1);
       // As if node 2 had been extending a block of a sequence when it was copied.
       await direct(
         3,

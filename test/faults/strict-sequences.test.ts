@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { duringUpgrade } from '../support/held-version.ts';
 import { endOf } from '../support/lease-cases.ts';
 import { sessionOn } from '../support/other-sessions.ts';
 import { queryOnce } from '../support/query-once.ts';
@@ -31,7 +32,9 @@ beforeAll(async () => {
     sequences: { strict: STRICT },
     session: { stored_transaction_ids: 'warn' },
   };
-  cluster = await (await startCluster({ relays: false, asSuperuser: true, settings })).ready();
+  cluster = await (
+    await startCluster({ relays: false, asSuperuser: true, settings, ...(await duringUpgrade()) })
+  ).ready();
   await queryOnce(
     cluster.node(1).uri,
     'CREATE TABLE t (name text, id int); CREATE SEQUENCE strict; CREATE SEQUENCE loose',
@@ -83,7 +86,7 @@ async function underLoad(sequence: string, work: (advance: (count: number) => Pr
   return found;
 }
 
-describe('strict order', { timeout: 400_000 }, () => {
+describe('strict order beside the last release', { timeout: 400_000 }, () => {
   it('counts without a gap at any rate, beside open transactions', async () => {
     const { committed, inversions, errors } = await underLoad('strict', (advance) => advance(250));
     expect([inversions, errors, Math.max(...committed)]).toEqual([[], [], committed.length]);

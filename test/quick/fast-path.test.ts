@@ -129,7 +129,7 @@ describe('fast-path transactions', () => {
     expect(await objectsOnPeer()).toBe(before - 1);
   });
 
-  it('continue from one block of a sequence to the next, on two nodes', async () => {
+  it('take the values of a sequence in turn, on two nodes', async () => {
     await waitForFastPath(2);
     const rows = 200;
     const insert = async (): Promise<void> => {
@@ -137,8 +137,7 @@ describe('fast-path transactions', () => {
         for (const client of nodes) await client.query('INSERT INTO counted DEFAULT VALUES');
     };
     expect(await fastPathCountDuring(1, insert)).toBeGreaterThan(rows / 2);
-    const unheld = `SELECT id FROM counted WHERE NOT EXISTS (
-      SELECT FROM multimaster.sequence_block b WHERE b.node > 0 AND b.used AND b.held @> id::numeric)`;
-    expect((await nodes[1].query(unheld)).rows).toEqual([]);
+    const counted = 'SELECT count(DISTINCT id)::int AS n, max(id) - min(id) + 1 = count(*) AS gapless FROM counted';
+    expect((await nodes[1].query(counted)).rows).toEqual([{ n: nodes.length * rows, gapless: true }]);
   });
 });

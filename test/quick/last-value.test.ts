@@ -37,18 +37,20 @@ describe('last_value on every node', () => {
   });
 
   it.each([
-    [1, 'PREPARE p AS SELECT last_value FROM s'],
-    [1, 'BEGIN; DECLARE c CURSOR FOR SELECT last_value FROM public.s'],
-    [1, `COPY (SELECT last_value FROM pg_sequences) TO '/dev/null'`],
-    [1, 'SELECT last_value, tableoid FROM s'],
-    [1, 'SELECT PADDING, last_value FROM s'],
-    [0, 'SELECT last_value FROM s'],
-    [0, 'PREPARE p AS SELECT last_value FROM multimaster.pg_sequences'],
-    [0, 'PREPARE p AS SELECT sequencename FROM pg_sequences'],
-  ])('has %i warnings in %s', async (count, sql) => {
+    'PREPARE p AS SELECT last_value FROM s; EXECUTE p',
+    'BEGIN; DECLARE c CURSOR FOR SELECT last_value FROM public.s; FETCH c; COMMIT',
+    'SELECT last_value, tableoid FROM s',
+    'SELECT last_value, PADDING FROM s',
+    'SELECT last_value FROM multimaster.pg_sequences WHERE sequencename = chr(115)',
+  ])('after another node has taken a value, with %s', async (sql) => {
+    const [[last]] = await (await on(2)).rows(`SELECT setval('s', last_value + 1) FROM s`);
     const session = await on(1);
-    await session.rows(sql.replace('PADDING', `'${'x'.repeat(70_000)}'`));
-    expect(session.notices).toEqual(Array(count).fill(expect.stringContaining('position of only this node')));
+    const results = await session.client.query(sql.replace('PADDING', `'${'x'.repeat(70_000)}'`));
+    expect([[results].flat().flatMap(({ rows }) => rows)[0], session.notices]).toMatchObject([
+      { last_value: last },
+      [],
+    ]);
+    await session.rows(`SELECT setval('s', 3)`);
   });
 
   it('with parameters, and under an old snapshot', async () => {
@@ -84,11 +86,11 @@ describe('last_value on every node', () => {
     }
   });
 
-  it('right after its creation, and after values without order', async () => {
+  it('right after its creation, and after values without the write lease', async () => {
     await c.on(2, 'CREATE SEQUENCE fresh; CREATE SEQUENCE cached CACHE 10');
     expect(await onAll('SELECT last_value FROM fresh')).toEqual(['1', '1', '1']);
     for (const node of [3, 1]) await (await on(node)).rows(`${NO_LEASE}; SELECT nextval('fresh'), nextval('cached')`);
-    expect(new Set(await onAll('TABLE fresh UNION ALL TABLE cached'))).toEqual(new Set(['65537,65546']));
+    expect(new Set(await onAll('TABLE fresh UNION ALL TABLE cached'))).toEqual(new Set(['2,20']));
   });
 
   it.each([

@@ -1,6 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { useDatabase } from '../support/fixture.ts';
-import { sessionOn } from '../support/other-sessions.ts';
 
 const c = useDatabase();
 const next = async (node: number, name: string): Promise<number> =>
@@ -43,14 +42,10 @@ describe('a DO block that goes through the sequences', () => {
     expect(await next(1, 's.t_id_seq')).toBe(4);
   });
 
-  it('is warned if there are too many to hand over', async () => {
-    await c.on(1, SCHEMA, ...Array.from({ length: 32 }, (_, n) => `CREATE SEQUENCE s.q${n}`));
-    const session = await sessionOn(c.cluster.node(2));
-    await expect
-      .poll(async () => {
-        await session.rows(advancing(DYNAMIC).replace('at < 3', 'false'));
-        return session.notices.join();
-      })
-      .toContain('is the position of only this node');
+  it('reads the positions of many', async () => {
+    await c.on(1, SCHEMA, ...Array.from({ length: 40 }, (_, n) => `CREATE SEQUENCE s.q${n}`));
+    await c.on(3, `SELECT setval('s.q39', 9)`);
+    await c.on(2, advancing(DYNAMIC));
+    expect([await next(1, 's.q0'), await next(1, 's.q39')]).toEqual([4, 10]);
   });
 });

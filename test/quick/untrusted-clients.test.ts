@@ -64,7 +64,8 @@ describe('an ordinary role that owns its database', () => {
   });
 
   it.each([
-    `claim_values('{1}', '{}')`,
+    `claim_values(false, '{1}', '{}')`,
+    `position_for_bounds('t_id_seq', '')`,
     `copy_procedure(0, 'p', 'BEGIN END')`,
     `create_cursor_table(0, '{23}', '{-1}')`,
     `emit_message('pgmm:ddl', '')`,

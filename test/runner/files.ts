@@ -34,7 +34,7 @@ export const MATRIX_FILES: readonly string[] = [
   'test/faults/crash-sample.test.ts',
   'test/postgres/catalog/descriptions.test.ts',
   'test/postgres/differential/cases.test.ts',
-  'test/postgres/sequences/sequence-order.test.ts',
+  'test/postgres/sequences/turns.test.ts',
 ];
 
 export const isInGate = (file: string): boolean => isInNpmTest(file) || SAFETY_FILES.includes(file);

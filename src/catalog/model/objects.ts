@@ -252,6 +252,8 @@ export interface BuiltIns {
   readonly functions: ReadonlyMap<number, FunctionSummary>;
   /** The names of the relations outside information_schema. */
   readonly relations: readonly string[];
+  /** The OID of pg_sequences. */
+  readonly sequencesView: number;
 }
 
 export const BUILT_INS = objectKind(
@@ -265,12 +267,14 @@ export const BUILT_INS = objectKind(
       FROM pg_catalog.pg_proc WHERE NOT ${IS_USERS}) AS functions,
     ARRAY(
       SELECT relname FROM pg_catalog.pg_class
-      WHERE NOT ${IS_USERS} AND relnamespace::regnamespace::text <> 'information_schema') AS relations`,
+      WHERE NOT ${IS_USERS} AND relnamespace::regnamespace::text <> 'information_schema') AS relations,
+    'pg_catalog.pg_sequences'::regclass::int8 AS view`,
   },
-  (row: { functions: [number, string, string, boolean, string][]; relations: string[] }): BuiltIns => ({
+  (row: { functions: [number, string, string, boolean, string][]; relations: string[]; view: number }): BuiltIns => ({
     functions: new Map(
       row.functions.map(([oid, name, schema, isVolatile, source]) => [oid, { name, schema, isVolatile, source }]),
     ),
     relations: row.relations,
+    sequencesView: row.view,
   }),
 );

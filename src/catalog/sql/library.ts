@@ -1,4 +1,4 @@
-import { POSTGRES_MIGRATIONS, POSTGRES_MIGRATIONS_FOLDER } from '../../upgrade/postgres/migrations.ts';
+import { POSTGRES_MIGRATIONS, POSTGRES_MIGRATIONS_FOLDER, SEQUENCE_BLOCKS } from '../../upgrade/postgres/migrations.ts';
 import { SqlLibrary } from '../module.ts';
 import { readSqlFiles } from '../sql-files.ts';
 import { VALUES } from './values.ts';
@@ -6,8 +6,8 @@ import { VALUES } from './values.ts';
 /** The schema and its basic tables. They are installed first, and then the objects that migrations need. */
 const FIRST: readonly string[] = ['base/own-relations.sql', 'base/schema.sql'];
 
-/** Every other SQL file, in the order of installation. */
-const FILES: readonly string[] = [
+/** The files that SEQUENCE_BLOCKS needs. */
+const BASE: readonly string[] = [
   'base/encodings.sql',
   'security/seal.sql',
   'base/own-rows.sql',
@@ -18,12 +18,12 @@ const FILES: readonly string[] = [
   'replay/replica-identity.sql',
   'sequences/setval.sql',
   'sequences/touched.sql',
-  'sequences/blocks.sql',
-  'sequences/bounds.sql',
-  'sequences/moves.sql',
-  'sequences/renewal.sql',
-  'sequences/suspension.sql',
-  'sequences/order.sql',
+];
+
+/** Every other SQL file, in the order of installation. */
+const FILES: readonly string[] = [
+  'sequences/keys.sql',
+  'sequences/turns.sql',
   'security/write-guard.sql',
   // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
   // installed. Every function that they call must therefore be installed before the trigger function itself.
@@ -149,7 +149,13 @@ const read = (folder: URL, files: readonly string[]): Map<string, string> =>
   readSqlFiles(folder, files, { isBuilt: import.meta.url.endsWith('.js') });
 const FOLDER = new URL('./', import.meta.url);
 const library = new SqlLibrary(
-  new Map([...read(FOLDER, FIRST), ...read(POSTGRES_MIGRATIONS_FOLDER, POSTGRES_MIGRATIONS), ...read(FOLDER, FILES)]),
+  new Map([
+    ...read(FOLDER, FIRST),
+    ...read(POSTGRES_MIGRATIONS_FOLDER, POSTGRES_MIGRATIONS),
+    ...read(FOLDER, BASE),
+    ...read(POSTGRES_MIGRATIONS_FOLDER, SEQUENCE_BLOCKS),
+    ...read(FOLDER, FILES),
+  ]),
   VALUES,
 );
 

@@ -372,6 +372,7 @@ export class NodeCore {
       case 'table-users':
       case 'schema-statement':
       case 'schema-end':
+      case 'turns':
       case 'want-block':
       case 'block-answer':
       case 'want-digests':

@@ -145,6 +145,9 @@ const COMMANDS: Variants<LogCommand, 'type'> = {
   'free-locks': { node: count, epoch: count },
   'serializable-home': { node: count, epoch: count },
 };
+const turnRecords = z.array(
+  z.object({ key: text, serial: count, view: count, state: text.optional(), isUncertain: flag.optional() }),
+);
 /**
  * Unknown command types are invalid, because a leader must not append a command that it cannot read. Newer proxies do
  * not propose such commands until all nodes can read them: see commit/core/protocol-version.ts.
@@ -284,6 +287,27 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     changes: z.array(z.array(text)),
   },
   'schema-end': { gid: text },
+  turns: {
+    database: text,
+    message: z.object({
+      view: count,
+      round: count,
+      body: z.discriminatedUnion('type', [
+        z.object({ type: z.enum(['sync', 'reset']) }),
+        z.object({ type: z.literal('report'), held: z.array(text), released: turnRecords }),
+        z.object({ type: z.literal('want'), id: text, keys: z.array(text), isAll: flag }),
+        z.object({ type: z.literal('release'), records: turnRecords, locked: z.array(text), obsolete: z.array(text) }),
+        z.object({
+          type: z.literal('grant'),
+          id: text,
+          records: turnRecords,
+          kept: z.array(text),
+          skipped: z.array(text),
+        }),
+        z.object({ type: z.literal('recall'), keys: z.array(text) }),
+      ]),
+    }),
+  },
   'want-block': { id: count, database: text, sequence: text },
   'block-answer': { id: count, isDone: flag },
   'want-digests': {

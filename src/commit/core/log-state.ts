@@ -132,6 +132,13 @@ export class LogState {
   }
 
   /** The lease holder, which runs all SERIALIZABLE transactions that write. Undefined while there are no members. */
+  /** A number that grows with each admission and exclusion. */
+  get membershipId(): number {
+    let id = -this.#members.size;
+    for (const epoch of this.#lastEpochs.values()) id += 2 * epoch;
+    return id;
+  }
+
   get leaseHolder(): LeaseHolder | undefined {
     return this.#leaseHolder;
   }

@@ -1,4 +1,4 @@
-import { readAllocations, type SequenceAllocations } from '../../catalog/sequence-message.ts';
+import { NO_ALLOCATIONS, readAllocations, type SequenceAllocations } from '../../catalog/sequence-message.ts';
 import { withFullSeniority } from '../../commit/seniority.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Commits } from '../../ports/commits.ts';
@@ -9,7 +9,7 @@ import { prepareAndCommit } from '../../postgres/own-commit.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
-import { withAllocationScope } from './allocation-scope.ts';
+import { withAllocationScope } from './blocks/allocation-scope.ts';
 
 /** Milliseconds for which `keepOpen` keeps a connection open. */
 const KEEP_OPEN_TIME = 60_000;
@@ -30,13 +30,13 @@ export const WRITER_SETTINGS = `SET session_replication_role = replica; SET plan
 const EMIT = `SELECT pg_catalog.pg_logical_emit_message(true, '${SEQUENCES_PREFIX}', $1::pg_catalog.bytea),
   pg_catalog.pg_logical_emit_message(true, '${GID_PREFIX}', $2::pg_catalog.text)`;
 
-const NO_ALLOCATIONS: SequenceAllocations = { toSend: undefined, lost: undefined, due: [], apart: [], unordered: [] };
-
 export interface AllocationWriterOptions {
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin' | 'lease'>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly carry: (gid: Gid, claims: string) => string;
   readonly connect: (database: string) => Promise<ControlClient>;
+  /** Further SET statements for each connection. */
+  readonly settings?: string;
   readonly log: Logger;
 }
 
@@ -44,8 +44,8 @@ export interface AllocationWriterOptions {
 export interface AllocationCall {
   readonly sql: string;
   readonly values: unknown[];
-  /** A handover chooses no free values, so it need not wait for the allocations of other nodes. */
-  readonly isHandover?: boolean;
+  /** Set if the call chooses no block of free values, so that it need not wait for the allocations of other nodes. */
+  readonly needsNoScope?: boolean;
   /**
    * A renewal wins a conflict with a handover. It may have moved the sequence with setval(), which a rollback does not
    * undo, so its loss would fail the open transactions that have used the sequence.
@@ -84,8 +84,8 @@ export class AllocationWriter {
 
   /** Keeps the database's connection open for a while, because more tasks are likely to follow. */
   keepOpen(database: string): void {
-    clearTimeout(this.#kept.get(database));
-    this.#kept.set(database, setTimeout(() => void this.leave(database), KEEP_OPEN_TIME).unref());
+    const timer = this.#kept.get(database)?.refresh();
+    this.#kept.set(database, timer ?? setTimeout(() => void this.leave(database), KEEP_OPEN_TIME).unref());
   }
 
   /** Disconnects from a database, unless `keepOpen` was called recently. */
@@ -124,14 +124,14 @@ export class AllocationWriter {
 
   /** Like `write`, but makes only one attempt and rejects if that fails. Call it inside a callback of `run`. */
   commit(client: ControlClient, database: string, call: AllocationCall): Promise<SequenceAllocations> {
-    if (call.isHandover === true) return this.#commit(client, database, call);
+    if (call.needsNoScope === true) return this.#commit(client, database, call);
     return withAllocationScope(this.#options, database, () => this.#commit(client, database, call));
   }
 
   async #commit(
     client: ControlClient,
     database: string,
-    { sql, values, isHandover, isRenewal, refuse }: AllocationCall,
+    { sql, values, needsNoScope, isRenewal, refuse }: AllocationCall,
   ): Promise<SequenceAllocations> {
     const { commits, carry } = this.#options;
     let isCommitted = false;
@@ -155,7 +155,7 @@ export class AllocationWriter {
         commits,
         gid,
         database,
-        isHandover === true ? 'on' : 'remote_apply',
+        needsNoScope === true ? 'on' : 'remote_apply',
       );
       if (error !== undefined) throw error;
       isCommitted = true;
@@ -168,7 +168,7 @@ export class AllocationWriter {
   async #connect(database: string): Promise<ControlClient> {
     const client = await this.#options.connect(database);
     try {
-      await client.ask(WRITER_SETTINGS);
+      await client.ask(`${WRITER_SETTINGS}; ${this.#options.settings ?? ''}`);
       return client;
     } catch (error) {
       await client.end();

@@ -8,9 +8,10 @@ import type { Logger } from '../../runtime/log.ts';
 import { plainLiteral } from '../../runtime/sql-text.ts';
 import type { Commits } from '../../ports/commits.ts';
 import type { ConflictVictim, VictimRegistry } from '../../ports/conflicts.ts';
-import type { Sequences } from '../../ports/schema.ts';
+import type { SequenceGrant, SequenceMover, Sequences, SequenceWait } from '../../ports/schema.ts';
 import { readAllocations } from '../../catalog/sequence-message.ts';
-import { valuesLost } from '../../session/features/sequences/sequences.ts';
+import { readSequenceUses } from '../../catalog/sequence-uses.ts';
+import { valuesLost } from '../../session/features/sequences/values.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 
@@ -20,7 +21,8 @@ export interface SubscriberNode {
   /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
-  readonly sequences: Pick<Sequences, 'nodes' | 'allocationMessage' | 'extend'>;
+  readonly sequences: Pick<Sequences, 'nodes' | 'isMixed' | 'allocationMessage' | 'extend'>;
+  readonly sequenceMover: Pick<SequenceMover, 'beginTurn' | 'check'>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly registry: VictimRegistry;
   readonly log: Logger;
@@ -34,6 +36,9 @@ const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' 
  * compare them with the values that they compute themselves (catalog/sql/replay/generated-columns.sql).
  */
 const SEND_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
+
+/** The databases in which a subscription has used a sequence. Its further transactions take the turns first. */
+const USES_SEQUENCES = new WeakMap<SubscriberNode, Set<string>>();
 
 const emit = (prefix: string, content: string): string =>
   `SELECT pg_logical_emit_message(true, '${prefix}', multimaster.to_utf8(${plainLiteral(content)}))`;
@@ -50,6 +55,9 @@ export class SubscriberSession implements ConflictVictim {
   readonly #database: string;
   readonly #end: AbortController;
   #isCommitting = false;
+  readonly #connectedAt = performance.now();
+  #begunAt = 0;
+  #turn: SequenceWait | undefined;
 
   private constructor(connection: ServerConnection, node: SubscriberNode, database: string, end: AbortController) {
     this.connection = connection;
@@ -85,6 +93,7 @@ export class SubscriberSession implements ConflictVictim {
     } catch (error) {
       throw end.signal.aborted && !session.#isCommitting ? end.signal.reason : error;
     } finally {
+      session.#turn?.end();
       node.registry.remove(connection.pid);
       connection.destroy();
       end.abort();
@@ -108,7 +117,27 @@ export class SubscriberSession implements ConflictVictim {
    */
   async begin(): Promise<void> {
     this.#end.signal.throwIfAborted();
+    if (USES_SEQUENCES.get(this.#node)?.has(this.#database) === true) {
+      const need = { sequences: [], isAll: true, isExact: true, isBulk: true };
+      await this.#awaitSequences(this.#node.sequenceMover.beginTurn(this.#database, need));
+    }
+    this.#begunAt = performance.now();
     await this.connection.query(`BEGIN; SET CONSTRAINTS ALL DEFERRED; ${emit(SUBSCRIBED_PREFIX, '')}`);
+  }
+
+  async #awaitSequences(wait: SequenceWait): Promise<void> {
+    this.#turn?.end();
+    this.#turn = wait;
+    const { signal } = this.#end;
+    const grant = await new Promise<SequenceGrant>((resolve) => {
+      const stop = (): void => resolve({});
+      signal.addEventListener('abort', stop);
+      void Promise.resolve(wait.granted)
+        .then(resolve)
+        .then(() => signal.removeEventListener('abort', stop));
+    });
+    signal.throwIfAborted();
+    if (grant.refused !== undefined) throw valuesLost(grant.refused);
   }
 
   /** Commits the open transaction on all nodes. Every node executes `statement` itself as the last step. */
@@ -121,11 +150,18 @@ export class SubscriberSession implements ConflictVictim {
     const refusal = commits.refusal(this.#database);
     if (refusal !== undefined) throw refusal;
     const gid = commits.allocate(this.#database);
-    // claim_values() records the sequence values that the transaction has used as allocated to this node. A
-    // subscription can use such values: a column that the publisher lacks gets its default, which may come from a
-    // sequence.
-    const [, [answer]] = await this.connection.query(`SELECT multimaster.run_for_origin(${plainLiteral(statement)});
-      SELECT multimaster.claim_values('{${sequences.nodes.join(',')}}', '{}')`);
+    // A subscription can use sequences: a column that the publisher lacks gets its default.
+    const [, [answer, positions]] = await this.connection.query(`
+      SELECT multimaster.run_for_origin(${plainLiteral(statement)});
+      SELECT multimaster.claim_values(${sequences.isMixed}, '{${sequences.nodes.join(',')}}', '{}'),
+        multimaster.used_positions(NULL)`);
+    const uses = readSequenceUses(positions ?? '');
+    if (uses.length > 0) {
+      USES_SEQUENCES.set(this.#node, (USES_SEQUENCES.get(this.#node) ?? new Set<string>()).add(this.#database));
+      const commit = { uses, altered: [], since: this.#begunAt, cachedSince: this.#connectedAt };
+      await this.#awaitSequences(this.#node.sequenceMover.check(this.#database, commit));
+    }
+    this.#turn?.end();
     const { toSend, lost, due = [] } = readAllocations(answer) ?? {};
     for (const relation of due) void sequences.extend(this.#database, relation);
     if (lost !== undefined) throw valuesLost(lost);

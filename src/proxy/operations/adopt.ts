@@ -24,7 +24,7 @@ import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { migrateDataDir } from '../../upgrade/data-dir/migrations.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { SavedSequencePositions } from '../../features/sequences/saved-positions.ts';
+import { SavedSequencePositions } from '../../features/sequences/blocks/saved-positions.ts';
 import { otherNodes } from '../parts.ts';
 import { doubtBypasses, findDamaged, moveAside, recordsBypasses } from './damaged-files.ts';
 import { inDatabase } from './own-connection.ts';

@@ -13,7 +13,7 @@ import { readSnapshot } from '../../consensus/snapshot-file.ts';
 import { sync } from '../../features/reclone/files.ts';
 import { createLogger } from '../../runtime/log.ts';
 import { StateFileDamaged } from '../../runtime/state-file.ts';
-import { readSavedPositions } from '../../features/sequences/saved-positions.ts';
+import { readSavedPositions } from '../../features/sequences/blocks/saved-positions.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 
 /** The readers of those entries of `data_dir` that a proxy does not re-create by itself when they are damaged. */

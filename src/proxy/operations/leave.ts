@@ -16,14 +16,22 @@ import { endPrepared, findPrepared } from './prepared.ts';
 const NAME_PREFIX = 'pgmm_';
 
 /**
- * Advances each sequence past the blocks of values that other nodes have used. A standalone server knows nothing of
- * these blocks, and would otherwise generate their values again.
+ * Advances each sequence past the values that other nodes may have used. A standalone server knows nothing of
+ * reservations and blocks, and would otherwise generate their values again.
  */
-async function skipUsedBlocks(client: pg.Client): Promise<void> {
+async function skipUsedValues(client: pg.Client): Promise<void> {
   const begin = 'BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog';
   await client.query(begin);
-  if ((await client.query(`SELECT WHERE to_regclass('multimaster.sequence_block') IS NOT NULL`)).rowCount === 1)
-    await new LockBudget(client, () => client.query(`COMMIT; ${begin}`)).forEach(
+  const budget = new LockBudget(client, () => client.query(`COMMIT; ${begin}`));
+  const has = async (table: string): Promise<boolean> =>
+    (await client.query(`SELECT WHERE to_regclass('multimaster.${table}') IS NOT NULL`)).rowCount === 1;
+  if (await has('sequence_key'))
+    await budget.forEach(
+      `SELECT c.oid FROM pg_class c WHERE c.relkind = 'S' AND c.relpersistence = 'p'`,
+      'multimaster.skip_reserved_values(item::oid)',
+    );
+  if (await has('sequence_block'))
+    await budget.forEach(
       'SELECT DISTINCT c.oid FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence WHERE b.used',
       `(SELECT multimaster.put_sequence_to(item::oid, multimaster.next_in_class(u.behind, now.next, now.step), true)
         FROM multimaster.sequence_now(item::oid) now, (
@@ -159,7 +167,7 @@ async function uninstall(client: pg.Client): Promise<boolean> {
   if (triggers.rowCount === 1) await client.query(REFUSE_FOREIGN_SCHEMA);
   const { rows } = await client.query<{ found: boolean }>(`SELECT ${HAS_OWN_SCHEMA} AS found`);
   if (!rows[0].found) return false;
-  await skipUsedBlocks(client);
+  await skipUsedValues(client);
   await uninstallCatalog(client);
   return true;
 }

@@ -17,6 +17,7 @@ import { clientPrepareRefusal } from '../features/transactions/client-prepare-re
 import { cursorRefusal } from '../features/transactions/read-only-cursors.ts';
 import { reportToken } from '../features/reads/reads.ts';
 import { renewBlocks, completeAllocations } from '../features/sequences/sequences.ts';
+import { checkValues } from '../features/sequences/values.ts';
 import { admitSerializable } from '../features/lease/serializable.ts';
 import { sendSharedObjects } from '../features/schema/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary/temporary-tables.ts';
@@ -59,6 +60,8 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
     if (needsReadmission(context)) return yield* abortUntilReadmitted(context, style);
     return yield* refuse(context, style, refuseWrite(context) ?? WAS_OUTSIDE_CLUSTER);
   }
+  const lost = result.sequences.length === 0 ? undefined : yield* checkValues(context, style, result.sequences);
+  if (lost !== undefined) return lost;
   if (result.type === 'written') {
     if (result.isFastPath) context.hooks.count('confined');
     const error = mayBeLarge(context) ? yield* awaitDecoder(context, style) : undefined;
@@ -99,7 +102,8 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   const clientName = context.transaction.clientPrepared?.name;
   const gid = context.ensureGid();
 
-  context.transaction.sequenceTurn.willPrepare();
+  const { sequenceTurn } = context.transaction;
+  sequenceTurn.willPrepare();
   context.phase.beginCommit();
   const endsAllLocks = context.advisoryIfUsed?.allEndWithTransaction === true && written.advisoryLocks === undefined;
   const releasesEarly = endsAllLocks && unprepared === undefined && clientName === undefined;
@@ -149,6 +153,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   if (outcome.type === 'aborted') context.membership.commitFailed(outcome.error);
   if (outcome.type === 'committed') {
     context.retries.committed();
+    if (sequenceTurn.defined !== undefined) context.ddl.sequenceMover?.changed(database, sequenceTurn.defined.names);
     context.link.keepReadOnly();
     if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
     if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);

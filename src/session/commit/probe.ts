@@ -1,4 +1,6 @@
 import { readAllocations, type SequenceAllocations } from '../../catalog/sequence-message.ts';
+import { readSequenceUses } from '../../catalog/sequence-uses.ts';
+import type { SequenceUse } from '../../ports/schema.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { CREATED_TEMPORARY_VIEW } from '../../catalog/sql/fragments.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
@@ -44,6 +46,8 @@ type Column =
   | 'isolation'
   | 'wasReadOnly'
   | 'deferrable'
+  /** The result of multimaster.used_positions(). */
+  | 'positions'
   | 'setReadOnly'
   | 'advisoryLocks';
 
@@ -60,15 +64,16 @@ export interface Written {
   readonly hasHoldableCursor: boolean;
   /** The backend's advisory locks, if a trigger or function may have taken some. */
   readonly advisoryLocks: readonly HeldLock[] | undefined;
+  readonly sequences: readonly SequenceUse[];
 }
 
 export type ProbeResult =
   | Written
   /** The transaction wrote nothing, or only temporary tables. */
-  | { readonly type: 'read-only'; readonly advisoryLocks: readonly HeldLock[] | undefined }
+  | ({ readonly type: 'read-only' } & Pick<Written, 'advisoryLocks' | 'sequences'>)
   /** The cheap form of the probe was not enough for this transaction, so `sendFullProbe` must follow. */
   | { readonly type: 'inconclusive' }
-  /** Values of the transaction's sequences must be allocated to this node before the transaction is probed again. */
+  /** The keys or blocks of sequences must be sent to the other nodes before the transaction is probed again. */
   | { readonly type: 'sequences'; readonly allocations: SequenceAllocations }
   /** Changes of roles or databases must be sent to the other nodes before the transaction is probed again. */
   | { readonly type: 'shared-objects' }
@@ -216,6 +221,7 @@ export function sendFullProbe(
     isolation: setting('transaction_isolation'),
     wasReadOnly: chain ? 'was_read_only' : undefined,
     deferrable: chain ? setting('transaction_deferrable') : undefined,
+    positions: context.ddl.sequences === undefined ? undefined : 'multimaster.used_positions(NULL)',
     setReadOnly: SET_READ_ONLY,
     advisoryLocks: listsLocks ? `coalesce(${heldExpression()}, '')` : undefined,
   });
@@ -224,8 +230,6 @@ export function sendFullProbe(
   const from = ` FROM multimaster.pending_cursors() AS cursors${mode}`;
   return Object.assign(context.inject(style, `${PROXY_MARK}SELECT ${columns.sql}${from}`), { columns });
 }
-
-const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };
 
 /** Parses the result of a probe that the server has answered. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {
@@ -242,8 +246,11 @@ export function readProbe(context: Context, probe: Probe): ProbeResult {
 /** What multimaster.held_mark() puts before the value of synchronous_commit in the short probe's result. */
 const MAY_NOT_PREPARE = 'held ';
 
-function readShort(context: Context, commit: string | null): ProbeResult {
-  if (commit === '') return READ_ONLY;
+function readShort(context: Context, answer: string | null): ProbeResult {
+  const hasUses = answer?.includes(',') === true;
+  const commit = hasUses ? answer.slice(0, answer.indexOf(',')) : answer;
+  const sequences = hasUses ? readSequenceUses(answer) : [];
+  if (commit === '') return { type: 'read-only', advisoryLocks: undefined, sequences };
   const isProbedOnFastPath = context.transaction.fastPath.isReliedOn;
   // Check again that the fast path applies. A statement may have been blocked by a concurrent CREATE TRIGGER, and then
   // fired the new trigger.
@@ -257,6 +264,7 @@ function readShort(context: Context, commit: string | null): ProbeResult {
     mayNotPrepare,
     hasHoldableCursor: false,
     advisoryLocks: undefined,
+    sequences,
   };
 }
 
@@ -267,7 +275,9 @@ function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
   if (allocations !== undefined) return { type: 'sequences', allocations };
   if (finding === SHARED_OBJECTS) return { type: 'shared-objects' };
   const advisoryLocks = row.advisoryLocks === null ? undefined : heldLocks(row.advisoryLocks);
-  if (finding === null || finding === TEMPORARY_TABLES) return { type: 'read-only', advisoryLocks };
+  const defined = new Set(context.transaction.sequenceTurn.defined?.oids);
+  const sequences = readSequenceUses(row.positions ?? '').filter(({ oid }) => !defined.has(oid));
+  if (finding === null || finding === TEMPORARY_TABLES) return { type: 'read-only', advisoryLocks, sequences };
   return {
     type: 'written',
     level: commitLevel(row.synchronousCommit ?? undefined, context.commits.defaultLevel),
@@ -276,6 +286,7 @@ function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
     mayNotPrepare: row.mayNotPrepare === 't',
     hasHoldableCursor: finding === HOLDABLE_CURSOR,
     advisoryLocks,
+    sequences,
   };
 }
 

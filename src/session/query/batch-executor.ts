@@ -48,7 +48,7 @@ import {
 import { awaitLease, leaseForSerializable, recordModes, takeLease } from '../features/lease/lease.ts';
 import { checkOptimistic } from '../features/lease/removed-keys.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
-import { sequencesFor } from '../features/sequences/sequence-order.ts';
+import { sequencesFor } from '../features/sequences/turns.ts';
 import { continuesPipeline, executesOnce, repliesBeforeSync } from './look-ahead.ts';
 import { refuseWrite } from '../features/membership/readmission.ts';
 import { awaitCurrentData } from '../features/membership/proof.ts';
@@ -192,6 +192,7 @@ export class BatchExecutor {
     yield* rollBack(context, 'extended');
     this.#sender.failed = yield* runCall(context, call, {
       style: 'extended',
+      text: textOf(prepared).bytes,
       locks: prepared.locks,
       takesLocks: prepared.kind.type === 'locking',
       messages: (sql) => boundStatement(sql, prepared.parameterTypes ?? Buffer.alloc(2), bind),

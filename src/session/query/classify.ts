@@ -19,7 +19,7 @@ import { readable } from '../../sql/text/reading.ts';
 import { split } from '../../sql/text/split.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
 import { refused } from '../context.ts';
-import { localPositions, watchedIn, withPositions, xidProblem } from './node-state.ts';
+import { watchedIn, withPositions, xidProblem } from './node-state.ts';
 import type { ClassifyState } from './classify-state.ts';
 
 /** A summary of a query text, from which route.ts decides how to run it. */
@@ -139,9 +139,7 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
     statements.some(({ query, kind }) => !query && (kind.type === 'ddl' || 'temporary' in kind));
   const changed = new Map(watched.map((one) => [one, withPositions(state, one, text, followsDdl)]));
   const rewritten = statements.map((one) => changed.get(one) ?? one);
-  const unchanged = watched.filter((one) => changed.get(one) === one);
-  const warning = problem ?? localPositions(state, unchanged, text);
-  return { ...classifyFinal(state, rewritten, text), ...(warning && { warning }) };
+  return { ...classifyFinal(state, rewritten, text), ...(problem && { warning: problem }) };
 }
 
 function classifyFinal(state: ClassifyState, statements: readonly Statement[], text: Buffer): Classified {

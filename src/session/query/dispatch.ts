@@ -36,7 +36,7 @@ import { routeExecute, routeFunctionCall, routeLease, routeQuery } from './route
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
 import { awaitLease, leaseForSerializable, recordModes, takeLease } from '../features/lease/lease.ts';
-import { awaitSequences, lacksSequences } from '../features/sequences/sequence-order.ts';
+import { awaitSequences, lacksSequences } from '../features/sequences/turns.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import {
   awaitReadmission,
@@ -381,7 +381,7 @@ export class Dispatcher {
     if (query.type === 'several') return undefined;
     const demand = this.#demandOf(query);
     if (this.#lacksLease(demand)) return awaitLease(context, 'simple', demand);
-    if (query.type !== 'plain') return undefined;
+    if (query.type !== 'plain' && demand.kind.type !== 'local') return undefined;
     return lacksSequences(context, demand) ? awaitSequences(context, 'simple', demand) : undefined;
   }
 

@@ -3,11 +3,10 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { GrammarFailure } from '../../sql/text/grammar.ts';
 import { mayCall } from '../../sql/kinds.ts';
-import { MAX_HANDOVERS, readsAnyPosition } from '../../sql/sequences/handover-limits.ts';
 import { withClusterPositions } from '../../sql/sequences/last-value.ts';
 import { charsetOf, readable } from '../../sql/text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../../sql/repeated-words.ts';
-import { findXidUse, relationsAfter, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
+import { findXidUse, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
 import { Words } from '../../sql/text/words.ts';
 import type { ClassifyState } from './classify-state.ts';
 
@@ -30,14 +29,13 @@ export const watchedIn = ({ classifier }: ClassifyState, statements: readonly St
   statements.filter(
     (one) =>
       (mayCall(one.kind) || one.kind.type === 'locking' || one.kind.type === 'lock') &&
-      (classifier.namesWatched(examinedPart(text, one)) || isLoopOverSequences(text, one)),
+      classifier.namesWatched(examinedPart(text, one)),
   );
 
-const isLoopOverSequences = (text: Buffer, statement: Statement): boolean =>
-  /^do\b/i.test(text.toString('latin1', statement.start, statement.start + 3)) &&
-  readsAnyPosition(examinedPart(text, statement).toString('latin1'));
-
-/** Rewrites a SELECT that reads a sequence's position. `followsDdl` means that its names may have a new meaning. */
+/**
+ * Rewrites a SELECT that reads the position of a sequence with blocks, as beside a proxy before SINCE_0_11. `followsDdl`
+ * means that its names may have a new meaning.
+ */
 export function withPositions(
   state: ClassifyState,
   statement: Statement,
@@ -60,7 +58,7 @@ export function withPositions(
     const sql = withClusterPositions(source, charset, isSequence);
     return sql === undefined ? statement : { ...statement, kind: { ...kind, instead: { sql } } };
   } catch (error) {
-    // The query is nested too deeply for this thread, and gets the warning of `localPositions`.
+    // The query is nested too deeply for this thread.
     if (error instanceof GrammarFailure || error instanceof RangeError) return statement;
     throw error;
   }
@@ -75,36 +73,6 @@ function tokensIn(sql: Buffer): string[] {
   }
   return tokensOf(parts.join(' '));
 }
-
-/** Returns a warning if a query that `withPositions` could not rewrite reads the `last_value` of a sequence. */
-export function localPositions(
-  state: ClassifyState,
-  unchanged: readonly Statement[],
-  text: Buffer,
-): PgError | undefined {
-  const names = state.classifier.sequenceNames ?? '';
-  const isSequence = (name: string): boolean =>
-    name === 'pg_sequences' || (names.includes(`.${name}\0`) && state.backend.temporary?.names.has(name) !== true);
-  const hasTooMany = (): boolean => names.split('\0').filter((name) => name.indexOf('.') > 0).length > MAX_HANDOVERS;
-  for (const statement of unchanged) {
-    if (isLoopOverSequences(text, statement) && hasTooMany()) return localPosition('a sequence in this DO block');
-    const tokens = tokensIn(examinedPart(text, statement));
-    // Other statements get a handover first.
-    if (!statement.query && !['prepare', 'declare', 'copy'].includes(tokens[0])) continue;
-    if (!tokens.some((token, at) => token === 'last_value' && tokens[at - 1] !== 'as' && tokens[at + 1] !== '('))
-      continue;
-    const read = relationsAfter(tokens).find(([, name]) => isSequence(name));
-    if (read === undefined || tokens.includes('multimaster')) continue;
-    return localPosition(`"${read[1]}"`);
-  }
-  return undefined;
-}
-
-const localPosition = (sequence: string): PgError =>
-  new PgError('01000', `last_value of ${sequence} is the position of only this node`, {
-    severity: 'WARNING',
-    hint: 'Call multimaster.pg_sequence_last_value(), or read multimaster.pg_sequences.',
-  });
 
 /** Returns the error or warning for a statement that stores a snapshot, or compares stored IDs. */
 export function xidProblem(state: ClassifyState, statements: readonly Statement[], text: Buffer): PgError | undefined {

@@ -47,7 +47,7 @@ import {
   recordModes,
 } from '../features/lease/lease.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
-import { sequencesFor } from '../features/sequences/sequence-order.ts';
+import { sequencesFor } from '../features/sequences/turns.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',
@@ -139,7 +139,13 @@ export class Script {
     const call = yield* examineCall(this.#context, 'simple', this.#sql(part));
     if (call === undefined) return false;
     const takesLocks = part.kind.type === 'locking';
-    yield* runCall(this.#context, call, { style: 'simple', messages: queryMessage, locks: part.locks, takesLocks });
+    yield* runCall(this.#context, call, {
+      style: 'simple',
+      text: this.#sql(part),
+      messages: queryMessage,
+      locks: part.locks,
+      takesLocks,
+    });
     return true;
   }
 

@@ -19,7 +19,7 @@ import { openIfNeeded } from '../features/temporary/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease/lease.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
-import { sequencesFor } from '../features/sequences/sequence-order.ts';
+import { sequencesFor } from '../features/sequences/turns.ts';
 import { refuseWrite } from '../features/membership/readmission.ts';
 
 export interface WrappedMessage {

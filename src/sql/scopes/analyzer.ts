@@ -1,4 +1,3 @@
-import { MAX_HANDOVERS } from '../sequences/handover-limits.ts';
 import { lruCache } from '../../runtime/lru.ts';
 import { WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Scope } from '../core/scopes.ts';
@@ -22,7 +21,7 @@ import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
 import { parametersOf, Values } from './values.ts';
 import type { WideReason } from './wide.ts';
-import { SequenceUses, type UsedSequence } from './sequences.ts';
+import { SequenceUses, type StatementSequences } from './sequences.ts';
 
 export interface StatementSource {
   readonly text: Buffer;
@@ -40,7 +39,7 @@ const MAX_SHAPES = 1000;
 const LARGE_PLAN = 16 * 1024;
 const MAX_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
-/** Up to this many sequences are handed over without asking which of them the search path selects. */
+/** A statement takes up to this many turns without asking which of them the search path selects. */
 const FEW_SEQUENCES = 3;
 /** The bytes that are searched for names at the start of a statement that cannot be analyzed. */
 const GUESSED_BYTES = 4096;
@@ -117,35 +116,37 @@ export class ScopeAnalyzer {
     }
   }
 
-  /** Returns the sequences from which a text may take values. */
-  sequencesOf(source: StatementSource, reading: LexicalSettings, paths?: PathSource): readonly UsedSequence[] {
+  /** Returns the sequences that a text may use. */
+  sequencesOf(source: StatementSource, reading: LexicalSettings, paths?: PathSource): StatementSequences {
     const all = this.#sequencesUnder(undefined, source, reading);
-    const names = new Set(all.map(({ name }) => name.slice(name.indexOf('.'))));
-    const path = all.length > FEW_SEQUENCES && names.size < all.length ? paths?.get() : undefined;
-    const found = path === undefined ? all : this.#sequencesUnder(path, source, reading);
-    return found.length > MAX_HANDOVERS ? [] : found;
+    if (all.sequences.length <= FEW_SEQUENCES) return all;
+    const names = new Set(all.sequences.map(({ name }) => name.slice(name.indexOf('.'))));
+    const path = names.size < all.sequences.length ? paths?.get() : undefined;
+    return path === undefined ? all : this.#sequencesUnder(path, source, reading);
   }
 
   #sequencesUnder(
     path: SearchPath | undefined,
     { text, parameterTypes, bind }: StatementSource,
     reading: LexicalSettings,
-  ): UsedSequence[] {
+  ): StatementSequences {
     try {
       const shape = this.#shapeOf(text, reading);
       const plan = shape && this.#planOf(shape.text, charsetOf(reading), path);
       if (shape !== undefined && plan !== undefined && plan.reason !== 'too_complex') {
-        if (plan.sequences.isEmpty) return [];
+        const { isEmpty, takesAny, defersAny, readsAny } = plan.sequences;
+        if (isEmpty) return { sequences: [], takesAny, defersAny, readsAny, isExact: false };
         const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
-        const named = plan.sequences.with(new Values(shape, parameters, reading, this.#database.kinds), path);
-        const others = plan.sequences.unnamed.filter(({ oid }) => !named.some((one) => one.oid === oid));
-        return named.length + others.length > MAX_HANDOVERS ? named : [...named, ...others];
+        return plan.sequences.with(new Values(shape, parameters, reading, this.#database.kinds), path);
       }
     } catch (error) {
       if (!(error instanceof GrammarFailure || error instanceof RangeError)) throw error;
     }
     const guessed = new SequenceUses(this.#database);
-    guessed.guess(text.toString('utf8', 0, GUESSED_BYTES), { path });
+    const head = text.toString('utf8', 0, GUESSED_BYTES);
+    guessed.guess(head, { path });
+    guessed.addText(head);
+    guessed.addUnknown({ isDeferred: true });
     return guessed.with(undefined, path);
   }
 
@@ -237,6 +238,10 @@ export class ScopeAnalyzer {
     const statements = parseBytes(bytes, charset);
     const plan = statements && planOf(statements, this.#database, path);
     if (plan === undefined) return undefined;
+    const { sequences } = plan;
+    sequences.addText(shape);
+    if (sequences.usesDefaults)
+      for (const isDeferred of plan.unknownTables.values()) sequences.addUnknown({ isDeferred });
     const plans = shape.length + plan.size > LARGE_PLAN ? this.#largePlans : smallPlans;
     // Build the key from `bytes`, not `shape`. `shape` may be a slice of a larger string, which it would keep in
     // memory.

@@ -70,6 +70,7 @@ export class Effects {
   lockWholeDatabase({ isDeferred = false }: Manner, reason?: WideReason): void {
     this.plan.reason ??= reason;
     if (reason === 'dynamic_sql') this.plan.sequences.unknowns += 1;
+    this.plan.sequences.addUnknown({ isDeferred });
     this.plan.isUnbounded = true;
     this.plan.mayChangePath = true;
     this.plan.isDeferred ||= isDeferred;
@@ -105,6 +106,8 @@ export class Effects {
     if (uses.isUnrepeatable) this.plan.isRepeatable = false;
     if (uses.isMaterialized) this.plan.readsMaterialized = true;
     this.plan.sequences.add(uses.sequences, manner);
+    if (uses.anySequence === 'reads') this.plan.sequences.readsAny = true;
+    else if (uses.anySequence === 'takes') this.plan.sequences.addUnknown(manner);
     for (const oid of uses.functions) this.call(oid, manner);
     for (const oid of uses.relations) {
       const table = this.#database.tables.get(oid);
@@ -112,6 +115,7 @@ export class Effects {
         if (uses.writes || uses.locksRows) this.lockWholeDatabase(manner);
         continue;
       }
+      if (table.relation.isSequence === true) this.plan.sequences.addRead(oid, false);
       this.evaluate(table.relation.readUses, manner);
       if (uses.locksRows) this.lock(table, 'update', ANY_ROWS, manner);
       if (!uses.writes) continue;

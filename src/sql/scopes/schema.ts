@@ -40,6 +40,8 @@ export interface Uses {
   readonly isMaterialized?: boolean;
   /** The OIDs or names of the sequences that nextval() may be called with. */
   readonly sequences?: readonly (number | string)[];
+  /** Set if a sequence that is not named may be read or changed. */
+  readonly anySequence?: 'reads' | 'takes';
 }
 
 export interface Column {

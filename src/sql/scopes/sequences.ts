@@ -1,6 +1,5 @@
-// Finds the sequences from which a statement may take values. A missed or wrong one affects only the order of values.
+// Finds the sequences that a statement may use. A value from a missed one commits only if no other node has taken it.
 import type { FuncCall, Node } from '@pgsql/types';
-import { readsAnyPosition } from '../sequences/handover-limits.ts';
 import { stringOf, tagged } from '../text/tree.ts';
 import type { Database, Manner } from './database.ts';
 import type { Uses } from './schema.ts';
@@ -16,6 +15,8 @@ export interface NamedSequence {
   readonly name: string;
   /** True if the session user lacks the privilege, so that other nodes wait only briefly for the statement. */
   readonly isWeak?: boolean;
+  /** Set if the position may be read. It is `redirected` if that is all, and sql/sequences/last-value.ts applies. */
+  readonly isRead?: true | 'redirected' | undefined;
 }
 
 export interface UsedSequence extends NamedSequence {
@@ -23,12 +24,32 @@ export interface UsedSequence extends NamedSequence {
   readonly isDeferred: boolean;
 }
 
+export interface StatementSequences {
+  readonly sequences: readonly UsedSequence[];
+  /** Whether it may take values from any sequence, and may do so at COMMIT. */
+  readonly takesAny: boolean;
+  readonly defersAny: boolean;
+  /** Whether it may read the position of any sequence. */
+  readonly readsAny: boolean;
+  /** Whether it may read or set a position. */
+  readonly isExact: boolean;
+}
+
+const READS_ANY = /\b(?:pg_sequences|pg_sequence_last_value|pg_get_sequence_data|(?:cluster|dumped)_position)\b/i;
+const READS_COMPUTED = /\b(?:last_value|is_called)\b(?!\s*\()/i;
+/** An unknown table, such as a temporary one, can have any default. RESTART locks sequences that it does not name. */
+const USES_DEFAULTS = /\b(?:insert|merge|copy|default)\b/i;
+const RESTARTS = /\brestart\s+identity\b/i;
 const NAME = /"(?:[^"]|"")+"|[\w$\u0080-\uffff]+/g;
 const TAKES_VALUES = /\b(?:insert|merge|copy|nextval)\b/i;
 /** The characters that one statement may search for names. */
 const MAX_SEARCHED = 64 * 1024;
 /** The number of constants, and of parameters, that may pass a name to dynamic SQL. */
 const MAX_ARGUMENTS = 8;
+const FEW = 32;
+
+const readsAnyPosition = (text: string): boolean =>
+  READS_ANY.test(text) || (READS_COMPUTED.test(text) && /\bexecute\b/i.test(text));
 
 const namesIn = (text: string): string[] => (text.match(NAME) ?? []).map(readName);
 
@@ -44,8 +65,12 @@ function nameIn(argument: Node | undefined): Node | undefined {
 export class SequenceUses {
   /** Counts the places at which the analysis could not follow the statement. */
   unknowns = 0;
-  /** True if a routine or DO block reads the positions of sequences that it chooses as it runs. */
-  #readsAnyPosition = false;
+  readsAny = false;
+  takesAny = false;
+  defersAny = false;
+  setsPosition = false;
+  usesDefaults = false;
+  readonly #read = new Map<number, true | 'redirected'>();
   /** The OIDs, each with whether its use is deferred. */
   #found = new Map<number, boolean>();
   /** The names that each execution supplies. */
@@ -59,20 +84,29 @@ export class SequenceUses {
   }
 
   get isEmpty(): boolean {
-    return this.#found.size + this.#terms.length + this.#searched === 0 && !this.#readsAnyPosition;
+    return this.#found.size + this.#read.size + this.#terms.length + this.#searched === 0;
   }
 
-  /** The sequences whose positions the statement may read, although it does not name them. */
-  get unnamed(): UsedSequence[] {
-    if (!this.#readsAnyPosition) return [];
-    return [...this.#database.tables.relations]
-      .filter(({ isSequence }) => isSequence)
-      .map(({ oid, schema, name }) => ({ oid, name: `${schema}.${name}`, isDeferred: false }));
+  /** Records that the analysis cannot follow a part of the statement. */
+  addUnknown({ isDeferred }: Manner): void {
+    this.takesAny = true;
+    this.defersAny ||= isDeferred === true;
+  }
+
+  addRead(oid: number, isRedirected: boolean): void {
+    this.#read.set(oid, isRedirected && this.#read.get(oid) !== true ? 'redirected' : true);
+  }
+
+  /** Records what the words of a statement or of a routine's body show. */
+  addText(text: string): void {
+    this.readsAny ||= readsAnyPosition(text);
+    this.takesAny ||= RESTARTS.test(text);
+    this.usesDefaults ||= USES_DEFAULTS.test(text);
   }
 
   add(sequences: Uses['sequences'], manner: Manner): void {
     for (const sequence of sequences ?? []) {
-      if (typeof sequence === 'string') this.#addNamed(sequence, manner);
+      if (typeof sequence === 'string') this.#addCertain(sequence, manner);
       else this.#found.set(sequence, manner.isDeferred === true || this.#found.get(sequence) === true);
     }
   }
@@ -82,20 +116,24 @@ export class SequenceUses {
     const name = nameIn(args?.at(0));
     const { name: type, node } = tagged(name);
     const term = cast(termOf(name, source), 'text');
-    if (type === 'A_Const' && !source.isShape) this.#addNamed(node.sval?.sval ?? '', manner);
-    else if (term.type === 'unknown') this.unknowns += 1;
-    else this.#terms.push([term, manner]);
+    if (type === 'A_Const' && !source.isShape) this.#addCertain(node.sval?.sval ?? '', manner);
+    else if (term.type !== 'unknown') this.#terms.push([term, manner]);
+    else {
+      this.unknowns += 1;
+      this.addUnknown(manner);
+    }
   }
 
   /** Runs the analysis of a routine's body. If it cannot follow all of it, the names in the body count too. */
   inBody(text: string, manner: Manner, analyze: () => void): void {
     const { unknowns } = this;
     analyze();
-    this.#readsAnyPosition ||= readsAnyPosition(text);
+    this.addText(text);
+    if (readsAnyPosition(text)) this.#addFew();
     if (this.unknowns > unknowns) this.guess(text, manner);
   }
 
-  /** Adds the sequences of all objects that a text names, because it has dynamic SQL or cannot be analyzed. */
+  /** Adds the sequences of all objects that a text names. Blocks are handed over only for these; see SINCE_0_11. */
   guess(text: string, manner: Manner): void {
     if ((this.#searched += text.length) > MAX_SEARCHED) return;
     const takesValues = TAKES_VALUES.test(text);
@@ -113,20 +151,46 @@ export class SequenceUses {
   }
 
   /** Returns the sequences of one execution. */
-  with(values: Values | undefined, path: SearchPath | undefined): UsedSequence[] {
+  with(values: Values | undefined, path: SearchPath | undefined): StatementSequences {
     const all = new SequenceUses(this.#database);
     all.#found = new Map(this.#found);
-    for (const [term, manner] of this.#terms) for (const name of values?.texts(term) ?? []) all.#addNamed(name, manner);
+    for (const [term, manner] of this.#terms) {
+      const names = values?.texts(term) ?? [];
+      if (names.length === 0) all.addUnknown(manner);
+      for (const name of names) all.#addCertain(name, manner);
+    }
     for (let number = 1; number <= MAX_ARGUMENTS && this.#searched > 0; number++)
       for (const type of ['literal', 'parameter'] as const)
         for (const text of values?.texts({ type, number, kind: 'text' }) ?? []) {
           all.#addNamed(text, { path });
           all.guess(text, { path });
         }
-    return [...all.#found].flatMap(([oid, isDeferred]) => {
+    const sequences = [...new Set([...all.#found.keys(), ...this.#read.keys()])].flatMap((oid): UsedSequence[] => {
       const relation = this.#database.tables.get(oid)?.relation;
-      return relation?.isSequence === true ? { oid, name: `${relation.schema}.${relation.name}`, isDeferred } : [];
+      if (relation?.isSequence !== true) return [];
+      const isRead = all.#found.has(oid) ? this.#read.has(oid) || undefined : this.#read.get(oid);
+      return [{ oid, name: `${relation.schema}.${relation.name}`, isDeferred: all.#found.get(oid) === true, isRead }];
     });
+    return {
+      sequences,
+      takesAny: this.takesAny || all.takesAny,
+      defersAny: this.defersAny || all.defersAny,
+      readsAny: this.readsAny,
+      isExact: this.setsPosition || this.#read.size > 0,
+    };
+  }
+
+  /** Lists all sequences as read if there are few, because a proxy before SINCE_0_11 hands over only named ones. */
+  #addFew(): void {
+    const all = [...this.#database.tables.relations].filter(({ isSequence }) => isSequence);
+    if (all.length <= FEW) for (const { oid } of all) this.addRead(oid, false);
+  }
+
+  /** Adds the sequence that a text names. An OID, or a name that is too new, can mean any sequence. */
+  #addCertain(text: string, manner: Manner): void {
+    const [name = '', schema = ''] = namesIn(text).reverse();
+    if (this.#database.tables.named(schema, name).length === 0) this.addUnknown(manner);
+    this.#addNamed(text, manner);
   }
 
   #addNamed(text: string, manner: Manner): void {

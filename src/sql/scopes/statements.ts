@@ -114,11 +114,8 @@ export function planOf(statements: readonly RawStatement[], database: Database, 
 const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
   schemaname === undefined ? queries.get(relname) : undefined;
 
-/**
- * Only a client's SELECT is redirected to the cluster's last_value (sql/sequences/last-value.ts). Others need a
- * handover.
- */
-const readsLocalPosition = ({ source, statement }: Context): boolean => !source.isShape || 'relation' in statement;
+/** Whether sql/sequences/last-value.ts applies to the statement, which must be a client's SELECT. */
+const isRedirected = ({ source, statement }: Context): boolean => source.isShape && !('relation' in statement);
 
 /** Whether EXPLAIN executes anything. EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */
 const explainRuns = (explain: ExplainStmt): boolean =>
@@ -267,8 +264,8 @@ class Walker {
     const { manner, source } = context;
     const { routines, resolver, kinds } = this.#database;
     const [name, schema = ''] = stringsOf(call.funcname).reverse();
-    if (name === 'nextval' || (name === 'pg_sequence_last_value' && readsLocalPosition(context)))
-      this.effects.plan.sequences.addArgument(call, source, manner);
+    if (name === 'nextval' || name === 'setval') this.effects.plan.sequences.addArgument(call, source, manner);
+    this.effects.plan.sequences.setsPosition ||= name === 'setval';
     const named = routines.named(name, schema);
     if (named === undefined) return this.effects.lockWholeDatabase(manner);
     this.effects.plan.mayChangePath ||= setsPath(call, source.isShape);
@@ -361,8 +358,7 @@ class Walker {
     if (isSystem && tables.named(schema, name).length === 0) return;
     for (const [{ relation }, manner] of this.#tables(range, context)) {
       this.effects.evaluate(relation.readUses, manner);
-      if (relation.isSequence === true && readsLocalPosition(context))
-        this.effects.plan.sequences.add([relation.oid], manner);
+      if (relation.isSequence === true) this.effects.plan.sequences.addRead(relation.oid, isRedirected(context));
     }
   }
 

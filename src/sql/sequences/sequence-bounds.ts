@@ -9,11 +9,15 @@ const WITHIN_BOUNDS = new Set(['restart', 'owned_by', 'cache', 'cycle']);
 const CHANGES_IDENTITY: readonly AlterTableType[] = ['AT_SetIdentity', 'AT_AlterColumnType'];
 
 /**
- * Returns the SQL calls to run before a statement that may change a sequence's bounds. Each moves the sequence back to
- * its start value if this node has not used it, because the node's sequence block may lie outside the new bounds. The
- * calls must run with the client's role and search_path.
+ * Returns a call of a function for each sequence whose bounds a statement may change. PostgreSQL checks them against the
+ * position, which differs between the nodes. The calls must run with the client's role and search_path.
  */
-export function readyForBounds(statement: string): string[] {
+export function readyForBounds(
+  statement: string,
+  routine: 'ready_for_bounds' | 'position_for_bounds' = 'ready_for_bounds',
+): string[] {
+  const call = (relation: RangeVar | undefined, column = ''): string =>
+    `multimaster.${routine}(pg_catalog.to_regclass(${plainLiteral(quotedName(relation))}), ${plainLiteral(column)})`;
   // A cheap test avoids parsing most statements.
   if (!/\balter\b/i.test(statement)) return [];
   const only = parse(statement)?.at(0);
@@ -25,9 +29,4 @@ export function readyForBounds(statement: string): string[] {
   return unwrapAll(only.node.cmds, 'AlterTableCmd')
     .filter(({ subtype }) => isOneOf(subtype, CHANGES_IDENTITY))
     .map(({ name }) => call(only.node.relation, name));
-}
-
-function call(relation: RangeVar | undefined, column = ''): string {
-  const name = plainLiteral(quotedName(relation));
-  return `multimaster.ready_for_bounds(pg_catalog.to_regclass(${name}), ${plainLiteral(column)})`;
 }

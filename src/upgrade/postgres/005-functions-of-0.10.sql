@@ -4,5 +4,6 @@
 
 DROP FUNCTION IF EXISTS
   multimaster.call_or_run(name, text[], text),
+  multimaster.claim_values(integer[], oid[]),
   multimaster.is_in_blocks(regclass),
   multimaster.refuse_releasing(name[]);

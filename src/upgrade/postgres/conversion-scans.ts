@@ -16,7 +16,7 @@ interface ScanOptions {
   readonly convert: (database: string) => Promise<boolean>;
 }
 
-/** Schedules the conversion of 001-interleaved-sequences.sql in each database. */
+/** Schedules the conversions of 001-interleaved-sequences.sql and sequence-blocks/conversion.sql in each database. */
 export class ConversionScans {
   readonly #options: ScanOptions;
   readonly #nextScan = new Map<string, number>();
@@ -32,6 +32,11 @@ export class ConversionScans {
 
   stop(): void {
     this.#stop?.();
+  }
+
+  /** Makes the next scan of each database due now. */
+  hurry(): void {
+    for (const database of this.#options.databases()) this.#nextScan.set(database, 0);
   }
 
   forget(database: string): void {
@@ -50,6 +55,7 @@ export class ConversionScans {
   async #convert(database: string): Promise<void> {
     const isDone = await this.#options.convert(database);
     const idle = this.#options.isCreated(database) ? Infinity : IDLE_INTERVAL;
-    this.#nextScan.set(database, performance.now() + (isDone ? idle : INTERVAL));
+    if (this.#nextScan.get(database) !== 0)
+      this.#nextScan.set(database, performance.now() + (isDone ? idle : INTERVAL));
   }
 }

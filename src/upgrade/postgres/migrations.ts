@@ -11,4 +11,15 @@ export const POSTGRES_MIGRATIONS: readonly string[] = [
   '005-functions-of-0.10.sql',
 ];
 
+/** The sequences of proxies before SINCE_0_11, and their conversion. */
+export const SEQUENCE_BLOCKS: readonly string[] = [
+  'sequence-blocks/blocks.sql',
+  'sequence-blocks/bounds.sql',
+  'sequence-blocks/moves.sql',
+  'sequence-blocks/renewal.sql',
+  'sequence-blocks/suspension.sql',
+  'sequence-blocks/order.sql',
+  'sequence-blocks/conversion.sql',
+];
+
 export const POSTGRES_MIGRATIONS_FOLDER = new URL('./', import.meta.url);

@@ -1,6 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
-import type { ClusterJobs, DdlAnnouncer, JobWait, Sequences } from '../../ports/schema.ts';
+import type { ClusterJobs, DdlAnnouncer, JobWait, SequenceGrant, Sequences, SequenceWait } from '../../ports/schema.ts';
 import type { ToCore, WorkerCalls } from '../calls.ts';
+import { convertCommit, toMachineTime } from '../machine-clock.ts';
 import type { Mirror } from './mirror.ts';
 
 /** Implements, in a worker, the parts of `DdlAnnouncer` that need the core. */
@@ -10,6 +11,10 @@ export function remoteSchema(
   carry: Sequences['allocationMessage'],
 ): Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>> {
   let turns = 0;
+  const wait = (ask: (number: number) => Promise<SequenceGrant>): SequenceWait => {
+    const number = ++turns;
+    return { granted: ask(number), end: () => core.notify('endSequenceTurn', number) };
+  };
   return {
     jobs: remoteJobs(core),
     sharedObjects: (database) => core.request('sharedObjects', database),
@@ -22,18 +27,19 @@ export function remoteSchema(
       };
     },
     sequenceMover: {
-      beginTurn: (...request) => {
-        const number = ++turns;
-        const granted = core.request('beginSequenceTurn', number, ...request);
-        return { granted, end: () => core.notify('endSequenceTurn', number) };
-      },
-      reportSkipped: (...report) => core.request('reportSkipped', ...report),
+      beginTurn: (...request) => wait((number) => core.request('beginSequenceTurn', number, ...request)),
+      check: (database, commit) =>
+        wait((number) => core.request('checkSequences', number, database, convertCommit(commit, toMachineTime))),
+      changed: (database, names) => core.notify('sequencesChanged', database, names),
       reportUnordered: (...report) => core.request('reportUnordered', ...report),
     },
     sequences: {
       allocationMessage: carry,
       get nodes() {
         return mirror.settings.nodes;
+      },
+      get isMixed() {
+        return mirror.settings.isMixed;
       },
       allocateUsed: (...request) => core.request('claimSequence', ...request),
       extend: (database, relation) => core.request('extendSequence', database, relation),

@@ -1,12 +1,13 @@
-import type { JobWait, Mailbox, SequenceTurn } from '../../ports/schema.ts';
+import type { JobWait, Mailbox, SequenceGrant, SequenceWait } from '../../ports/schema.ts';
 import type { SchemaCalls, ToWorker } from '../calls.ts';
+import { convertCommit, toOwnTime } from '../machine-clock.ts';
 import type { CorePorts } from './ports.ts';
 
 /** Serves one worker's calls to `DdlAnnouncer`, for sequences, jobs and procedures that commit. */
 export class ServedSchema {
   readonly calls: SchemaCalls;
   readonly #mailboxes = new Map<number, Mailbox>();
-  readonly #turns = new Map<number, SequenceTurn>();
+  readonly #turns = new Map<number, () => void>();
   readonly #jobs = new Map<number, JobWait>();
 
   constructor(worker: ToWorker, { sequenceMover, jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
@@ -20,16 +21,14 @@ export class ServedSchema {
       claimSequence: (...request) => sequences.allocateUsed(...request),
       extendSequence: (database, relation) => sequences.extend(database, relation),
       suspectSequences: (database, schema, table) => sequences.extendAfterDuplicate(database, schema, table),
-      beginSequenceTurn: (number, ...request) => {
-        const turn = sequenceMover.beginTurn(...request);
-        this.#turns.set(number, turn);
-        return turn.granted;
-      },
+      beginSequenceTurn: (number, ...request) => this.#track(number, sequenceMover.beginTurn(...request)),
+      checkSequences: (number, database, commit) =>
+        this.#track(number, sequenceMover.check(database, convertCommit(commit, toOwnTime))),
       endSequenceTurn: (number) => {
-        this.#turns.get(number)?.end();
+        this.#turns.get(number)?.();
         this.#turns.delete(number);
       },
-      reportSkipped: (...report) => sequenceMover.reportSkipped(...report),
+      sequencesChanged: (database, names) => sequenceMover.changed(database, names),
       reportUnordered: (...report) => sequenceMover.reportUnordered(...report),
       sharedObjects,
       openMailbox: (database) => {
@@ -54,11 +53,22 @@ export class ServedSchema {
     };
   }
 
+  /** A wait that has ended is answered too, so that the worker forgets its request. */
+  #track(number: number, { granted, end }: SequenceWait): Promise<SequenceGrant> {
+    return new Promise((resolve) => {
+      void Promise.resolve(granted).then(resolve);
+      this.#turns.set(number, () => {
+        end();
+        resolve({});
+      });
+    });
+  }
+
   /** Cleans up after the worker has exited. Its jobs keep running, as they do when a client disconnects. */
   onWorkerExit(): void {
     for (const mailbox of this.#mailboxes.values()) mailbox.close();
     this.#mailboxes.clear();
-    for (const turn of this.#turns.values()) turn.end();
+    for (const end of this.#turns.values()) end();
     this.#turns.clear();
     this.#jobs.clear();
   }

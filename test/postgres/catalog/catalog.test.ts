@@ -256,7 +256,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       await take('s', 50);
       await client.query('BEGIN');
       await client.query(`SELECT nextval('s')`);
-      const [reported] = await column("SELECT multimaster.claim_values('{1,2,3}', '{}')");
+      const [reported] = await column("SELECT multimaster.claim_values(true, '{1,2,3}', '{}')");
       expect(JSON.parse(String(reported))).toEqual([
         { sequence: 'public.s', fresh: false, blocks: [[3, '{[1,1844)}', true]] },
       ]);

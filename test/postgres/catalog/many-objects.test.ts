@@ -12,7 +12,7 @@ import { CopyLoader } from '../../../src/features/reclone/logical-copy/loader.ts
 import { LogicalCopy } from '../../../src/features/reclone/logical-copy/logical-copy.ts';
 import { copyName } from '../../../src/features/reclone/logical-copy/names.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
-import { SavedSequencePositions } from '../../../src/features/sequences/saved-positions.ts';
+import { SavedSequencePositions } from '../../../src/features/sequences/blocks/saved-positions.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 

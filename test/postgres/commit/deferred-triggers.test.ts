@@ -112,8 +112,9 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     const client = await c.connect(2);
     await client.query(later('INSERT INTO audit DEFAULT VALUES'));
     await client.end();
-    const used = 'SELECT used FROM multimaster.sequence_block WHERE node = 2';
-    await expect.poll(async () => (await c.on(1, used)).rows).toEqual([{ used: true }]);
+    const reserved = `SELECT position > defined AS reserved FROM multimaster.reservation_of('audit_id_seq')`;
+    await expect.poll(async () => (await c.on(1, reserved)).rows).toEqual([{ reserved: true }]);
+    expect((await c.on(3, 'INSERT INTO audit DEFAULT VALUES RETURNING id')).rows).toEqual([{ id: 2 }]);
   });
 
   it('has its generated columns computed alike, or is refused', async () => {

@@ -2,14 +2,14 @@ import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
 import { WRITER_SETTINGS } from '../../../src/features/sequences/allocation-writer.ts';
-import { LAGGING } from '../../../src/features/sequences/lagging-blocks.ts';
+import { LAGGING } from '../../../src/features/sequences/blocks/lagging-blocks.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../../support/postgres.ts';
 
 const SEQUENCES = 1700;
 const ROWS_READ = `SELECT sum(pg_stat_get_xact_tuples_returned(r))::int AS n
   FROM unnest('{pg_sequence,pg_trigger,pg_depend,multimaster.sequence_run,multimaster.sequence_block}'::regclass[]) t,
     LATERAL (SELECT t::oid AS r UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = t) i`;
-const CLAIM = `SELECT multimaster.claim_values('{1,2}', '{}')`;
+const CLAIM = `SELECT multimaster.claim_values(true, '{1,2}', '{}')`;
 const UNCLAIMED = 'SELECT multimaster.has_unclaimed_values(NULL)';
 
 describe.each(BOTH_VERSIONS)('among many sequences on $name', ({ postgresBin: bin }) => {

@@ -208,6 +208,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'switch_triggers(text)': 'It returns to "replica" only in a transaction that was in that mode, as a seal proves.',
   'take_origin(text,pg_lsn,double precision,text)': "It needs the committer's seal for this very transaction.",
   'take_subscription_everywhere(name)': "It acts only if the session's role has the privileges of a superuser owner.",
+  'used_positions(oid[])': 'It shows only the positions of sequences that the session has just used.',
   'use_row_versions(regclass[],boolean,boolean)': 'It has the effect of reading ctid, and needs the same privilege.',
   'tell_new_tables()': "It sends the other nodes the caller's new tables, and reads those as their owners.",
   'tell_session(text[],boolean,name[])': "It sends the caller's true roles, and the true values of its settings.",
@@ -216,13 +217,14 @@ export const HARMLESS: Readonly<Record<string, string>> = {
 
 /** SECURITY DEFINER functions that refuse every caller but the proxy (src/catalog/sql/security/proxy-calls.sql). */
 export const PROXY_ONLY: Readonly<Record<string, string>> = {
-  'claim_values(integer[],oid[])': 'The session must send its result to the other nodes.',
+  'claim_values(boolean,integer[],oid[])': 'The session must send its result to the other nodes.',
   'copy_procedure(oid,text,text)': 'It needs neither TEMPORARY nor USAGE on plpgsql, as CALL does not.',
   'begin_effects(bigint,text,text)': 'The announced statement must follow it.',
   'create_cursor_table(integer,oid[],integer[])': 'It needs no TEMPORARY, as a cursor does not.',
   'emit_message(text,bytea)': 'For other callers it emits only what is true or without effect.',
   'end_effects()': 'The announced statement must have ended.',
   'end_role_statement()': 'The announced statement must have ended.',
+  'position_for_bounds(regclass,text)': 'ALTER SEQUENCE must follow it.',
   'ready_for_bounds(regclass,text)': 'ALTER SEQUENCE must follow it.',
   'send_verifiers(name)': 'The session must have announced the change of the role.',
   'settle_new_tables()': 'The session must have announced the table.',

@@ -73,14 +73,27 @@ describe.each(BOTH_VERSIONS)('the analysis finds the sequences that $name uses',
     [1, `CREATE TABLE copied AS SELECT nextval('s')`],
     [0, `UPDATE t SET note = 'copy this into t'`],
     [0, `INSERT INTO t VALUES (1, 'given')`],
-    [0, 'SELECT last_value FROM s'],
     [0, 'SELECT * FROM t, b'],
   ] as [number, string][])('%i in %s', async (count, sql) => {
     await client.query(`BEGIN; ${sql}`);
     const used = (await client.query<{ seqrelid: number }>(USED)).rows.map(({ seqrelid }) => seqrelid);
     await client.query('ROLLBACK');
     const paths = { isWanted: false, get: () => ({ setting: 'tenant4, public', role: 'postgres' }), keep: () => {} };
-    const found = analyzer.sequencesOf({ text: Buffer.from(sql) }, UTF8, paths).map(({ oid }) => oid);
+    const found = analyzer.sequencesOf({ text: Buffer.from(sql) }, UTF8, paths).sequences.map(({ oid }) => oid);
     expect([used.length, new Set(found)]).toEqual([count, new Set(used)]);
+  });
+
+  it.each([
+    ['SELECT last_value FROM s', { sequences: [{ name: 'public.s' }], isExact: true, takesAny: false }],
+    [`SELECT setval('s', 1)`, { sequences: [{ name: 'public.s' }], isExact: true, takesAny: false }],
+    ['TABLE pg_sequences', { readsAny: true, takesAny: false }],
+    [`SELECT dynamic('b')`, { takesAny: true }],
+    [`SELECT nextval(note) FROM t`, { takesAny: true }],
+    ['INSERT INTO temporary_table VALUES (1)', { takesAny: true }],
+    ['TRUNCATE t RESTART IDENTITY', { takesAny: true }],
+    ['SELECT * FROM temporary_table', { takesAny: false }],
+    ['INSERT INTO t DEFAULT VALUES', { takesAny: false, readsAny: false, isExact: false }],
+  ])('and what else %s needs', (sql, expected) => {
+    expect(analyzer.sequencesOf({ text: Buffer.from(sql) }, UTF8)).toMatchObject(expected);
   });
 });

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { Commits } from '../../../src/ports/commits.ts';
 import type { Claims } from '../../../src/ports/lease.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
-import { withAllocationScope } from '../../../src/features/sequences/allocation-scope.ts';
+import { withAllocationScope } from '../../../src/features/sequences/blocks/allocation-scope.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

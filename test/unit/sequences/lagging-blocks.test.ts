@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { LaggingBlocks } from '../../../src/features/sequences/lagging-blocks.ts';
+import { LaggingBlocks } from '../../../src/features/sequences/blocks/lagging-blocks.ts';
 
 it('keeps its connection during a series of new sequences, but not for occasional ones', async () => {
   vi.useFakeTimers();

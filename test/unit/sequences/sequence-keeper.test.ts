@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { idleLease } from '../../support/idle-lease.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { Databases } from '../../../src/proxy/databases.ts';
-import { SequenceKeeper } from '../../../src/features/sequences/sequence-keeper.ts';
+import { SequenceKeeper } from '../../../src/features/sequences/blocks/sequence-keeper.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 
 const nodes = [{ id: 1, peer: { host: 'node1', port: 1 } }];
@@ -22,6 +22,9 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     log,
     databases: () => [],
     nodes: () => [],
+    isMixed: () => false,
+    converts: () => false,
+    onConverted: () => undefined,
     reportUnordered: () => Promise.resolve(undefined),
     safety: () => undefined,
     carry: unused,

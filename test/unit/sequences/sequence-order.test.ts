@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { Handovers } from '../../../src/features/sequences/handovers.ts';
-import { LaggingBlocks } from '../../../src/features/sequences/lagging-blocks.ts';
-import { SequenceOrder } from '../../../src/features/sequences/sequence-order.ts';
+import { Handovers } from '../../../src/features/sequences/blocks/handovers.ts';
+import { LaggingBlocks } from '../../../src/features/sequences/blocks/lagging-blocks.ts';
+import { SequenceOrder } from '../../../src/features/sequences/blocks/sequence-order.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => vi.useRealTimers());

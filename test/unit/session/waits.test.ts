@@ -136,11 +136,25 @@ const CASES: Record<WaitReason, Case> = {
     queries: ['BEGIN', INSERT],
     arrange: ({ options }) => {
       const privileges = { limit: () => [], mayUseSequence: () => true };
-      const analyzer = { privileges, scopesOf: () => [], sequencesOf: () => [{ oid: 1 }] };
+      const analyzer = { privileges, scopesOf: () => [], sequencesOf: () => ({ sequences: [{ oid: 1 }] }) };
       vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(true);
       vi.spyOn(Analysis.prototype, 'analyzer', 'get').mockReturnValue(analyzer as never);
       Object.assign(options.commits.lease, { claims: { schema: never } });
       Object.assign(options.ddl, { sequenceMover: { beginTurn: () => ({ granted: never(), end: nothing }) } });
+    },
+  },
+  'sequence check': {
+    endsBy: ['cancel'],
+    queries: [INSERT],
+    arrange: ({ server, options }) => {
+      server.rows.set('multimaster.probe', ['on,16384 16384 1 7']);
+      vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(true);
+      Object.assign(options.commits.lease, { claims: { schema: never } });
+      const sequenceMover = {
+        beginTurn: () => ({ granted: {}, end: nothing }),
+        check: () => ({ granted: never(), end: nothing }),
+      };
+      Object.assign(options.ddl, { sequenceMover });
     },
   },
   'advisory lock': {

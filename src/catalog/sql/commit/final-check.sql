@@ -89,7 +89,8 @@ BEGIN
     FROM json_to_record(current_setting('multimaster.session_told')::json)
       t (names text[], of_user boolean, path name[]);
   END IF;
-  PERFORM set_config('{{LATE_SEQUENCES}}', multimaster.unclaimed_sequences(), false);
+  PERFORM set_config('{{LATE_SEQUENCES}}',
+    concat(multimaster.unclaimed_sequences(), ';', multimaster.used_positions(NULL)), false);
   RETURN NULL;
 END
 $function$;

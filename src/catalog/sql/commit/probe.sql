@@ -4,7 +4,9 @@
 -- - The value of synchronous_commit if it wrote. The probe has then written the gid to the WAL. A prefix from
 --   transactions/unprepared.sql is added if PostgreSQL may be unable to prepare the transaction.
 -- - Null if the session must run the full probe (session/commit/probe.ts), because the transaction used a feature that
---   needs more work, or a sequence that may need an allocation.
+--   needs more work, or has defined a sequence.
+--
+-- The positions of the sequences that the transaction may have used follow, each after a comma (sequences/keys.sql).
 --
 -- Sessions call `probe`. For a fast-path transaction (sql/side-effects.ts), `confined_to` lists the sequences that it
 -- may have used, and `probe` runs just one query for each that it did use. For other transactions `confined_to` is
@@ -25,7 +27,7 @@ DECLARE
   has_changed_catalogs boolean;
   used pg_catalog.oid[];
   held pg_catalog.text;
-  one pg_catalog.oid;
+  {{sequence_variables}}
 BEGIN
   IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN
     PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
@@ -89,25 +91,27 @@ BEGIN
         CONTINUE WHEN NOT EXISTS (
           SELECT FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}} AND l.relation OPERATOR(pg_catalog.=) one);
       END IF;
-      {{check_sequence_range}}
-      IF NOT FOUND THEN RETURN NULL; END IF;
+      {{read_position}}
     END LOOP;
   END IF;
-  RETURN {{emit_gid(pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit')))}};
+  RETURN {{emit_gid(pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit'), positions))}};
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.probe(gid text, looks_after_sequences boolean, confined_to oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
-  one pg_catalog.oid;
+  {{sequence_variables}}
 BEGIN
   IF looks_after_sequences AND coalesce(pg_catalog.cardinality(confined_to), 1) OPERATOR(pg_catalog.>) 0 THEN
     IF {{has_set_sequences}} THEN RETURN NULL; END IF;
     IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL
       AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'
     THEN
-      IF multimaster.has_unclaimed_values(confined_to) THEN RETURN NULL; END IF;
+      IF pg_catalog.cardinality(coalesce(confined_to, multimaster.touched_sequences())) OPERATOR(pg_catalog.>) 0 THEN
+        IF multimaster.has_unclaimed_values(confined_to) THEN RETURN NULL; END IF;
+        positions := multimaster.used_positions(confined_to);
+      END IF;
     END IF;
   END IF;
   IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{needs_full_probe}}
@@ -116,14 +120,13 @@ BEGIN
     IF confined_to IS NULL AND {{may_become_read_only}} THEN
       IF multimaster.pending_cursors() IS NOT NULL THEN RETURN NULL; END IF;
     END IF;
-    RETURN multimaster.written(gid, looks_after_sequences);
+    RETURN multimaster.written(gid, looks_after_sequences) OPERATOR(pg_catalog.||) coalesce(positions, '');
   END IF;
   FOREACH one IN ARRAY confined_to LOOP
     CONTINUE WHEN NOT (looks_after_sequences AND {{was_read(one)}});
-    {{check_sequence_range}}
-    IF NOT FOUND THEN RETURN NULL; END IF;
+    {{read_position}}
   END LOOP;
-  RETURN {{emit_gid(pg_catalog.current_setting('synchronous_commit'))}};
+  RETURN {{emit_gid(pg_catalog.concat(pg_catalog.current_setting('synchronous_commit'), positions))}};
 END
 $function$;
 
@@ -142,14 +145,27 @@ pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 
 -- statistics counters do not show the use of a cached value.
 {{was_read(s.seqrelid)}} OR s.seqcache OPERATOR(pg_catalog.>) 1
 
--- @define check_sequence_range
--- Checks the sequence whose OID is in the variable `one`. Sets FOUND if its last value is between quiet_low and
--- quiet_high, in which case the commit needs no allocation for it. This check reads the sequence's page, so later
--- `was_read` tests consider the sequence used.
-PERFORM FROM multimaster.sequence_run k
-WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
-  AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
-  AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high AND {{is_latest_run(k)}};
+-- @define sequence_variables
+one pg_catalog.oid;
+direction integer;
+positions pg_catalog.text;
+
+-- @define read_position
+-- Adds the position of the sequence whose OID is in the variable `one`. That reads the sequence's page, so later
+-- `was_read` tests consider the sequence used. A sequence with blocks instead needs the full probe, unless its last
+-- value is between quiet_low and quiet_high.
+SELECT k.direction INTO direction FROM multimaster.sequence_key k
+WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one);
+IF FOUND THEN
+  positions := {{with_use(positions, one, direction)}};
+ELSE
+  PERFORM FROM multimaster.sequence_run k
+  WHERE k.sequence OPERATOR(pg_catalog.=) one
+    AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
+    AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
+    AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high AND {{is_latest_run(k)}};
+  IF NOT FOUND THEN RETURN NULL; END IF;
+END IF;
 
 -- @define is_own_write_lock
 -- Whether `l` is a RowExclusiveLock of this session. nextval() holds that lock until the transaction ends.

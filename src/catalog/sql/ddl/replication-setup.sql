@@ -97,7 +97,9 @@ BEGIN
     CONTINUE WHEN touched.relkind IS NULL;
     IF touched.relkind = 'S' THEN
       IF multimaster.takes_steps(touched.relation) THEN PERFORM multimaster.align_sequence(touched.relation);
-      ELSE PERFORM multimaster.sequence_defined(touched.relation);
+      ELSIF {{has_blocks(touched.relation)}} THEN PERFORM multimaster.sequence_defined(touched.relation);
+      -- The probe finds the sequences that need a key by the reads of their pages (sequences/touched.sql).
+      ELSIF multimaster.is_origin() THEN PERFORM pg_sequence_last_value(touched.relation);
       END IF;
     ELSE
       IF touched.relkind = 'r' THEN
@@ -134,6 +136,7 @@ BEGIN
     IF dropped.object_type = 'table' THEN
       DELETE FROM multimaster.identity k WHERE k.relation = dropped.objid;
     ELSIF dropped.object_type = 'sequence' THEN
+      PERFORM multimaster.drop_key(dropped.objid);
       DELETE FROM multimaster.sequence k WHERE k.sequence = dropped.objid;
       DELETE FROM multimaster.sequence_run k WHERE k.sequence = dropped.objid;
       DELETE FROM multimaster.sequence_suspension k WHERE k.sequence = dropped.objid;

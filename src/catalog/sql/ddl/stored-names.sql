@@ -99,7 +99,7 @@ BEGIN
     IF altered.classid = 'pg_class'::regclass AND multimaster.is_active() THEN
       PERFORM multimaster.fix_exact(c.oid) FROM {{relations_of(relations)}} WHERE c.relpersistence = 'p';
     END IF;
-    -- An allocation of sequence values is sent with the sequence's qualified name, and locks one of these rows.
+    -- An allocation of a sequence block is sent with the sequence's qualified name, and locks one of these rows.
     PERFORM FROM multimaster.sequence_block b WHERE b.sequence = ANY (relations) FOR UPDATE;
   END LOOP;
 END

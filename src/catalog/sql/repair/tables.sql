@@ -131,13 +131,16 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     THEN NOT to_jsonb(k) @> '{"conenforced": false}' END
 $function$;
 
--- Whether a sequence may still return one of the numbers, as far as this node knows. That holds for a number beyond all
--- blocks, in an unused block, or in this node's block after the current position (sequences/blocks.sql).
+-- Whether a sequence may still return one of the numbers, as far as this node knows. That holds for a number beyond the
+-- server's position or the reservation. With blocks, it holds beyond all blocks, in an unused block, or in this node's
+-- block after the current position.
 CREATE OR REPLACE FUNCTION multimaster.repair_may_repeat(relation regclass, numbers numeric[]) RETURNS boolean
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
     SELECT FROM multimaster.sequence_range(relation) s, multimaster.read_sequence(relation) r, unnest(numbers) n
-    WHERE n * s.sign >= (SELECT max(upper(b.held)) FROM multimaster.sequence_block b WHERE b.sequence = relation)
+    WHERE NOT {{has_blocks(relation)}} AND 2 * n * s.sign
+        >= least(multimaster.sequence_position(relation, s.sign), (multimaster.reservation_of(relation)).position)
+      OR n * s.sign >= (SELECT max(upper(b.held)) FROM multimaster.sequence_block b WHERE b.sequence = relation)
       OR EXISTS (
         SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> 0 AND b.held @> (n * s.sign)
           AND (NOT b.used OR b.node = multimaster.own_node() AND (n - r.last_value) * s.sign >= r.is_called::integer)))

@@ -56,7 +56,7 @@ END
 $function$;
 
 -- Called by the wrapper of setval(). A sequence that is set back on one server would return its values again. nextval()
--- needs no guard, because it only skips values, and each COMMIT checks that the node owns the ones that it has used.
+-- needs no guard, because it only skips values, and each COMMIT checks that no other node has taken the same ones.
 CREATE OR REPLACE FUNCTION multimaster.refuse_direct_setval(sequence regclass) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.refuse_bypass(format('setval() on "%s"', c.relname)) FROM pg_class c

@@ -1,5 +1,5 @@
 -- The position of a sequence in the whole cluster. The session redirects a query's reads of sequences to these objects
--- (sql/sequences/last-value.ts).
+-- (sql/sequences/last-value.ts). Only a sequence with blocks needs that, as beside a proxy before SINCE_0_11.
 
 -- @install
 
@@ -99,6 +99,13 @@ BEGIN
     -- PostgreSQL shows no position for a temporary sequence of another session.
     IF pg_is_other_temp_schema((SELECT c.relnamespace FROM pg_class c WHERE c.oid = relation)) THEN
       SELECT NULL, NULL INTO last_value, is_called;
+    END IF;
+    -- A statement through a proxy has the turn. Any other gets an upper bound, as for a dump of a standby.
+    IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND {{may_read_position(relation)}} THEN
+      SELECT k.direction * floor(r.position / 2.0) AS last, mod(r.position, 2) <> 0 AS called INTO known
+      FROM multimaster.sequence_key k, multimaster.reservation_of(relation) r
+      WHERE k.sequence = relation AND r.position > coalesce(2::numeric * k.direction * last_value, r.position - 1);
+      IF FOUND THEN SELECT known.last, known.called INTO last_value, is_called; END IF;
     END IF;
     RETURN;
   END IF;

@@ -216,7 +216,16 @@ const SEQUENCE_BLOCKS: SourceTable = {
     WHERE sequence IN (SELECT oid FROM pg_catalog.pg_class)`,
 };
 
-const SUBSCRIPTIONS = Object.entries({
+const SEQUENCE_KEYS: SourceTable = {
+  ...SEQUENCE_BLOCKS,
+  name: 'sequence_key',
+  columns: ['sequence', 'key', 'defined', 'direction', 'filenode'],
+  query: `SELECT sequence, key, defined, direction, filenode FROM multimaster.sequence_key
+    WHERE sequence IN (SELECT oid FROM pg_catalog.pg_class)`,
+};
+
+const PLAIN_TABLES = Object.entries({
+  sequence_reservation: ['key', 'era', 'position'],
   subscription: ['key', 'name', 'enabled', 'tables'],
   subscription_progress: ['key', 'part', 'position'],
 }).map(([name, columns]): SourceTable => ({
@@ -230,13 +239,13 @@ const SUBSCRIPTIONS = Object.entries({
 }));
 
 /**
- * Returns the proxy's own tables that must be copied. The tables for sequence blocks and subscriptions are omitted if
+ * Returns the proxy's own tables that must be copied. The tables for sequences and subscriptions are omitted if
  * they are empty, because the receiver may run an older version that lacks them. They are always empty while any node
  * runs such a version.
  */
 export async function readProxyTables(connection: ServerConnection): Promise<readonly SourceTable[]> {
   const proxyTables = [...PROXY_TABLES];
-  for (const table of [SEQUENCE_BLOCKS, ...SUBSCRIPTIONS])
+  for (const table of [SEQUENCE_BLOCKS, SEQUENCE_KEYS, ...PLAIN_TABLES])
     if ((await connection.query(`SELECT FROM multimaster.${table.name} LIMIT 1`)).length > 0) proxyTables.push(table);
   return proxyTables;
 }

@@ -8,7 +8,7 @@ import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
 import { waitFor, type TimeSpent } from '../../wait.ts';
-import { sequencesFor } from '../sequences/sequence-order.ts';
+import { sequencesFor } from '../sequences/turns.ts';
 
 const ACCESS_MODE = /only|write/i;
 const ISOLATION_LEVEL = /isolation/i;

@@ -16,7 +16,8 @@ export function mayHaveBecomeWrite(context: BaseContext, claims: Claims, text: B
   if (verdict !== 'read') return verdict !== 'parse';
   if (classifier.changingSince === undefined || transaction.schema.any) return false;
   const { analyzer } = Analysis.of(classifier, claims, database, hooks.log);
-  if (analyzer === undefined || classifier.isDeferred || analyzer.sequencesOf({ text }, link).length > 0) return true;
+  if (analyzer === undefined || classifier.isDeferred || analyzer.sequencesOf({ text }, link).sequences.length > 0)
+    return true;
   const scopes = analyzer.scopesOf({ text }, link, harmlessNames(context));
   return scopes.some(({ table, mode }) => table !== '' || mode === 'any');
 }

@@ -18,6 +18,7 @@ import { isInUsableBlock, waitFor, type TimeSpent } from '../../wait.ts';
 
 export type LeaseContext = ContextWith<
   | 'usesLease'
+  | 'sequenceFailures'
   | 'ensureGid'
   | 'willRun'
   | 'modes'

@@ -12,6 +12,7 @@ import { literal } from '../../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../../sql/text/grammar.ts';
 import { Words } from '../../../sql/text/words.ts';
 import { withoutPassword } from '../../../sql/schema/role-password.ts';
+import { sendPositions } from '../sequences/sequences.ts';
 import { readyForBounds } from '../../../sql/sequences/sequence-bounds.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { AnnouncedDdl } from '../../../ports/schema.ts';
@@ -196,6 +197,8 @@ function* announce(context: DdlContext, style: Style, text: ClientText): Corouti
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
   const waitError = yield* awaitSchemaChanges(context, style, ddl);
   if (waitError !== undefined) return failureOf(context, errorResponse(waitError));
+  const unsent = yield* sendPositions(context, style, readyForBounds(ddl.statement, 'position_for_bounds'));
+  if (unsent !== undefined) return failureOf(context, unsent);
   const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement, redacted?.role);
   const { message, token } = context.ddl.announce(context.ensureGid(), ordinal, ddl);
   // Hexadecimal is independent of client_encoding and standard_conforming_strings.

@@ -11,6 +11,7 @@ import { sendProbe } from '../../commit/probe.ts';
 import { rollBack, takeAbort } from '../../commit/rollback.ts';
 import type { CommitError } from '../../commit/rollback.ts';
 import { runDdl } from './ddl.ts';
+import { sequencesFor } from '../sequences/turns.ts';
 import { leaseFor } from '../lease/lease.ts';
 import { awaitTables } from './migrations.ts';
 import { retry } from '../../query/retry.ts';
@@ -71,6 +72,8 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   if (leaseError !== undefined) return yield* fail(context, errorResponse(leaseError));
   const tableWaitError = yield* awaitTables(context, 'simple', statement);
   if (tableWaitError !== undefined) return yield* fail(context, tableWaitError);
+  const turnError = yield* sequencesFor(context, 'simple', statement);
+  if (turnError !== undefined) return yield* fail(context, errorResponse(turnError));
   context.willRun(statement.locks);
   const segment = context.clientSegment({
     offset: statement.offset,

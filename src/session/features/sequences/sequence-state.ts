@@ -1,5 +1,8 @@
-import type { SequenceGrant, SequenceTurn } from '../../../ports/schema.ts';
+import type { SequenceGrant, SequenceNeed, SequenceWait } from '../../../ports/schema.ts';
 import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
+
+export const NO_SEQUENCE: SequenceNeed = { sequences: [], isAll: false, isExact: false, isBulk: false };
+export const ANY_SEQUENCE: SequenceNeed = { ...NO_SEQUENCE, isAll: true, isExact: true };
 
 interface TableName {
   readonly schema: string;
@@ -13,6 +16,18 @@ interface TableName {
 export class SequenceFailures {
   #duplicateIn: TableName | undefined;
   #hasLostValues = false;
+  #isCautious = false;
+  #cachedSince = performance.now();
+
+  /** True from a loss of values until a commit with values. Statements then take all turns, in case one is unforeseen. */
+  get isCautious(): boolean {
+    return this.#isCautious;
+  }
+
+  /** When the session last had no cached values. */
+  get cachedSince(): number {
+    return this.#cachedSince;
+  }
 
   get hasDuplicate(): boolean {
     return this.#duplicateIn !== undefined;
@@ -25,7 +40,12 @@ export class SequenceFailures {
 
   /** Records that a transaction was rolled back because it had used another node's sequence values. */
   valuesLost(): void {
-    this.#hasLostValues = true;
+    this.#hasLostValues = this.#isCautious = true;
+    this.#cachedSince = performance.now();
+  }
+
+  valuesChecked(): void {
+    this.#isCautious = false;
   }
 
   takeDuplicate(): TableName | undefined {
@@ -41,14 +61,24 @@ export class SequenceFailures {
   }
 }
 
-/** A transaction's turns at its sequences (sequence-order.ts). */
+/** A transaction's turns at its sequences (turns.ts). */
 export class SequenceTurnState {
-  /** The sequences that deferred triggers may use. */
-  readonly deferred: NamedSequence[] = [];
+  /** The names and OIDs of the sequences that have got a new key in this transaction. */
+  defined: { readonly names: readonly string[]; readonly oids: readonly number[] } | undefined;
+  #deferred = NO_SEQUENCE;
   /** The turns of the statements that may still be running. */
-  readonly #turns: { readonly turn: SequenceTurn; readonly sequences: readonly NamedSequence[] }[] = [];
+  readonly #turns: SequenceWait[] = [];
   /** The request of the next statement. */
   #next: { grant?: SequenceGrant } | undefined;
+
+  /** What deferred triggers and cursors need. */
+  get deferred(): SequenceNeed {
+    return this.#deferred;
+  }
+
+  get hasDeferred(): boolean {
+    return this.#deferred !== NO_SEQUENCE;
+  }
 
   get state(): 'none' | 'waiting' | 'answered' {
     return this.#next === undefined ? 'none' : this.#next.grant === undefined ? 'waiting' : 'answered';
@@ -58,23 +88,35 @@ export class SequenceTurnState {
     return this.#next?.grant?.refused;
   }
 
-  has({ oid }: NamedSequence): boolean {
-    return this.#turns.some(({ sequences }) => sequences.some((one) => one.oid === oid));
+  defer(more: readonly NamedSequence[], isAll: boolean): void {
+    if (more.length === 0 && !isAll) return;
+    const known = this.#deferred.sequences;
+    const sequences = [...known, ...more.filter(({ oid }) => !known.some((one) => one.oid === oid))];
+    this.#deferred = { ...ANY_SEQUENCE, sequences, isAll: isAll || this.#deferred.isAll };
   }
 
-  defer(sequence: NamedSequence): void {
-    if (!this.deferred.some(({ oid }) => oid === sequence.oid)) this.deferred.push(sequence);
-  }
-
-  async request(turn: SequenceTurn, sequences: readonly NamedSequence[]): Promise<SequenceGrant> {
+  /** Returns true if the answer is known. Otherwise `wake` is called when it is. */
+  request(turn: SequenceWait, wake: () => void): boolean {
     const next: { grant?: SequenceGrant } = (this.#next = {});
-    this.#turns.push({ turn, sequences });
-    return (next.grant = await turn.granted);
+    const { granted } = turn;
+    this.keep(turn);
+    if (granted instanceof Promise)
+      void granted.then((grant) => {
+        next.grant = grant;
+        wake();
+      });
+    else next.grant = granted;
+    return next.grant !== undefined;
+  }
+
+  /** Makes sure that a wait ends with the transaction. */
+  keep(wait: SequenceWait): void {
+    this.#turns.push(wait);
   }
 
   /** Records that the next statement may run without a turn. */
   needsNone(): void {
-    this.#next = { grant: { strict: [], refused: undefined } };
+    this.#next = { grant: {} };
   }
 
   willRun(): void {
@@ -83,7 +125,7 @@ export class SequenceTurnState {
 
   /** Only deferred triggers take values during PREPARE TRANSACTION. */
   willPrepare(): void {
-    if (this.deferred.length === 0) this.end();
+    if (!this.hasDeferred) this.end();
   }
 
   statementsEnded(): void {
@@ -92,6 +134,6 @@ export class SequenceTurnState {
 
   end(): void {
     this.#next = undefined;
-    while (this.#turns.length > 0) this.#turns.pop()?.turn.end();
+    while (this.#turns.length > 0) this.#turns.pop()?.end();
   }
 }

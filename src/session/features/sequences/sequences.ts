@@ -1,4 +1,4 @@
-import type { SequenceAllocations } from '../../../catalog/sequence-message.ts';
+import { readAllocations, type SequenceAllocations } from '../../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../../catalog/sql/constants.ts';
 import { withTimeout } from '../../../runtime/deadline.ts';
 import { PgError } from '../../../runtime/errors.ts';
@@ -9,22 +9,25 @@ import type { Style } from '../../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../../commit/rollback.ts';
 import type { CommitError } from '../../commit/rollback.ts';
 import { waitForResult } from '../../wait.ts';
+import { checkValues, valuesLost } from './values.ts';
 
 type SequencesContext = ContextWith<
   'advisory' | 'advisoryIfUsed' | 'ensureGid' | 'recordLoss' | 'resetTransaction' | 'sequenceFailures'
 >;
 
+type SendingContext = ContextWith<'ensureGid'>;
+
 /** The longest time, in milliseconds, for which the reply to a commit waits for the renewal of sequence blocks. */
 const RENEWAL_WAIT = 2000;
 
 /**
- * Returns an SQL expression for the probe. It allocates to this node the sequence values that the transaction has used.
- * Undefined if the proxy does not manage sequences.
+ * Returns an SQL expression for the probe. It gives keys to the sequences that the transaction has defined, and allocates
+ * the values that it has taken from blocks. Undefined if the proxy does not manage sequences.
  */
 export function allocationExpression({ ddl, transaction }: SequencesContext): string | undefined {
   if (ddl.sequences === undefined) return undefined;
   const [nodes, allocated] = [ddl.sequences.nodes.join(), transaction.clientPrepared?.allocatedSequences.join() ?? ''];
-  return `multimaster.claim_values('{${nodes}}', '{${allocated}}')`;
+  return `multimaster.claim_values(${ddl.sequences.isMixed}, '{${nodes}}', '{${allocated}}')`;
 }
 
 /**
@@ -36,6 +39,11 @@ export function* completeAllocations(
   style: Style,
   allocations: SequenceAllocations,
 ): Coroutine<CommitError> {
+  const { defined, names } = allocations;
+  const altered = defined.filter((one) => one.altered).map(({ oid }) => oid);
+  const stale = altered.length === 0 ? undefined : yield* checkValues(context, style, [], altered);
+  if (stale !== undefined) return stale;
+  if (defined.length > 0) context.transaction.sequenceTurn.defined = { names, oids: defined.map(({ oid }) => oid) };
   const disorder = yield* checkOrder(context, allocations);
   if (disorder !== undefined) return yield* abortWith(context, style, errorResponse(disorder));
   const { toSend, lost, due } =
@@ -98,8 +106,29 @@ function* allocateSeparately(
   return allocations;
 }
 
+/**
+ * Before a statement that may change the bounds of sequences, sends their positions to the other nodes. `calls` are
+ * those of `readyForBounds`. Returns the error, if any.
+ */
+export function* sendPositions(
+  context: SendingContext,
+  style: Style,
+  calls: readonly string[],
+): Coroutine<Buffer | undefined> {
+  if (calls.length === 0 || context.ddl.sequences === undefined) return undefined;
+  const query = context.inject(style, `${PROXY_MARK}SELECT ${calls.join(', ')}`);
+  yield* answered(query);
+  if (query.failed !== undefined) return query.failed;
+  for (const answer of query.rows[0]) {
+    const toSend = readAllocations(answer)?.toSend;
+    const failed = toSend === undefined ? undefined : yield* sendAllocations(context, style, toSend);
+    if (failed !== undefined) return failed;
+  }
+  return undefined;
+}
+
 /** Writes the allocations to the transaction's WAL as a logical message. Returns the error, if any. */
-function* sendAllocations(context: SequencesContext, style: Style, allocations: string): Coroutine<Buffer | undefined> {
+function* sendAllocations(context: SendingContext, style: Style, allocations: string): Coroutine<Buffer | undefined> {
   const content = context.ddl.sequences?.allocationMessage(context.ensureGid(), allocations) ?? '';
   const hex = Buffer.from(content).toString('hex');
   const sent = context.inject(
@@ -143,9 +172,3 @@ export function* moveSequenceAfterDuplicate(context: SequencesContext): Coroutin
 export function* valuesMoved(context: SequencesContext): Coroutine<boolean> {
   return context.sequenceFailures.takeLoss() || (yield* moveSequenceAfterDuplicate(context));
 }
-
-export const valuesLost = (sequence: string): PgError =>
-  new PgError('40001', 'could not serialize access due to concurrent use of a sequence', {
-    detail: `Sequence ${sequence} has reached the values of another node, and continues with a new block.`,
-    hint: 'Retry the transaction.',
-  });

@@ -16,6 +16,7 @@ import { rollBack, takeAbort } from '../../commit/rollback.ts';
 import type { CommitError } from '../../commit/rollback.ts';
 import { restoreReadOnlyDefault } from '../../query/fail.ts';
 import { mayTakeHiddenLocks } from '../../query/route.ts';
+import { sequencesFor } from '../sequences/turns.ts';
 import { leaseFor } from '../lease/lease.ts';
 import { POSSIBLE_WRITE } from '../../../sql/kinds.ts';
 
@@ -80,6 +81,7 @@ function* findCalled(context: Context, style: Style, statement: ProcedureText): 
 
 export interface CallOptions {
   readonly style: Style;
+  readonly text: Buffer;
   /** Rebuilds the client's messages with `sql` in place of the original text. */
   readonly messages: (sql: Buffer) => Buffer;
   /** Whether the statement may lock rows or tables. */
@@ -161,12 +163,13 @@ function* runLocally(context: Context, style: Style, statements: readonly string
   return steps.find(({ failed }) => failed !== undefined)?.failed;
 }
 
-function* beginTransaction(context: Context, { style, locks, takesLocks }: CallOptions): Coroutine {
+function* beginTransaction(context: Context, { style, locks, takesLocks, text }: CallOptions): Coroutine {
   context.resetTransaction();
   yield* reconcileLocks(context, style);
   if (takesLocks || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
-  // The result can be ignored: if a cancel request ends this wait for the lease, `serveGates` ends the procedure.
+  // The results can be ignored: if a cancel request ends one of these waits, `serveGates` ends the procedure.
   yield* leaseFor(context, style, { kind: POSSIBLE_WRITE, locks });
+  yield* sequencesFor(context, style, { kind: POSSIBLE_WRITE, locks, source: { text } });
   context.willRun(locks);
 }
 

@@ -1,4 +1,6 @@
 import { LATE_SEQUENCES } from '../../../catalog/sql/constants.ts';
+import { readSequenceUses } from '../../../catalog/sequence-uses.ts';
+import { verdictOn } from '../sequences/values.ts';
 import { HAS_HAD_TEMPORARY } from '../../../catalog/sql/fragments.ts';
 import { textOf } from '../../../runtime/sql-text.ts';
 import { answeredOrLost } from '../../context.ts';
@@ -57,16 +59,26 @@ const TAKE_LATE_SEQUENCES =
   `pg_catalog.set_config('${LATE_SEQUENCES}', '', false)`;
 
 /**
- * After a commit, allocates to this node the sequence values that deferred triggers have used, so that no other node
- * hands them out.
+ * After a commit, reserves the sequence values that deferred triggers have taken, so that no other node returns them
+ * after a failure.
  */
-export function* allocateLateSequences(context: FinalCheckContext, style: Style): Coroutine {
+export function* allocateLateSequences(
+  context: FinalCheckContext & ContextWith<'sequenceFailures'>,
+  style: Style,
+): Coroutine {
   const { classifier, database, ddl, gate } = context;
   if (classifier.defersTriggers === false || gate !== undefined || ddl.sequences === undefined) return;
   if (context.backend.isLost) return;
   const query = context.injectFixed(style, TAKE_LATE_SEQUENCES);
   yield* answeredOrLost(context, query);
-  const late = query.rows.at(0)?.[0] ?? '';
+  const [late, positions = ''] = (query.rows.at(0)?.[0] ?? '').split(';');
+  const uses = readSequenceUses(positions);
+  const verdict = uses.length === 0 ? undefined : yield* verdictOn(context, uses);
+  if (typeof verdict === 'string')
+    context.hooks.log.warn(
+      { database, sequence: verdict },
+      'a deferred trigger may have repeated a value of a sequence',
+    );
   for (const relation of late === '' ? [] : late.split(',').map(Number))
     yield* waitForResult(context, 'sequence allocation', ddl.sequences.allocateUsed(database, relation, false, true));
 }

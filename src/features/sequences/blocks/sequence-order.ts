@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { HandoverMessage } from '../../cluster/messages.ts';
-import type { SequenceGrant, SequenceMover, SequenceTurn } from '../../ports/schema.ts';
-import { withTimeout } from '../../runtime/deadline.ts';
-import type { NodeId } from '../../runtime/ids.ts';
-import { MAX_SEQUENCES, orderedRate } from '../../sql/scopes/sequence-rate.ts';
-import type { NamedSequence } from '../../sql/scopes/sequences.ts';
+import type { HandoverMessage } from '../../../cluster/messages.ts';
+import type { SequenceGrant, SequenceWait } from '../../../ports/schema.ts';
+import { withTimeout } from '../../../runtime/deadline.ts';
+import type { NodeId } from '../../../runtime/ids.ts';
+import { MAX_SEQUENCES, orderedRate } from './sequence-rate.ts';
+import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
 import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions, type HandoverTerms } from './handovers.ts';
 import { LaggingBlocks, type LaggingBlocksOptions } from './lagging-blocks.ts';
 import { SequenceTurns } from './sequence-turns.ts';
@@ -13,6 +13,8 @@ import { SequenceTurns } from './sequence-turns.ts';
 const BACKOFF = 2000;
 /** Milliseconds for which a running statement delays a handover. */
 const TURN = 500;
+/** The most sequences that are handed over for one statement. Each handover takes a commit. */
+const MAX_HANDOVERS = 32;
 /** Under strict order: the same delay, the longest wait of a statement, and the pause between its attempts. */
 const STRICT = { turn: 5000, timeout: 15_000, pause: 100 };
 
@@ -40,10 +42,10 @@ const FIND = `SELECT s.seqrelid AS oid, multimaster.plain_name(s.seqrelid) AS na
 FROM pg_catalog.pg_sequence s WHERE s.seqrelid = pg_catalog.to_regclass($1)`;
 
 /**
- * Keeps sequences in time order, so that a later nextval() returns a later value even on another node. It decides when
- * statements run and when blocks are handed over (docs/internals/sequences.md).
+ * Keeps sequences in time order beside a proxy before SINCE_0_11. It decides when statements run and when blocks are
+ * handed over (docs/internals/sequence-blocks.md).
  */
-export class SequenceOrder implements SequenceMover {
+export class SequenceOrder {
   readonly #options: SequenceOrderOptions;
   readonly #handovers: Handovers;
   readonly #lagging: LaggingBlocks;
@@ -76,7 +78,9 @@ export class SequenceOrder implements SequenceMover {
     for (const sequence of sequences ?? []) this.#handovers.changed(database, sequence);
   }
 
-  beginTurn(database: string, sequences: readonly NamedSequence[]): SequenceTurn {
+  beginTurn(database: string, used: readonly NamedSequence[]): SequenceWait {
+    const sequences = used.length > MAX_HANDOVERS ? [] : used.filter((one) => this.#needsTurn(database, one));
+    if (sequences.length === 0) return { granted: {}, end: () => undefined };
     const strict = sequences.map(({ name }) => name).filter((name) => this.#options.isStrict(database, name));
     const statement: Statement = { turns: [], missing: new Set(strict), isWaiting: true };
     const timeout = strict.length > 0 ? STRICT.timeout : HANDOVER_TIMEOUT;
@@ -85,7 +89,7 @@ export class SequenceOrder implements SequenceMover {
       const refused = [...statement.missing].at(0);
       if (!isOrdered && refused === undefined && statement.isWaiting) this.#options.countDisorder('handover', 1);
       statement.isWaiting = false;
-      return { strict, refused };
+      return { refused };
     });
     const end = (): void => {
       statement.isWaiting = false;
@@ -94,12 +98,15 @@ export class SequenceOrder implements SequenceMover {
     return { granted, end };
   }
 
-  reportSkipped(database: string, { oid, name }: NamedSequence, statements: number): Promise<boolean> {
+  /** A statement that exceeds its sequence's rate runs without a turn. */
+  #needsTurn(database: string, { oid, name, isRead }: NamedSequence): boolean {
     const { isAvailable, isStrict, countDisorder } = this.#options;
+    if (isRead === 'redirected') return false;
     const turns = this.#turnsOf(database, oid);
+    if (turns.rate.take(performance.now()) || isStrict(database, name)) return true;
     turns.skippedAt = performance.now();
-    if (isAvailable() && turns.frontIn !== this.#stateOf(database).version) countDisorder('rate', statements);
-    return Promise.resolve(isStrict(database, name));
+    if (isAvailable() && turns.frontIn !== this.#stateOf(database).version) countDisorder('rate', 1);
+    return false;
   }
 
   reportUnordered(database: string, sequences: readonly NamedSequence[]): Promise<string | undefined> {

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { HandoverMessage } from '../../cluster/messages.ts';
-import type { ControlClient } from '../../postgres/control-client.ts';
-import type { NodeId } from '../../runtime/ids.ts';
-import type { Logger } from '../../runtime/log.ts';
-import { PendingRequests } from '../../runtime/pending-requests.ts';
-import type { AllocationWriter } from './allocation-writer.ts';
+import type { HandoverMessage } from '../../../cluster/messages.ts';
+import type { ControlClient } from '../../../postgres/control-client.ts';
+import type { NodeId } from '../../../runtime/ids.ts';
+import type { Logger } from '../../../runtime/log.ts';
+import { PendingRequests } from '../../../runtime/pending-requests.ts';
+import type { AllocationWriter } from '../allocation-writer.ts';
 
 /** Milliseconds that a node waits for the answer to its request for a handover. */
 export const HANDOVER_TIMEOUT = 2000;
@@ -62,7 +62,7 @@ const suspend = async (client: ControlClient, oid: number, pause = 0): Promise<b
   (await client.ask(`SELECT WHERE multimaster.suspend_run(${SEQUENCE}, $2)`, [oid, pause])).rowCount === 1;
 
 /**
- * Hands sequence blocks between nodes (catalog/sql/sequences/order.sql). A sequence's _front_ is the node that has the
+ * Hands sequence blocks between nodes (upgrade/postgres/sequence-blocks/order.sql). A sequence's _front_ is the node that has the
  * highest block in use. It exchanges the rest of that block for another node's unused block, a _reserve_.
  *
  * The calls for one sequence must not overlap.
@@ -117,7 +117,7 @@ export class Handovers {
   async give(terms: HandoverTerms, recipient: NodeId, isRunning: boolean): Promise<boolean> {
     const { self, writer } = this.#options;
     const { database, oid, maySuspend } = terms;
-    const call = { sql: `multimaster.hand_over(${SEQUENCE}, $2)`, values: [oid, recipient], isHandover: true };
+    const call = { sql: `multimaster.hand_over(${SEQUENCE}, $2)`, values: [oid, recipient], needsNoScope: true };
     const handOver = async (client: ControlClient): Promise<boolean> =>
       (await writer.commit(client, database, call)).toSend !== undefined;
     const isDone = await writer.run(database, async (client) => {

@@ -1,4 +1,4 @@
-import { TokenBucket } from '../../runtime/token-bucket.ts';
+import { TokenBucket } from '../../../runtime/token-bucket.ts';
 
 /**
  * The rate up to which sequences are kept in time order, unless their order is strict. It limits both the turns at one

@@ -1,16 +1,17 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import pg from 'pg';
-import { TestCluster } from '../../support/cluster.ts';
-import { openClient } from '../../support/clients.ts';
+import { TestCluster } from '../../../support/cluster.ts';
+import { duringUpgrade } from '../../../support/held-version.ts';
+import { openClient } from '../../../support/clients.ts';
 
 // These tests turn `sequences.ordered` off, so a node stays in its block until it must leave it.
-// sequence-order.test.ts covers the default.
-describe('sequences', () => {
+// order.test.ts covers the default.
+describe('sequences with blocks', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
 
   beforeAll(async () => {
-    cluster = await TestCluster.start({ settings: { sequences: { ordered: false } } });
+    cluster = await TestCluster.start({ ...(await duringUpgrade()), settings: { sequences: { ordered: false } } });
     await cluster.ready();
     nodes = [1, 2, 3].map((id) => new pg.Client({ connectionString: cluster.node(id).uri }));
     for (const node of nodes) {

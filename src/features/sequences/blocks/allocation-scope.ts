@@ -1,6 +1,6 @@
-import type { Commits } from '../../ports/commits.ts';
-import type { Logger } from '../../runtime/log.ts';
-import type { Scope } from '../../sql/core/scopes.ts';
+import type { Commits } from '../../../ports/commits.ts';
+import type { Logger } from '../../../runtime/log.ts';
+import type { Scope } from '../../../sql/core/scopes.ts';
 
 /** Milliseconds to wait for the write lease. After that, sequence values are allocated without it. */
 const LONGEST_WAIT = 2000;

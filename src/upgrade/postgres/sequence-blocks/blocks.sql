@@ -1,6 +1,9 @@
--- Divides the values of each sequence among the nodes in blocks (docs/internals/sequences.md). A sequence keeps the
--- definition that its owner gave it. The table sequence_block, which is equal on all nodes, has each node's ranges in
--- its column "held". There is one row for each node, so concurrent allocations conflict like updates of a row.
+-- Proxies before SINCE_0_11 divide the values of each sequence among the nodes in blocks. The files of this folder do
+-- the same beside such a proxy, and until conversion.sql has run (docs/internals/sequence-blocks.md).
+--
+-- A sequence keeps the definition that its owner gave it. The table sequence_block, which is equal on all nodes, has
+-- each node's ranges in its column "held". There is one row for each node, so concurrent allocations conflict like
+-- updates of a row.
 --
 -- nextval() is local, and does not check the blocks. At COMMIT, claim_values() checks the sequences that the
 -- transaction has used. Usually their values lie in the node's block, and nothing needs to be done. With its first
@@ -231,6 +234,7 @@ BEGIN
   INSERT INTO multimaster.sequence_block AS b
   VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
   ON CONFLICT (sequence, node) DO UPDATE SET used = true;
+  {{refuse_converted}}
   -- Check the range again under a lock. Another node may have allocated or begun to use these values after the caller
   -- chose them.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
@@ -440,38 +444,6 @@ BEGIN
 END
 $function$;
 
--- Before PREPARE TRANSACTION, calls claim() to check and allocate the values of each sequence that the transaction may
--- have used. Returns the results as a JSON array, or null if there are none.
---
--- "nodes" lists all data nodes. "claimed" lists sequences to skip: the proxy has allocated their values in a separate
--- transaction, which this transaction's snapshot may not show.
-CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  touched oid[] := multimaster.touched_sequences();
-  relation regclass;
-  claim jsonb;
-  claims jsonb[];
-BEGIN
-  IF touched = '{}' OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
-  {{require_proxy(claim_values)}}
-  -- "touched" can include sequences of earlier transactions, because statistics counters linger for up to a second. A
-  -- transaction that changed only temporary objects must not check those sequences. The check locks them, which would
-  -- force a PREPARE TRANSACTION, and PostgreSQL refuses that after the use of true temporary objects.
-  IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
-  FOREACH relation IN ARRAY touched LOOP
-    CONTINUE WHEN relation::oid = ANY (claimed);
-    claim := multimaster.claim(relation, {{was_set(relation)}}, nodes);
-    IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
-  END LOOP;
-  -- A result with non-ASCII characters is returned in hexadecimal, so that it is the same in every client_encoding.
-  IF claims::text COLLATE "C" ~ '[^ -~]' THEN
-    RETURN jsonb_build_array(encode(multimaster.to_utf8(to_jsonb(claims)::text), 'hex'))::text;
-  END IF;
-  RETURN to_jsonb(claims)::text;
-END
-$function$;
-
 -- Replays another node's allocation message: stores its blocks, and moves this server's sequence if this node's block
 -- has been replaced.
 CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks jsonb, is_fresh boolean) RETURNS void
@@ -492,6 +464,7 @@ BEGIN
   SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
+  {{refuse_converted}}
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
   -- Check that this node keeps the values that it has used, but only if the allocation has changed its block, or if
   -- table sequence_run has no row for the sequence yet. In other cases the check could race with this node's move to
@@ -551,11 +524,6 @@ BEGIN
   END IF;
 END
 $function$;
-
--- @grants
-
--- Every session calls this at COMMIT.
-GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 
 -- @define initial_block_span
 -- The width of a node's initial block. The number of values in the block is this width divided by the increment.

@@ -1,8 +1,8 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { installCatalog } from '../../../src/catalog/install.ts';
-import { WRITER_SETTINGS } from '../../../src/features/sequences/allocation-writer.ts';
-import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../../support/postgres.ts';
+import { installCatalog } from '../../../../src/catalog/install.ts';
+import { WRITER_SETTINGS } from '../../../../src/features/sequences/allocation-writer.ts';
+import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../../../support/postgres.ts';
 
 const SUSPEND = `multimaster.suspend_run('s', 0)`;
 const RESUME = `multimaster.resume_run('s')`;

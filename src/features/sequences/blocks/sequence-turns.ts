@@ -1,7 +1,7 @@
 import pLimit from 'p-limit';
-import { assert } from '../../runtime/assert.ts';
-import { withTimeout } from '../../runtime/deadline.ts';
-import { calmRate } from '../../sql/scopes/sequence-rate.ts';
+import { assert } from '../../../runtime/assert.ts';
+import { withTimeout } from '../../../runtime/deadline.ts';
+import { calmRate, orderedRate } from './sequence-rate.ts';
 import { Congestion } from './congestion.ts';
 
 /** Orders the statements and handovers of one sequence on this node. */
@@ -13,6 +13,7 @@ export class SequenceTurns {
   /** The time at which a statement last used the sequence without a turn, because of its rate. */
   skippedAt = -Infinity;
   readonly congestion = new Congestion();
+  readonly rate = orderedRate();
   /** The running statements, each with the time at which its turn began. */
   readonly #running = new Map<object, number>();
   readonly #weak = new WeakSet<object>();

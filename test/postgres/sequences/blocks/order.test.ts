@@ -1,15 +1,16 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { waitFor } from '../../support/wait-for.ts';
-import { queryOnce } from '../../support/query-once.ts';
-import { openClient } from '../../support/clients.ts';
-import { FEW_CLIENTS, startCluster, WITH_WORKERS, type TestCluster } from '../../support/cluster.ts';
+import { waitFor } from '../../../support/wait-for.ts';
+import { queryOnce } from '../../../support/query-once.ts';
+import { duringUpgrade } from '../../../support/held-version.ts';
+import { openClient } from '../../../support/clients.ts';
+import { FEW_CLIENTS, startCluster, WITH_WORKERS, type TestCluster } from '../../../support/cluster.ts';
 
 const NODES = [1, 2, 3];
 const INSERT = 'INSERT INTO t (v) VALUES (0) RETURNING id';
 const PATIENT = { timeout: 60_000 };
 
-describe('the order of sequence values', () => {
+describe('the order of sequence values in blocks', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
 
@@ -18,7 +19,7 @@ describe('the order of sequence values', () => {
   }
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ ...WITH_WORKERS, ...FEW_CLIENTS })).ready();
+    cluster = await (await startCluster({ ...WITH_WORKERS, ...FEW_CLIENTS, ...(await duringUpgrade()) })).ready();
   });
   afterAll(() => cluster.stop());
   beforeEach(async () => {

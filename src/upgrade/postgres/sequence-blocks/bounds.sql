@@ -22,13 +22,7 @@ BEGIN
   IF multimaster.is_origin() THEN
     {{require_proxy(ready_for_bounds)}}
   END IF;
-  IF owner <> '' THEN
-    relation := (
-      SELECT d.objid FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-      WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation AND a.attname = owner
-        AND d.classid = 'pg_class'::regclass AND d.deptype = 'i'
-    );
-  END IF;
+  IF owner <> '' THEN relation := {{identity_sequence(relation, owner)}}; END IF;
   SELECT * INTO run FROM multimaster.sequence_run k
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
   IF run.first IS NULL

@@ -7,7 +7,7 @@
 -- node uses a higher block, the node eventually moves to a new block above it. Moving wastes the rest of the old block,
 -- so the node first takes enough values from it (docs/internals/sequences.md).
 --
--- The proxy calls these functions in transactions of its own (features/sequences/handovers.ts).
+-- The proxy calls these functions in transactions of its own (features/sequences/blocks/handovers.ts).
 
 -- @install
 

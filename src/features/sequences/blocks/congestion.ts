@@ -1,4 +1,4 @@
-import { assert } from '../../runtime/assert.ts';
+import { assert } from '../../../runtime/assert.ts';
 
 /** The share of the time in which statements may queue without causing congestion. */
 const TOLERATED = 0.1;

@@ -4,8 +4,9 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { startCluster, type TestCluster } from '../../support/cluster.ts';
-import { BOTH_VERSIONS, testedBin } from '../../support/postgres.ts';
+import { startCluster, type TestCluster } from '../../../support/cluster.ts';
+import { duringUpgrade } from '../../../support/held-version.ts';
+import { BOTH_VERSIONS, testedBin } from '../../../support/postgres.ts';
 
 const FIRST_BLOCK = 32_768;
 const POLL = { timeout: 60_000 };
@@ -20,7 +21,7 @@ describe.each(BOTH_VERSIONS)('the blocks of a sequence on $name', ({ postgresBin
   let other: pg.Client;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, postgresBin })).ready();
+    cluster = await (await startCluster({ relays: false, postgresBin, ...(await duringUpgrade()) })).ready();
   });
   afterAll(() => cluster.stop());
   beforeEach(async () => {

@@ -1,10 +1,10 @@
 import { dirname, join } from 'node:path';
 import * as z from 'zod';
-import { hasOwnTable } from '../../catalog/own-schema.ts';
-import type { ControlClient } from '../../postgres/control-client.ts';
-import type { KnownDatabase } from '../../replication/databases/known-databases.ts';
-import { removeDurably, replaceDurably } from '../../runtime/durable-file.ts';
-import { readStateFile } from '../../runtime/state-file.ts';
+import { hasOwnTable } from '../../../catalog/own-schema.ts';
+import type { ControlClient } from '../../../postgres/control-client.ts';
+import type { KnownDatabase } from '../../../replication/databases/known-databases.ts';
+import { removeDurably, replaceDurably } from '../../../runtime/durable-file.ts';
+import { readStateFile } from '../../../runtime/state-file.ts';
 
 const FILE = 'sequences.json';
 
@@ -13,7 +13,7 @@ export const readSavedPositions = (dataDir: string): SavedPositions =>
 
 /**
  * Preserves this node's sequence positions across a reclone. Positions are not replicated, and each node takes values
- * from its own blocks (catalog/sql/sequences/blocks.sql), so the donor's data does not show how far this node had got.
+ * from its own blocks (upgrade/postgres/sequence-blocks/blocks.sql), so the donor's data does not show how far this node had got.
  * The positions are saved before the old data is replaced, and applied to the copy before the node uses it.
  */
 export class SavedSequencePositions {

@@ -1,6 +1,6 @@
-import type { ControlClient } from '../../postgres/control-client.ts';
-import type { NodeId } from '../../runtime/ids.ts';
-import type { AllocationWriter } from './allocation-writer.ts';
+import type { ControlClient } from '../../../postgres/control-client.ts';
+import type { NodeId } from '../../../runtime/ids.ts';
+import type { AllocationWriter } from '../allocation-writer.ts';
 
 /**
  * When another node has changed the sequence blocks, this node waits this many milliseconds. It then checks whether its
@@ -57,7 +57,7 @@ export interface LaggingBlocksOptions {
   readonly onMoved: (database: string) => void;
 }
 
-/** Replaces this node's sequence blocks that have fallen behind those of others (catalog/sql/sequences/order.sql). */
+/** Replaces this node's sequence blocks that have fallen behind those of others (upgrade/postgres/sequence-blocks/order.sql). */
 export class LaggingBlocks {
   readonly #options: LaggingBlocksOptions;
   readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();

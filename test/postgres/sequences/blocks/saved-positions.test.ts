@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
-import { installCatalog } from '../../../src/catalog/install.ts';
-import { SavedSequencePositions } from '../../../src/features/sequences/saved-positions.ts';
-import { ControlClient } from '../../../src/postgres/control-client.ts';
-import { startPostgres } from '../../support/postgres.ts';
-import type { TestPostgres } from '../../support/postgres.ts';
-import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
+import { installCatalog } from '../../../../src/catalog/install.ts';
+import { SavedSequencePositions } from '../../../../src/features/sequences/blocks/saved-positions.ts';
+import { ControlClient } from '../../../../src/postgres/control-client.ts';
+import { startPostgres } from '../../../support/postgres.ts';
+import type { TestPostgres } from '../../../support/postgres.ts';
+import { makeTempDir, removeTempDir } from '../../../support/temp-dir.ts';
 
 const NODE = 2;
 let server: TestPostgres;

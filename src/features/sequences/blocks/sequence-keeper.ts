@@ -1,10 +1,10 @@
-import type { SequenceMover, Sequences } from '../../ports/schema.ts';
-import { isCreated } from '../../replication/databases/known-databases.ts';
-import type { Gid, NodeId } from '../../runtime/ids.ts';
-import { literal } from '../../runtime/sql-text.ts';
-import type { SafetyNames } from '../../sql/names.ts';
-import { ConversionScans } from '../../upgrade/postgres/conversion-scans.ts';
-import { AllocationWriter, type AllocationWriterOptions } from './allocation-writer.ts';
+import type { SequenceMover, Sequences } from '../../../ports/schema.ts';
+import { isCreated } from '../../../replication/databases/known-databases.ts';
+import type { Gid, NodeId } from '../../../runtime/ids.ts';
+import { literal } from '../../../runtime/sql-text.ts';
+import type { SafetyNames } from '../../../sql/names.ts';
+import { ConversionScans } from '../../../upgrade/postgres/conversion-scans.ts';
+import { AllocationWriter, type AllocationWriterOptions } from '../allocation-writer.ts';
 
 const NODES = '$1::pg_catalog.int4[]';
 
@@ -21,11 +21,15 @@ export interface SequenceKeeperOptions extends AllocationWriterOptions {
   /** Returns the cached facts about a database's schema. Every schema change replaces the object. */
   readonly safety: (database: string) => SafetyNames | undefined;
   readonly reportUnordered: SequenceMover['reportUnordered'];
+  readonly isMixed: () => boolean;
+  /** Whether this node converts the sequences from blocks to turns. Two nodes that did would conflict. */
+  readonly converts: () => boolean;
+  readonly onConverted: (database: string, sequences: readonly string[]) => void;
 }
 
 /**
  * Allocates new sequence blocks for this node before its values run out, in transactions that commit on all nodes
- * (catalog/sql/sequences/blocks.sql).
+ * (upgrade/postgres/sequence-blocks/blocks.sql).
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: AllocationWriter;
@@ -54,6 +58,10 @@ export class SequenceKeeper implements Sequences {
     await this.writer.stop();
   }
 
+  scanSoon(): void {
+    this.#scans.hurry();
+  }
+
   /** Disconnects from a database. The next allocation there connects again. */
   async leave(database: string): Promise<void> {
     await this.writer.leave(database);
@@ -67,6 +75,10 @@ export class SequenceKeeper implements Sequences {
 
   get nodes(): readonly NodeId[] {
     return this.#options.nodes();
+  }
+
+  get isMixed(): boolean {
+    return this.#options.isMixed();
   }
 
   allocationMessage(gid: Gid, allocations: string): string {
@@ -132,14 +144,22 @@ export class SequenceKeeper implements Sequences {
     return done;
   }
 
-  /** Advances the conversion of interleaved sequences. Returns whether this node has nothing left to do. */
+  /**
+   * Advances the conversion of sequences from interleaved values to blocks, and from blocks to turns. Returns whether
+   * this node has nothing left to do.
+   */
   async #convert(database: string): Promise<boolean> {
     const { writer } = this;
-    const call = { sql: `multimaster.take_over_steps(${NODES})`, values: [this.nodes] };
+    const { isMixed, converts, onConverted, log } = this.#options;
+    const toTurns = !isMixed() && converts() ? 'multimaster.convert_sequences()' : 'NULL';
+    const call = { sql: `coalesce(multimaster.take_over_steps(${NODES}), ${toTurns})`, values: [this.nodes] };
     const allocations = await writer.run(database, (client) => writer.commit(client, database, call));
     if (allocations === undefined) return false;
     if (allocations.toSend === undefined) writer.release(database);
-    else this.#options.log.info({ database }, 'converting sequences from steps to blocks');
+    else {
+      log.info({ database }, 'converting sequences');
+      onConverted(database, allocations.names);
+    }
     return allocations.toSend === undefined;
   }
 }

@@ -1,0 +1,65 @@
+import { describe, expect, it } from 'vitest';
+import { compile } from '../compile.ts';
+import type { Mutation } from '../mutations.ts';
+import { SCENES, type runSeed } from './run.ts';
+
+const SEEDS = Number(process.env['SEEDS'] ?? 12);
+const CORE = 'src/features/sequences/core';
+
+async function load(mutation?: Mutation): Promise<typeof runSeed> {
+  const script = await compile('test/sim/sequences/run.ts', 'esm', mutation);
+  const url = `data:text/javascript;base64,${Buffer.from(script).toString('base64')}`;
+  return ((await import(/* @vite-ignore */ url)) as { runSeed: typeof runSeed }).runSeed;
+}
+
+describe('turns at sequences', () => {
+  it.each(SCENES)('break no rule in the scene %s', async (scene) => {
+    const run = await load();
+    const outcomes = Array.from({ length: SEEDS }, (_, at) => ({ seed: at + 1, ...run(at + 1, scene) }));
+    expect(outcomes.filter(({ broken }) => broken !== undefined)).toEqual([]);
+    expect(outcomes.some(({ counts }) => counts.parked > 0)).toBe(scene !== 'calm');
+  });
+
+  it.each([
+    [
+      'a recall ignores running statements',
+      'calm',
+      /^gapless/,
+      'mover.ts',
+      'if (at <= now) releasable',
+      'if (at) releasable',
+    ],
+    ['a node does not park', 'blocked', /^commits/, 'sequence.ts', 'if (!parks) return', 'if (parks || !parks) return'],
+    ['a crossed spot is not doubted', 'bulk', /^unique/, 'sequence.ts', 'if (verdict !== turn.verdict)', 'if (false)'],
+    [
+      'an unforeseen value commits',
+      'bulk',
+      /^(unique|order)/,
+      'sequence.ts',
+      "? position : 'unknown';\n  }",
+      '? position : position;\n  }',
+    ],
+    ['a commit needs no reservation', 'calm', /^reserved/, 'turns.ts', 'return isReserved;', 'return true;'],
+    [
+      "a failed node's turn is trusted",
+      'faults',
+      /^(unique|order)/,
+      'arbiter.ts',
+      'view !== this.#view.id })',
+      'false })',
+    ],
+    [
+      'a lost message is not made up for',
+      'faults',
+      /^progress/,
+      'mover.ts',
+      'if (now < this.#syncAt) return;',
+      'if (now < this.#syncAt || this.#round) return;',
+    ],
+  ] as const)('are found wrong if %s', async (name, scene, rule, file, from, to) => {
+    const run = await load({ name, edits: [[`${CORE}/${file}`, from, to]] } as Mutation);
+    let seed = 1;
+    while (seed < 100 && !rule.test(run(seed, scene).broken ?? '')) seed += 1;
+    expect(run(seed, scene).broken).toMatch(rule);
+  });
+});

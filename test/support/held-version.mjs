@@ -1,0 +1,18 @@
+/**
+ * Loaded into a proxy by proxy-with.mjs. The leader records the protocol version of the last release, as if one voter
+ * ran that release, until the cluster's folder has the file `upgraded`.
+ */
+import { existsSync } from 'node:fs';
+import { dirname, extname, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+
+const main = process.env.PGMM_TEST_MAIN;
+const load = (name) => import(pathToFileURL(join(dirname(main), name + extname(main))).href);
+const file = join(dirname(process.argv[process.argv.indexOf('--config') + 1]), '..', 'upgraded');
+
+const { LeaderDuties } = await load('cluster/core/leader-duties');
+const { OLDEST_VERSION } = await load('commit/core/protocol-version');
+const { onVersion } = LeaderDuties.prototype;
+LeaderDuties.prototype.onVersion = function (from, version) {
+  onVersion.call(this, from, existsSync(file) ? version : OLDEST_VERSION);
+};
