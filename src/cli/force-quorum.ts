@@ -2,6 +2,7 @@ import { Command } from 'commander';
 import { isMap, type YAMLSeq } from 'yaml';
 import { adminToken } from '../admin/token.ts';
 import { recordFormerOutcomes } from '../cluster/clients/former-outcomes.ts';
+import { IdentityFile } from '../cluster/identity/identity.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
@@ -63,6 +64,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   const text = singleNodeConfig(file, config, decision);
   if (reached !== undefined) print(reached);
   for (const line of dryRun ? lines : shortened(lines)) print(line);
+  if (hasCopiedLog(config)) print('data_dir is a copy: commits that were made after it was taken would be lost');
   print('recovery targets would be reset, and synchronous_standby_names emptied if too few standbys are connected');
   print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
   if (dryRun && options.pointInTime)
@@ -111,7 +113,7 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   const serverLog = await findServerLog(config, pointInTime === true);
   const running = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
   const others = await runningOthers(config);
-  const hasQuorum = (running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config);
+  const hasQuorum = (running?.leader ?? null) !== null || (await countVoters(config, others)) >= majorityOf(config);
   if (hasQuorum && serverLog.isRestored && others.length > 0)
     throw new Error(
       `this server was restored, but node ${others.map(({ id }) => id).join(', ')} still runs: stop pgmm there`,
@@ -134,6 +136,21 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
     lines,
     outcomes,
   };
+}
+
+const hasCopiedLog = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.isCopy === true;
+
+/** Counts this node and the running `others`, except those whose copied `data_dir` waits for an absent voter. */
+async function countVoters(config: Config, others: Config['nodes']): Promise<number> {
+  const running = others.length + 1;
+  if (running === config.nodes.length && config.referee === undefined) return running;
+  const token = adminToken(config.cluster.secret);
+  // A node whose admin port does not answer is counted, which is the safe assumption.
+  const answers = await Promise.allSettled(others.map((other) => askStatus(adminOf(other), token)));
+  const statuses = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
+  if (statuses.length < others.length || statuses.some(({ leader }) => leader !== null)) return running;
+  const copies = statuses.filter(({ node, unconfirmedCopies }) => unconfirmedCopies?.includes(node) === true);
+  return running - copies.length - Number(hasCopiedLog(config));
 }
 
 /**

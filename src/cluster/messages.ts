@@ -360,6 +360,8 @@ export interface Heartbeat {
   readonly lineage?: LineageReport | undefined;
   /** Whether the sender has its voting right. */
   readonly votes: boolean;
+  /** Whether the sender does not vote because of core/copied-log.ts. Proxies before SINCE_0_11 omit and ignore it. */
+  readonly isCopy?: boolean | undefined;
   /**
    * Set during a reclone: the log index after which the sender will need history to catch up from its copy. It can be
    * below `committed`.

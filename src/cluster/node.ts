@@ -7,6 +7,7 @@ import type { Message } from '../consensus/core/messages.ts';
 import type { Founders, VoterState } from '../consensus/core/voting-right.ts';
 import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { Leadership } from '../consensus/core/types.ts';
+import { commandText } from '../runtime/command-text.ts';
 import { HybridClock } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
@@ -102,6 +103,8 @@ export class ClusterNode implements LocalNode {
   /** Lets callers wait for a state of NodeCore. The conditions are checked after it has handled events. */
   readonly conditions = new Conditions();
   readonly heartbeatTimes = new HeartbeatTimes();
+  /** Whether this node waits for the other voters to confirm its copied `data_dir`. */
+  isUnconfirmedCopy = false;
   readonly #options: ClusterNodeOptions;
   readonly #lastHeartbeats = new Map<NodeId, Heartbeat>();
   readonly #heartbeatPace: HeartbeatPace;
@@ -185,6 +188,7 @@ export class ClusterNode implements LocalNode {
       needed: data?.needed,
       lineage: data?.lineage,
       votes: this.hasVotingRight,
+      isCopy: this.isUnconfirmedCopy,
       decided: raft.decided,
       version: PROTOCOL_VERSION,
       security: SECURITY_LEVEL,
@@ -359,11 +363,23 @@ export class ClusterNode implements LocalNode {
     return [...this.#lastHeartbeats].filter(([, { votes }]) => !votes).map(([node]) => node);
   }
 
+  /** The nodes, including this one, that do not vote until their copied `data_dir` is confirmed. */
+  get unconfirmedCopies(): readonly NodeId[] {
+    const peers = [...this.#lastHeartbeats].filter(([, { isCopy }]) => isCopy === true).map(([node]) => node);
+    return this.isUnconfirmedCopy ? [this.#options.settings.self, ...peers] : peers;
+  }
+
   /** While there is no leader, describes any missing voting right that may be the cause. */
   get votingRightProblem(): string | undefined {
     if (this.core.hasLeader) return undefined;
     const own = this.core.votingRightProblem;
     if (own !== undefined) return own;
+    const copy = this.unconfirmedCopies.at(0);
+    if (copy !== undefined)
+      return (
+        `data_dir of node ${copy} is a copy that the other voters must confirm: start them all, or run ` +
+        `"${commandText('force-quorum')}" if one is lost`
+      );
     const others = this.withoutVotingRight;
     if (others.length === 0) return undefined;
     if (others.length > 1)

@@ -20,6 +20,8 @@ export interface AdmissionParts {
   readonly lineage: LineageCheck;
   /** The reason why the decision log on disk must not be used, if any. */
   readonly logRefusal: Refusal | undefined;
+  /** Returns why the log cannot be used yet, if `data_dir` is a copy. */
+  readonly copyRefusal: () => Refusal | undefined;
   /** Returns the index of the last log entry on disk. */
   readonly lastIndex: () => LogIndex;
   /**
@@ -80,6 +82,8 @@ export class ServerAdmission implements ServerCheck {
       onChecked();
     }
     if (!this.#isAdopted) await refuseOtherProxy(client, this.#config);
+    const unconfirmed = this.#parts.copyRefusal();
+    if (unconfirmed !== undefined) throw new IdentityError(unconfirmed);
   }
 
   async adopt(client: ControlClient): Promise<void> {

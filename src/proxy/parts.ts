@@ -133,6 +133,7 @@ export interface LinkParts {
    * that the log was restored from an older copy.
    */
   readonly onLogRegressed: (had: LogIndex, reason: string) => void;
+  readonly onLogConfirmed: (peer: NodeId, last: LogIndex) => void;
 }
 
 /** Returns the TLS settings for the peer port. `report` is called if changed certificate files are unusable. */
@@ -170,6 +171,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex, starts }),
     version: () => node().core.logState.version,
     onWentBack: onLogRegressed,
+    onLogConfirmed: parts.onLogConfirmed,
     onMessage: (from, message) => {
       // Ignore Raft messages from a peer that this node cannot answer. A leader that gets no answers stops sending
       // entries, but still sends heartbeats. If this node accepted those heartbeats, it would believe that it has a

@@ -267,6 +267,8 @@ export class Proxy {
       ...this.#disk,
       state: identity.voterState,
       isLogRefused: this.#identity.logRefusal !== undefined,
+      isCopy: identity.isCopy,
+      persistConfirmation: () => identity.persistConfirmation(),
       peerLogs: new PeerLogs(identity.peers),
       metrics: this.#metrics,
       compactEvery: this.#config.raft.retainEntries,
@@ -312,6 +314,7 @@ export class Proxy {
       lineage: this.#lineage,
       logRefusal: this.#identity.logRefusal,
       lastIndex: () => this.#voter.raft.status.durableIndex,
+      copyRefusal: () => this.#voter.copyRefusal,
       onChecked: () => this.#startVoting(),
     });
   }

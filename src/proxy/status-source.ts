@@ -197,6 +197,7 @@ export class NodeStatusSource implements StatusSource {
       voters: node.core.logState.voters ?? null,
       voiceless: node.core.votingRightProblem ?? null,
       voicelessPeers: node.withoutVotingRight,
+      unconfirmedCopies: node.unconfirmedCopies,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
       impairments: node.core.health.impairments.map((one) => ({
         ...one,

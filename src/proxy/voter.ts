@@ -5,6 +5,7 @@ import type { NodeList } from '../cluster/core/node-list.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { SecretChange } from '../cluster/secrets/secret-change.ts';
+import type { Refusal } from '../cluster/identity/identity.ts';
 import { namesToPresent } from '../cluster/identity/met-logs.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { refuseOtherNodes } from '../cluster/stored-voters.ts';
@@ -15,6 +16,7 @@ import type { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
+import { CopyCheck } from './copy-check.ts';
 import {
   createDeparture,
   createLinks,
@@ -32,6 +34,9 @@ interface VoterOptions
   readonly state: VoterState;
   /** Whether the log on disk is known to be incomplete. It is not used then, and says nothing about the voters. */
   readonly isLogRefused?: boolean;
+  /** Whether `data_dir` is a copy. `start` then takes effect only when the other voters have confirmed the log. */
+  readonly isCopy: boolean;
+  readonly persistConfirmation: () => Promise<void>;
   readonly metrics: Metrics;
   /** The number of log entries between two compactions. */
   readonly compactEvery: number;
@@ -52,6 +57,9 @@ export class Voter {
   #nodes!: NodeList;
   #departure!: Departure;
   #isStarted = false;
+  #isStartDue = false;
+  /** Defined while the log of a copied `data_dir` is unconfirmed. */
+  #copyCheck: CopyCheck | undefined;
 
   constructor(config: Config, log: Logger, options: VoterOptions) {
     const { restored, store, state, metrics } = options;
@@ -62,7 +70,13 @@ export class Voter {
     this.#options = options;
     this.peerLogs = options.peerLogs;
     this.secrets = createSecretChange(config, log, { ...options, links: () => this.links });
-    this.links = createLinks(config, log, { ...options, secrets: this.secrets, raft, ownLog: state.name });
+    this.links = createLinks(config, log, {
+      ...options,
+      secrets: this.secrets,
+      raft,
+      ownLog: state.name,
+      onLogConfirmed: (peer, last) => this.#copyCheck?.onConfirmed(peer, last),
+    });
     this.links.metLogs = () => namesToPresent({ ...state, counts: this.#hasVotingRight }, this.peerLogs.records);
     this.referee = createReferee(config, log, metrics, this.secrets.keyring, raft);
     this.raft = createRaft(config, {
@@ -76,6 +90,7 @@ export class Voter {
     });
     const snapshot = restored.snapshot === null ? undefined : decodeSnapshot(restored.snapshot.state);
     this.compaction = new LogCompaction(snapshot, this.raft, options.compactEvery);
+    if (options.isCopy) this.#copyCheck = new CopyCheck({ ...options, raft: this.raft, referee: this.referee, log });
   }
 
   /** Creates `nodes` and `departure`. They depend on the ClusterNode, which depends on the other parts. */
@@ -98,18 +113,39 @@ export class Voter {
     return this.#departure;
   }
 
+  /** Why this node has not started to vote, if that is because its `data_dir` is a copy. */
+  get copyRefusal(): Refusal | undefined {
+    return this.#copyCheck?.refusal;
+  }
+
   start(): void {
     if (this.#isStarted) return;
+    const { node, state, persistConfirmation } = this.#options;
+    const refusal = this.copyRefusal;
+    node().isUnconfirmedCopy = refusal !== undefined;
+    if (refusal !== undefined) {
+      if (!this.#isStartDue) this.#log.warn(`this node's vote does not count yet: ${refusal.reason}`);
+      this.#isStartDue = true;
+      void this.#copyCheck?.askReferee();
+      return;
+    }
+    if (this.#copyCheck !== undefined) {
+      this.#copyCheck = undefined;
+      this.#log.info('data_dir is a copy, and no voter knows a later state of it');
+      persistConfirmation().catch((error: unknown) => {
+        this.#log.error({ err: error }, 'could not record that the copy of data_dir is confirmed');
+      });
+    }
     this.#isStarted = true;
-    const { node, state } = this.#options;
     this.raft.start();
     this.#setObservers();
     node().startVoting(state);
     if (state.counts) this.referee?.start();
   }
 
-  /** Changes the voters if that is due. Called periodically. */
+  /** Starts to vote, or changes the voters, if that is due. Called periodically. */
   poll(): void {
+    if (this.#isStartDue) this.start();
     this.#nodes.poll();
     const { disagreement } = this.#nodes;
     if (disagreement !== undefined) this.#options.failed(new Error(disagreement));
@@ -132,6 +168,7 @@ export class Voter {
   }
 
   async stop(): Promise<void> {
+    this.#isStartDue = false;
     await this.referee?.stop();
     await this.raft.stop();
   }

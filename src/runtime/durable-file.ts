@@ -2,11 +2,17 @@ import { closeSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:
 import { open, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/** Replaces a file's contents atomically, and resolves when they are on disk. Only the owner can read the new file. */
-export async function replaceDurably(path: string, content: string | Iterable<Buffer>): Promise<void> {
+/**
+ * Replaces a file's contents atomically, and resolves when they are on disk. Only the owner can read the new file. If
+ * `content` is a function, it gets the temporary path of that file.
+ */
+export async function replaceDurably(
+  path: string,
+  content: string | Iterable<Buffer> | ((created: string) => string),
+): Promise<void> {
   const file = await open(`${path}.new`, 'w', 0o600);
   try {
-    await writeFile(file, content);
+    await writeFile(file, typeof content === 'function' ? content(`${path}.new`) : content);
     await file.sync();
   } catch (error) {
     throw writeError(path, error);

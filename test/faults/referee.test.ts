@@ -1,11 +1,13 @@
 /** Two nodes and a referee in Redis. The tests kill each of the three, suspend it, or erase its state. */
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { copyDirectory } from '../support/data-copy.ts';
 import { has } from '../support/programs.ts';
 import { isReady } from '../support/ready.ts';
 import { TestRedis } from '../support/redis.ts';
@@ -84,6 +86,20 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
         for (let n = 0; n < 20; n++) await write(survivor);
         expect((await status(survivor)).leader).toBe(survivor);
       });
+    await expectEqual();
+  });
+
+  it('let a moved data_dir vote only after the other node and the referee have confirmed it', async () => {
+    const directory = join(cluster.dir, 'node2', 'pgmm');
+    for (const node of ['2', '1']) await cluster.dev('kill', node);
+    renameSync(directory, `${directory}.old`);
+    await copyDirectory(`${directory}.old`, directory);
+    await cluster.dev('start', '2');
+    await waitFor('node 2 waits', () => cluster.log(2, 'proxy').includes('a copy, and node 1 must confirm'), PATIENCE);
+    expect(await status(2)).toMatchObject({ leader: null, unconfirmedCopies: [2] });
+    await cluster.dev('start', '1');
+    await everyoneIsBack();
+    await write(2);
     await expectEqual();
   });
 

@@ -101,7 +101,7 @@ describe('the state file of a history slot', () => {
     'stops retaining WAL for an absent node after $hours hours, with restarts at $restartsAt',
     async ({ hours, restartsAt }: { hours: number; restartsAt: number[] }) => {
       const { server, options } = await setUp();
-      vi.mocked(durable.replaceDurably).mockImplementation((path, text) => writeFile(path, text));
+      vi.mocked(durable.replaceDurably).mockImplementation((path, text) => writeFile(path, text as string));
       const retention = { wal: 2 ** 50, time: hours * 3_600_000 };
       const perHour = 180;
       let slot = await HistorySlot.open(options);

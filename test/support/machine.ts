@@ -238,6 +238,8 @@ export class Machine {
   /** Returns the first column of a statement's result. */
   async values(sql: string, where?: Parameters<Machine['connect']>[0]): Promise<unknown[]> {
     const client = await this.connect(where);
+    // A lost connection also rejects the query.
+    client.on('error', () => undefined);
     try {
       return (await client.query<unknown[]>({ text: sql, rowMode: 'array' })).rows.map(([value]) => value);
     } finally {

@@ -118,8 +118,20 @@ function spareVotes({ referee }: ClusterStatus, peers: readonly Peer[], counted:
 
 /** Reports the silent nodes, or their effect on the majority. */
 export function diagnoseAbsence(status: ClusterStatus, peers: readonly Peer[]): Finding[] {
-  const { node, leader, log, voiceless, voicelessPeers } = status;
+  const { node, leader, log, voiceless, voicelessPeers, unconfirmedCopies = [] } = status;
   const silent = having(peers, 'silent');
+  const copies = unconfirmedCopies.filter((id) => !idsOf(silent).includes(id));
+  if (leader === null && copies.length > 0)
+    return [
+      finding(
+        'awaiting-voters',
+        copies,
+        `${subject(copies, 'has', 'have')} a copied data_dir and cannot vote yet`,
+        'Start all voters, so that they can confirm that no commit is missing. If one is lost, continue with ' +
+          '"pgmm force-quorum"; see docs/how-to/lost-majority.md.',
+        silent.map(start),
+      ),
+    ];
   const waiting = [
     ...(voiceless !== null || log.last === 0 ? [node] : []),
     ...idsOf(having(peers, 'reachable')).filter((id) => voicelessPeers.includes(id)),

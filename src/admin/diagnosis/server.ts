@@ -60,7 +60,8 @@ function refusedLogin(status: ClusterStatus, { message }: Failure): Finding {
 }
 
 /** Whether the server only waits for other nodes, to send a copy or the decision log, or to confirm its data. */
-const isWaiting = ({ code }: Failure): boolean => ['awaits-copy', 'awaits-peers', 'log-behind'].includes(code);
+const isWaiting = ({ code }: Failure): boolean =>
+  ['awaits-copy', 'awaits-peers', 'log-behind', 'copied'].includes(code);
 
 function unusableServer(status: ClusterStatus, { code, message }: Failure): Finding {
   const { node } = status;

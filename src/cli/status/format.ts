@@ -119,12 +119,13 @@ function describeLarge(transaction: NonNullable<ClusterStatus['largeTransactions
 
 const megabytes = (bytes: number): string => (bytes / 1e6).toFixed(0);
 
-function describeVotes({ voiceless, voicelessPeers }: ClusterStatus): string[] {
+function describeVotes({ voiceless, voicelessPeers, unconfirmedCopies = [] }: ClusterStatus): string[] {
   return [
     ...(voiceless === null ? [] : [`this node's vote does not count: ${voiceless}`]),
-    ...voicelessPeers.map(
-      (node) => `the vote of node ${node} does not count: it has a new decision log, and must be admitted`,
-    ),
+    ...unconfirmedCopies.map((node) => `the vote of node ${node} does not count: its data_dir is an unconfirmed copy`),
+    ...voicelessPeers
+      .filter((node) => !unconfirmedCopies.includes(node))
+      .map((node) => `the vote of node ${node} does not count: it has a new decision log, and must be admitted`),
   ];
 }
 

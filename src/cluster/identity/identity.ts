@@ -10,6 +10,7 @@ import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
 import { count, readStateFile } from '../../runtime/state-file.ts';
 import type { DataDigest } from '../core/lineage.ts';
+import { hasOrigin, originOf } from './file-origin.ts';
 import { PEER_LOG, SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
 
 /**
@@ -52,6 +53,8 @@ export interface Identity {
   readonly isFirstCatchUp?: true | undefined;
   /** The server and the data with which this node has founded the cluster, if it was compared with other founders'. */
   readonly founding?: { readonly systemIdentifier: string; readonly data: DataDigest } | undefined;
+  /** Set from the time that this file is found to be a copy until the other voters have confirmed the log. */
+  readonly isCopy?: true | undefined;
 }
 
 export const OUTDATED = 'PostgreSQL lacks transactions that this node had committed';
@@ -69,6 +72,7 @@ export interface Refusal {
     | 'other-timeline'
     | 'went-back'
     | 'log-behind'
+    | 'copied'
     | 'unrelated'
     | 'founders-differ';
   readonly reason: string;
@@ -183,11 +187,8 @@ export class IdentityFile {
 
   async #write(identity: Identity): Promise<void> {
     const { postgres } = identity;
-    const text = JSON.stringify({
-      ...identity,
-      postgres: postgres === null ? null : { ...postgres, flushed: formatLsn(postgres.flushed) },
-    });
-    await replaceDurably(this.#path, `${text}\n`);
+    const stored = { ...identity, postgres: postgres && { ...postgres, flushed: formatLsn(postgres.flushed) } };
+    await replaceDurably(this.#path, (created) => `${JSON.stringify({ ...stored, origin: originOf(created) })}\n`);
     this.#current = identity;
   }
 }
@@ -232,6 +233,9 @@ const FILE_SCHEMA = z.looseObject({
     })
     .optional(),
   judgesClients: z.literal(true).optional(),
+  isCopy: z.literal(true).optional(),
+  /** Identifies the file to which this text was written. Every save creates another file. */
+  origin: z.string().optional(),
   peers: z.record(z.string(), PEER_LOG).optional(),
 });
 
@@ -239,7 +243,8 @@ const FILE_SCHEMA = z.looseObject({
 function read(path: string): Identity | undefined {
   const stored = readStateFile(path, FILE_SCHEMA);
   if (stored === undefined) return undefined;
-  const { postgres } = stored;
+  const { postgres, origin, ...rest } = stored;
+  const isCopy = origin !== undefined && !hasOrigin(path, origin);
   const flushed = postgres === null ? null : { ...postgres, flushed: parseLsn(postgres.flushed) };
-  return { ...stored, postgres: flushed } as Identity;
+  return { ...rest, postgres: flushed, ...(isCopy && { isCopy }) } as Identity;
 }

@@ -76,6 +76,15 @@ export class NodeIdentity {
     return this.#own.data !== undefined;
   }
 
+  /** Whether `data_dir` is a copy whose log the other voters have yet to confirm. */
+  get isCopy(): boolean {
+    return this.#own.isCopy === true;
+  }
+
+  async persistConfirmation(): Promise<void> {
+    await this.#save({ ...this.#own, isCopy: undefined });
+  }
+
   get isFirstCatchUp(): boolean {
     return this.#own.isFirstCatchUp === true;
   }

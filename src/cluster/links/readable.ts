@@ -229,6 +229,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     copyMark: count.optional(),
     lineage: lineage.optional(),
     votes: flag,
+    isCopy: flag.optional(),
     needed: count.optional(),
     decided: count,
     version: count,

@@ -16,7 +16,7 @@ import {
   type RefereeRequest,
 } from '../core/referee.ts';
 import { RefereePosition } from '../core/referee-position.ts';
-import type { NodeId } from '../../runtime/ids.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import { nameOf, RefereeConnection, RefereeRefused, type RefereeServer } from './connection.ts';
@@ -124,6 +124,16 @@ export class Referee {
   async stop(): Promise<void> {
     this.#lifecycle.stop();
     await this.#running;
+  }
+
+  /** Returns the index of the referee's position, and changes nothing. This may be called before `start`. */
+  async readPosition(): Promise<LogIndex> {
+    const connection = await RefereeConnection.open(this.#options.server, () => undefined);
+    try {
+      return (await this.#readState(connection)).lastIndex;
+    } finally {
+      connection.close('stopped');
+    }
   }
 
   // ---- between Raft and Redis

@@ -41,6 +41,13 @@ async function rollBackTwo(s: Scene, paths?: (machine: Machine) => string[], mea
 
 const putNewBack = (s: Scene): Promise<void> => s.whileOff([s.two, s.three], () => s.restore([s.two, s.three], 'new'));
 
+async function move(s: Scene, machines: readonly Machine[]): Promise<void> {
+  await s.snapshot(machines, 'moved');
+  await s.restore(machines, 'moved');
+}
+
+const AWAITS_ONE = 'data_dir is a copy, and node 1 must confirm';
+
 testSlips({
   'the servers of two nodes are swapped': async (s) => {
     const change = (): void => {
@@ -82,9 +89,73 @@ testSlips({
     await s.boot([s.one]);
   },
 
-  'two whole machines are rolled back while the third is off': async (s) => {
+  'the files of two machines are rolled back while the third is off': async (s) => {
     await rollBackTwo(s, undefined, () => s.powerOff([s.one]));
-    // Nothing can tell the two of the rollback yet. Their log grows beyond its former end.
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, AWAITS_ONE);
+    // A restart does not make the copy an original.
+    await s.whileOff([s.two, s.three], () => undefined);
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, AWAITS_ONE);
+    await s.boot([s.one]);
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, 'an old copy was restored');
+    await putNewBack(s);
+  },
+
+  'one machine is rolled back, and its only partner has missed the commits': async (s) => {
+    await s.powerOff([s.two]);
+    await s.whileOff([s.three], () => s.snapshot([s.three], 'old'));
+    await s.write(s.three);
+    await s.powerOff([s.one]);
+    await s.whileOff([s.three], async () => {
+      await s.snapshot([s.three], 'new');
+      await s.restore([s.three], 'old');
+    });
+    await s.boot([s.two]);
+    await s.expectRefused(s.three, AWAITS_ONE);
+    await expect
+      .poll(() => s.insert(s.two).catch((error: unknown) => error), { timeout: 30_000 })
+      .toMatchObject({ code: '57P03', detail: expect.stringMatching(/node 3 is a copy.*force-quorum/) as string });
+    await s.whileOff([s.three], () => s.restore([s.three], 'new'));
+    await s.boot([s.one]);
+  },
+
+  'the files of one machine are moved, and then those of all': async (s) => {
+    for (const moved of [[s.three], s.all]) {
+      await s.whileOff(moved, () => move(s, moved));
+      await s.expectEqualMembers();
+      for (const { log } of moved) expect(log).toContain('no voter knows a later state');
+    }
+    await s.powerOff([s.one]);
+    await s.whileOff([s.two, s.three], () => undefined);
+    await s.write(s.two);
+    await s.boot([s.one]);
+  },
+
+  'two machines are moved, and the third is lost': async (s) => {
+    await s.advance();
+    await s.powerOff([s.one]);
+    await s.whileOff([s.two, s.three], () => move(s, [s.two, s.three]));
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, AWAITS_ONE);
+    const { findings } = await askStatus(s.two.admin);
+    expect(JSON.stringify(findings)).toContain('force-quorum');
+    await s.two.stopProxy();
+    const { cluster } = new IdentityFile(s.two.dataDir).current!;
+    expect(await s.two.pgmm('force-quorum', '--confirm', cluster)).toContain('data_dir is a copy');
+    await s.two.startProxy();
+    await s.write(s.two);
+    await s.expectRows(s.two);
+    await s.reset();
+  },
+
+  'the disks of two machines are rolled back while the third is off': async (s) => {
+    await rollBackTwo(s, undefined, () => s.powerOff([s.one]));
+    // The snapshot of a disk has the original files, so nothing can tell the two of the rollback yet.
+    await s.whileOff([s.two, s.three], async () => {
+      for (const { dataDir } of [s.two, s.three]) {
+        const file = new IdentityFile(dataDir);
+        await file.save({ ...file.current!, isCopy: undefined });
+      }
+    });
+    // Their log grows beyond its former end.
     await s.one.startPostgres();
     const { decided } = new IdentityFile(s.one.dataDir).current!;
     let id = 0;

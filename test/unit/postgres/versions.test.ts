@@ -28,7 +28,12 @@ it.each([
   ['99.1', false, undefined, 'admitted'],
   ['18.9 (Debian)', true, undefined, 'admitted'],
 ])('PostgreSQL %s, new: %s, allowed: %s: %s', async (version, untouched, allowUntestedVersion, outcome) => {
-  const parts = { identity: { validate: () => undefined }, lastIndex: () => 0, onChecked: () => undefined };
+  const parts = {
+    identity: { validate: () => undefined },
+    lastIndex: () => 0,
+    onChecked: () => undefined,
+    copyRefusal: () => undefined,
+  };
   const admission = new ServerAdmission(
     { postgres: { allowUntestedVersion }, heartbeat: { timeout: 5000 } } as Config,
     parts as unknown as AdmissionParts,
