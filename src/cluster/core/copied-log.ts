@@ -1,5 +1,5 @@
 /**
- * Decides when a node may vote although its `data_dir` is a copy, which may lack entries that the node has acknowledged.
+ * Decides when a node may vote although its `data_dir` is a copy, which may lack entries that it has acknowledged.
  * Only the voters with which it decided those entries can know (docs/internals/recovery.md).
  */
 import { majority } from '../../consensus/core/quorum.ts';
