@@ -145,7 +145,7 @@ export class Engine implements ConflictVictim {
       defersReady: () => this.#routed?.defersReady(!this.#isBusy) === true,
       changedNoRow: () => this.#context.transaction.mark('changed no row'),
       activityRequest: (notice) => options.onActivityRequest?.(notice),
-      lockReport: (notice) => onLockReport(this.#context, notice),
+      lockReport: (notice, stack) => onLockReport(this.#context, notice, stack),
       temporaryMayLock: () => backend.temporary.mayLockUnseen(),
     });
     this.#context = new Context({

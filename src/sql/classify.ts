@@ -23,7 +23,7 @@ import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './schema/ddl.ts';
 import { withEnabledSubscriptions } from './jobs/enabled-subscriptions.ts';
-import type { StatementKind } from './kinds.ts';
+import type { Rewrite, StatementKind } from './kinds.ts';
 import { rowVersionCheck } from './row-versions.ts';
 import { clusterJob, reindexJob, vacuumJob } from './jobs/jobs.ts';
 import {
@@ -50,6 +50,7 @@ import { mayEndTransactions } from './text/procedure-text.ts';
 import { hasComputedBound, asNestedStatement } from './schema/partition-bounds.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
+import { withDeclaredIdentities } from './dumped-identities.ts';
 import { foreseeLocks } from './schema/table-locks.ts';
 import { copyOfPossibleTemporary, temporarySchemaCheck } from './temporary/other-sessions.ts';
 import { temporaryFunction } from './temporary/temporary-functions.ts';
@@ -176,6 +177,9 @@ function withTables(kind: StatementKind, foresee: () => StatementKind['tables'])
 const textOf = ({ start, end }: RawStatement, sql: Buffer, charset: Charset): string =>
   sql.toString(charset === 'utf8' ? 'utf8' : 'latin1', start, end);
 
+const rewriteSelect = (query: string): Rewrite | undefined =>
+  withDeclaredIdentities(query) ?? withClusterFunctions(query);
+
 function classifyStatement(
   statement: RawStatement,
   sql: Buffer,
@@ -189,7 +193,7 @@ function classifyStatement(
   if (ofSubscriptions !== undefined) return ofSubscriptions;
   const isSelect = name === 'SelectStmt' && kind === POSSIBLE_WRITE;
   const instead = isSelect
-    ? withClusterFunctions(textOf(statement, sql, charset))
+    ? rewriteSelect(textOf(statement, sql, charset))
     : withoutNotify(statement, () => textOf(statement, sql, charset));
   if (kind.type === 'ddl' && namesTemporarySchema(statement)) {
     const definition = instead?.sql ?? textOf(statement, sql, charset);

@@ -1,6 +1,7 @@
 import type { Lsn } from '../runtime/ids.ts';
 import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory-locks/advisory.ts';
+import { IDENTITY_COLUMNS } from './dumped-identities.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
@@ -130,7 +131,9 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const xidUses = [SNAPSHOT_FUNCTIONS, CURRENT_ID_FUNCTIONS, idTables, defaultTables, functions, views].flat();
   const positions = ['pg_sequences', 'is_called', ...(isIncomplete(names) ? ['last_value'] : [])];
   return {
-    watched: new Set([...positions, ...xidUses, ...ROW_VERSION_COLUMNS, 'pg_settings'].map(hashName)),
+    watched: new Set(
+      [...positions, ...xidUses, ...ROW_VERSION_COLUMNS, ...IDENTITY_COLUMNS, 'pg_settings'].map(hashName),
+    ),
     sequences: hashSequences(names.sequenceNames),
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
     // Treat any statement that mentions pg_temp as a possible write. `names` does not list temporary functions, but

@@ -49,8 +49,8 @@ export interface LinkEvents {
   defersReady?(): boolean;
   /** Called when the server reports that the use of a temporary object may lock permanent rows. */
   temporaryMayLock(): void;
-  /** Called with a part of the report of an advisory lock. */
-  lockReport(notice: string): void;
+  /** Called with a part of the report of an advisory lock, and the call stack of that notice. */
+  lockReport(notice: string, stack: string): void;
   /** Called when the backend asks about the sessions of other nodes. */
   activityRequest(notice: string): void;
   /** Called when an UPDATE or DELETE has changed no row. */
@@ -312,10 +312,14 @@ export class ServerLink implements ServerSink {
     if (forgets.what === 'everything') this.setReadOnly('reset', false);
   }
 
+  #lockReport(fields: ReturnType<typeof readErrorFields>): void {
+    this.#events.lockReport(fields['M'] ?? '', fields['W'] ?? '');
+  }
+
   #notice(message: Buffer): boolean {
     const sqlstate = readSqlState(message);
     if (sqlstate === TEMPORARY_LOCKING_NOTICE) this.#events.temporaryMayLock();
-    else if (sqlstate === ADVISORY_LOCK_NOTICE) this.#events.lockReport(readErrorFields(message)['M'] ?? '');
+    else if (sqlstate === ADVISORY_LOCK_NOTICE) this.#lockReport(readErrorFields(message));
     else if (sqlstate === ACTIVITY_NOTICE) this.#events.activityRequest(readErrorFields(message)['M'] ?? '');
     else if (!isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) {
       this.toClient.onNotice?.();

@@ -2,9 +2,11 @@ import type { DoStmt, FuncCall, Node, SelectStmt, TypeCast } from '@pgsql/types'
 import type { Charset, RawToken } from '../text/grammar.ts';
 import type { LockCall, LockStatement, StatementKind } from '../kinds.ts';
 import { unsupported } from '../kinds.ts';
+import { computesKeyFromOid } from './oid-keys.ts';
 import { tokensOf } from '../text/parser.ts';
 import type { RawStatement } from '../text/parser.ts';
 import {
+  bodyIn,
   contains,
   descendants,
   hasAnalyze,
@@ -36,9 +38,9 @@ export const RELEASED = refused(
   'Use pg_advisory_xact_lock(), or take and release the lock in separate statements.',
 );
 
-const BY_OID = refused(
+export const BY_OID = refused(
   'the key of an advisory lock cannot be derived from an OID, which differs between nodes',
-  "Use the object's name: pg_advisory_lock(hashtext('public.t')).",
+  "Use the object's name, as in pg_advisory_lock(hashtext('public.t')), or TG_TABLE_NAME in a trigger.",
 );
 
 const FUNCTION = /^pg_(try_)?advisory_(xact_)?(?:(unlock)(_all)?|lock)(_shared)?$/;
@@ -129,6 +131,8 @@ export function classifyLocks(
   const byOid = hides.some((one) => hidden.byOid.has(one));
   if (name === 'DoStmt') {
     const body = textOfBlock(node);
+    const block = { name: '', source: bodyIn(node).body ?? '', parameters: [] };
+    if (mentionsLocks(body) && computesKeyFromOid([block])) return BY_OID;
     return mentionsLocks(body) || hides.length > 0
       ? { type: 'locking', byOid: byOid || mayDeriveKeyFromOid(body) }
       : undefined;

@@ -55,6 +55,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'fire_listed(text)',
     'record_advisory_locks()',
     'reached_source(name)',
+    'routine_sources(name[])',
     'report_lock(boolean,text)',
     'report_lock(text,text)',
     'report_lock_key(anyelement,text,text)',
@@ -147,6 +148,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'refuse_renamed_roles()',
     'unclaimed_sequences()',
   ),
+  ...group('It returns what pg_class would show to every role without the proxy.', 'declared_identity(oid,"char")'),
   ...group(
     "It drops only objects in the session's temporary schema, as DISCARD TEMP does.",
     'drop_copied_procedures()',

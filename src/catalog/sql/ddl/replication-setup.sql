@@ -112,6 +112,15 @@ BEGIN
       PERFORM multimaster.fix_guard(touched.relation);
     END IF;
   END LOOP;
+  IF tg_tag = 'ALTER TABLE' THEN
+    called := CASE WHEN {{is_nested}} THEN called ELSE current_query() END;
+    IF called ~* 'identity' AND called ~* 'replica' AND multimaster.is_origin()
+      AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e'
+    THEN
+      PERFORM multimaster.record_declared_identity(c.objid, called) FROM pg_event_trigger_ddl_commands() c
+      WHERE c.classid = 'pg_class'::regclass;
+    END IF;
+  END IF;
 END
 $function$;
 

@@ -28,8 +28,25 @@ BEGIN
 END
 $function$;
 
+-- Returns the users' routines of these names as JSON, for sql/advisory-locks/oid-keys.ts. The result has only ASCII
+-- characters, because it passes through the client's encoding.
+CREATE OR REPLACE FUNCTION multimaster.routine_sources(names name[]) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+BEGIN
+  RETURN (
+    SELECT regexp_replace(json_agg(json_build_object('name', p.proname, 'source', p.prosrc, 'parameters', ARRAY(
+      SELECT json_build_array(coalesce(a.name, ''), format_type(a.type, NULL))
+      FROM unnest(coalesce(p.proallargtypes, p.proargtypes::oid[]), p.proargnames, p.proargmodes) a (type, name, mode)
+      WHERE coalesce(a.mode, 'i') IN ('i', 'b', 'v'))))::text COLLATE "C", '[^[:ascii:]]', '_', 'g')
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_language l ON l.oid = p.prolang
+    WHERE p.proname = ANY (names) AND l.lanname IN ('sql', 'plpgsql') AND {{not_built_in}}
+      AND NOT pg_is_other_temp_schema(n.oid));
+END
+$function$;
+
 -- @grants
 
+GRANT EXECUTE ON FUNCTION multimaster.routine_sources(name[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.reached_source(name) TO PUBLIC;
 
 -- @export not_built_in

@@ -97,6 +97,43 @@ BEGIN
 END
 $function$;
 
+-- On the origin, after ALTER TABLE, records on all nodes the replica identity that the statement has declared. Only its
+-- text can show that, because PostgreSQL changes nothing if the proxy had chosen the same identity.
+CREATE OR REPLACE FUNCTION multimaster.record_declared_identity(relation regclass, written text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+DECLARE
+  declared text;
+  statement text;
+BEGIN
+  SELECT CASE WHEN translate(lower(m[1]), 'u', 'i') = c.relreplident::text
+    THEN 'DELETE FROM multimaster.identity'
+    ELSE format('UPDATE multimaster.identity SET original = %L', translate(lower(m[1]), 'u', 'i')) END
+  INTO declared
+  FROM pg_class c JOIN multimaster.identity k ON k.relation = c.oid,
+    string_to_table(regexp_replace(written COLLATE "C", '--[^\n]*|/\*([^*]|\*(?!/))*\*/', ' ', 'g'), ';')
+      WITH ORDINALITY s (text, number),
+    regexp_match(s.text, '\mreplica\s+identity\s+([dfnu])', 'i') m
+  WHERE c.oid = record_declared_identity.relation AND m IS NOT NULL AND s.text ~* (
+    '(?<![\w$])' || regexp_replace(replace(c.relname, '"', '""'), '((?=[[:ascii:]])\W)', '\\\1', 'g') || '(?![\w$])')
+  ORDER BY s.number DESC LIMIT 1;
+  IF NOT FOUND THEN RETURN; END IF;
+  statement := format('%s WHERE relation = %L::regclass', declared, relation);
+  EXECUTE statement;
+  PERFORM multimaster.run_on_others(statement);
+END
+$function$;
+
+-- Returns the replica identity that a table would have without the proxy, for sql/dumped-identities.ts.
+CREATE OR REPLACE FUNCTION multimaster.declared_identity(relation oid, current "char") RETURNS "char"
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+#variable_conflict use_variable
+BEGIN
+  IF relation < 16384 THEN RETURN current; END IF;
+  IF current = 'i' AND NOT {{has_virtual_column}} THEN RETURN current; END IF;
+  RETURN coalesce((SELECT k.original FROM multimaster.identity k WHERE k.relation = relation), current);
+END
+$function$;
+
 -- Makes replay check a table's deferrable keys. The index of such a key accepts duplicates, and an internal trigger
 -- rejects them later. That trigger fires during replay only if it is ENABLE ALWAYS.
 CREATE OR REPLACE FUNCTION multimaster.fix_deferrable(relation regclass) RETURNS void
@@ -112,6 +149,10 @@ BEGIN
   END LOOP;
 END
 $function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.declared_identity(oid, "char") TO PUBLIC;
 
 -- @define has_virtual_column
 EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attgenerated = 'v')

@@ -16,9 +16,9 @@ const TOO_MANY = refused(
 );
 
 /** Handles a notice with the SQLSTATE `ADVISORY_LOCK_NOTICE`. */
-export function onLockReport(context: Context, notice: string): void {
+export function onLockReport(context: Context, notice: string, stack: string): void {
   const { advisory } = context;
-  const lock = advisory.reader.read(notice);
+  const lock = advisory.reader.read(notice, stack);
   if (lock === undefined || advisory.has(lock) || !context.classifier.followsLocks) return;
   if (advisory.isTracking && advisory.unconfirmedCount < MAX_UNCONFIRMED) return advisory.reported(lock);
   const error = advisory.isTracking ? TOO_MANY : untrackedError(context, lock);

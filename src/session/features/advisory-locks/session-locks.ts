@@ -259,6 +259,7 @@ export class SessionLocks {
   }
 
   transactionEnded(): void {
+    this.reader.forgetCallers();
     if (this.#unconfirmed.size > 0 && this.takeUnconfirmed().some(({ isOfSession }) => isOfSession)) this.#dirty = true;
     if (!this.#untilEnd) return;
     this.#untilEnd = false;

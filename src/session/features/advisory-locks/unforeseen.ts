@@ -1,14 +1,15 @@
 import { PgError } from '../../../runtime/errors.ts';
-import { mayCallLockFunction, RELEASED } from '../../../sql/advisory-locks/advisory.ts';
+import { BY_OID as FROM_OID, mayCallLockFunction, RELEASED } from '../../../sql/advisory-locks/advisory.ts';
 import { answered, refused } from '../../context.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
+import { callersUseOid } from './lock-callers.ts';
 import { waitFor } from '../../wait.ts';
 import { refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 
-export type AdvisoryContext = ReadmissionContext & ContextWith<'advisory' | 'fail'>;
+export type AdvisoryContext = ReadmissionContext & ContextWith<'advisory' | 'fail' | 'queriesMayLock'>;
 
 /**
  * Prepares for a statement that may take "unforeseen" advisory locks. These are locks whose keys cannot be read from
@@ -90,6 +91,7 @@ export function* confirmLocks(
   const released = advisory.takeUnconfirmed(newLocks).find(({ isOfSession }) => isOfSession);
   let error = released && releasedEarly(released);
   if (byOid && newLocks.length > 0) error ??= yield* namedByOid(context, style, newLocks);
+  if (error === undefined && (yield* callersUseOid(context, style))) error = refused(FROM_OID.reason, FROM_OID.hint);
   for (const lock of newLocks) {
     if (error !== undefined) break;
     error = yield* confirmLock(context, lock);

@@ -120,7 +120,7 @@ describe('advisory lock calls', () => {
 
   it.each([
     'SELECT takes_by_oid()',
-    "DO $$ BEGIN PERFORM pg_advisory_xact_lock('t'::regclass::int); END $$",
+    'DO $$ BEGIN PERFORM pg_advisory_xact_lock(relid::int) FROM pg_stat_user_tables; END $$',
     'WITH x AS (SELECT tableoid::int AS k FROM t) SELECT pg_try_advisory_lock(k) FROM x',
   ])('may then use OIDs as keys: %s', (sql) => {
     expect(kindOf(sql)).toEqual({ type: 'locking', byOid: true });
