@@ -8,6 +8,7 @@ import type { WordHashes } from '../sql/side-effects.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './features/advisory-locks/session-locks.ts';
+import { IN_SINGLE_REQUEST } from '../catalog/sql/constants.ts';
 import { CallState, type Gate } from './features/transactions/gate.ts';
 import { fixedStatement, statement } from './backend/injected.ts';
 import type { Style } from './backend/injected.ts';
@@ -250,11 +251,15 @@ export class Context implements ContextParts {
     for (const { segment, sql } of this.call.returned()) this.link.add(segment, statement('extended', sql));
   }
 
-  /** Opens the transaction block in which the proxy wraps a client's implicit transaction. */
-  injectBegin(style: Style): InjectedSegment {
+  /**
+   * Opens the transaction block in which the proxy wraps a client's implicit transaction. `endsInQuery` is true if the
+   * transaction consists of one Query.
+   */
+  injectBegin(style: Style, endsInQuery = style === 'simple'): InjectedSegment {
     // The block's first statement may already have its turns at sequences.
     this.resetTransaction({ keepsTurns: true });
-    return this.injectFixed(style, this.link.clientReadOnly ? 'BEGIN READ ONLY' : 'BEGIN READ WRITE');
+    const begin = this.link.clientReadOnly ? 'BEGIN READ ONLY' : 'BEGIN READ WRITE';
+    return this.injectFixed(style, endsInQuery ? `${begin}; ${IN_SINGLE_REQUEST}` : begin);
   }
 
   clientSegment(

@@ -3,6 +3,7 @@ import type { Gid, Lsn } from '../runtime/ids.ts';
 import { takesSnapshot, type StatementKind } from '../sql/kinds.ts';
 import type { HashedSideEffects, WordHashes } from '../sql/side-effects.ts';
 import type { InjectedSegment } from './backend/segments.ts';
+import type { ClientText } from './backend/statements.ts';
 import { FastPath } from './commit/fast-path.ts';
 import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts';
 import { SchemaChanges } from './features/schema/ddl-state.ts';
@@ -66,6 +67,8 @@ export class Transaction {
   accessMode: 'read only' | 'read write' | undefined;
   /** Whether the isolation level that BEGIN or SET has specified is SERIALIZABLE. */
   isSerializable: boolean | undefined;
+  /** The client's text that commits the transaction, or null if a Sync or FunctionCall does. */
+  endedBy: ClientText | null | undefined;
   #marks: Set<Mark> | undefined;
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;

@@ -6,6 +6,12 @@
  * either: when the proxy splits SQL into statements, it drops the semicolons, and the prefix begins with one.
  */
 export const PROXY_MARK = ';/*pgmm*/';
+/** Begins a statement of the proxy that carries the client's text for current_query(). It is erased in the same way. */
+export const ON_BEHALF_MARK = ';/*pgmm for client*/';
+/** The parameter that makes statement_timestamp() return now(). */
+export const SINGLE_REQUEST = 'multimaster.single_request';
+/** Declares that the transaction begins and ends in one Query. */
+export const IN_SINGLE_REQUEST = `SET LOCAL ${SINGLE_REQUEST} = on`;
 
 /**
  * The SQLSTATE that is used at the gate, inside a procedure's COMMIT: for the backend's notices to the proxy, and for

@@ -8,6 +8,7 @@ const FIRST: readonly string[] = ['base/own-relations.sql', 'base/schema.sql'];
 
 /** The files that SEQUENCE_BLOCKS needs. */
 const BASE: readonly string[] = [
+  'base/client-request.sql',
   'base/encodings.sql',
   'security/seal.sql',
   'base/own-rows.sql',

@@ -53,7 +53,7 @@ export interface Prepared extends Demand {
   kind: StatementKind;
   /** True if the statement may lock rows or tables. */
   locks: boolean;
-  /** The statement's text. Kept only for schema statements, temporary objects, jobs and calls, which need it later. */
+  /** The statement's text. Kept only for schema statements, temporary objects, jobs, calls and commits. */
   readonly text: ClientText | undefined;
   /** True if the statement uses a function or view whose result the proxy supplies; see features/questions.ts. */
   readonly asksProxy: boolean;

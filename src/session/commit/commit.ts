@@ -21,6 +21,7 @@ import { checkValues } from '../features/sequences/values.ts';
 import { admitSerializable } from '../features/lease/serializable.ts';
 import { sendSharedObjects } from '../features/schema/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary/temporary-tables.ts';
+import { injectOnBehalf, onBehalf } from '../query/client-request.ts';
 import { awaitDecoder, mayBeLarge } from './decoder-backlog.ts';
 import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
@@ -109,7 +110,8 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   const releasesEarly = endsAllLocks && unprepared === undefined && clientName === undefined;
   if (releasesEarly) context.advisory.releaseWith(gid);
   if (possibleLocks !== undefined) context.locks.carry(gid, possibleLocks);
-  const sql = unprepared === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* unprepared.begin(gid);
+  const sql =
+    unprepared === undefined ? onBehalf(context, `PREPARE TRANSACTION ${literal(gid)}`) : yield* unprepared.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
   const replay = { isBlocked: false };
   const onBlocked = (): void => {
@@ -175,7 +177,7 @@ function* commitRead(context: Context, style: Style): Coroutine<CommitError> {
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   context.router?.willCommitRead();
   const listening = due.map((sql) => context.inject(style, sql));
-  const commit = context.injectFixed(style, 'COMMIT');
+  const commit = injectOnBehalf(context, style, 'COMMIT');
   yield* answered(...listening, commit);
   const failed = listening.find((segment) => segment.failed !== undefined)?.failed;
   if (failed !== undefined) return yield* abortWith(context, style, failed);

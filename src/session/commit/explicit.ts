@@ -90,6 +90,7 @@ export function* commitQuery(context: Context, sql: Buffer): Coroutine {
     return;
   }
   context.hooks.count('explicit');
+  context.transaction.endedBy = context.clientText(sql);
   context.router?.willReply([commandComplete('COMMIT')]);
   const { error } = yield* commitExplicit(context, 'simple', false);
   if (context.hasLocksToReconcile) yield* reconcileLocks(context, 'simple');

@@ -110,12 +110,14 @@ export class BatchExecutor {
     const forward = (): void => this.#sender.forward(bytes, start, end, rewriteOf(kind));
     switch (kind.type) {
       case 'commit':
+        this.#context.transaction.endedBy = prepared.text;
         return yield* this.#block.commit(kind.chain, forward, () => repliesBeforeSync(this.#context));
       case 'rollback':
         return yield* this.#block.rollback(kind.chain, forward);
       case 'begin':
         return yield* this.#beginBlock(kind, forward);
       case 'prepare-transaction':
+        this.#context.transaction.endedBy = prepared.text;
         return yield* this.#block.prepare(kind.name, forward);
       case 'finish-prepared':
         if (this.#block.state === 'none') return yield* this.#block.finish(kind);

@@ -219,6 +219,7 @@ export class Batch {
     const segment = this.#sender.close();
     // The probe is sent together with the client's Sync. If the batch turns out to have failed, the probe fails too.
     const commits = this.#block.state === 'implicit' && !this.#sender.failed;
+    if (commits) context.transaction.endedBy = null;
     const probe = commits ? sendProbeAhead(context, 'extended') : undefined;
     if (segment !== undefined) {
       yield* answered(segment);

@@ -66,11 +66,13 @@ function register(
   // this node.
   const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
   const needsText = kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) || concernsSession(kind);
+  const ends = kind.type === 'commit' || kind.type === 'prepare-transaction';
+  const whole = ends ? Buffer.from(bytes.subarray(textStart, textEnd)) : needsText ? (kept ?? '') : undefined;
   // Avoid spread syntax here: V8 would create a hidden class per object, and some clients send a Parse for every query.
   const prepared: Prepared = {
     name,
     kind,
-    text: needsText ? context.clientText(kept ?? '') : undefined,
+    text: whole === undefined ? undefined : context.clientText(whole),
     edition: context.classifier.unsafeSince.edition,
     locks,
     source:

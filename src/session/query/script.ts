@@ -1,3 +1,4 @@
+import { IN_SINGLE_REQUEST } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { withoutCalls } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
@@ -24,8 +25,9 @@ import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts'
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
-import type { Demand } from '../backend/statements.ts';
+import type { ClientText, Demand } from '../backend/statements.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
+import { endsInQuery } from './client-request.ts';
 import { examineCall, runCall } from '../features/transactions/call.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
@@ -81,7 +83,10 @@ interface Part {
 export class Script {
   readonly #context: Context;
   readonly #text: Buffer;
+  readonly #request: ClientText;
   readonly #parts: Part[];
+  /** The index of the part that is running. */
+  #at = 0;
   readonly #isSingle: boolean;
   readonly #block: Block;
   /** The statement that was sent to the server, until `#awaitReplies` collects its reply. */
@@ -93,6 +98,7 @@ export class Script {
   constructor(context: Context, text: Buffer, statements: readonly Statement[]) {
     this.#context = context;
     this.#text = text;
+    this.#request = context.clientText(text);
     this.#parts = joinPlain(statements);
     this.#isSingle = statements.length === 1;
     this.#block = new Block(context, {
@@ -122,7 +128,8 @@ export class Script {
       const [part] = this.#parts;
       const { kind, locks } = part;
       const source = { text: this.#sql(part) };
-      yield* exclusive(context, { text: this.#sqlToRun(part), kind, offset: this.#offsetOf(part), locks, source });
+      const [text, offset] = [this.#sqlToRun(part), this.#offsetOf(part)];
+      yield* exclusive(context, { text, kind, offset, locks, source, request: this.#request });
     } else if (!(yield* this.#committingCall())) {
       yield* this.#each();
     }
@@ -163,7 +170,8 @@ export class Script {
   }
 
   *#each(): Coroutine {
-    for (const part of this.#parts) {
+    for (const [at, part] of this.#parts.entries()) {
+      this.#at = at;
       this.#last?.release();
       this.#last = undefined;
       yield* this.#part(part);
@@ -185,6 +193,7 @@ export class Script {
       return;
     }
     context.router?.willReply(this.#last?.buffered ?? []);
+    context.transaction.endedBy = this.#request;
     const error = yield* commitImplicit(context, 'simple');
     yield* reconcileLocks(context, 'simple');
     if (error === undefined) this.#last?.release();
@@ -225,6 +234,7 @@ export class Script {
         recordModes(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
+        this.#context.transaction.endedBy = this.#request;
         return yield* this.#block.commit(
           kind.chain,
           () => this.#forwardControl(part),
@@ -233,6 +243,7 @@ export class Script {
       case 'rollback':
         return yield* this.#block.rollback(kind.chain, () => this.#forwardControl(part));
       case 'prepare-transaction':
+        this.#context.transaction.endedBy = this.#request;
         return yield* this.#block.prepare(kind.name, () => this.#forwardControl(part));
       case 'finish-prepared':
         return yield* this.#block.state === 'none' && this.#isSingle ? this.#block.finish(kind) : this.#plain(part);
@@ -393,7 +404,7 @@ export class Script {
 
   #ensureBlock(): void {
     if (this.#block.state !== 'none') return;
-    this.#context.injectBegin('simple');
+    this.#context.injectBegin('simple', endsInQuery(this.#parts, this.#at));
     this.#block.state = 'implicit';
   }
 
@@ -406,6 +417,8 @@ export class Script {
       segment,
       this.#context.link.clientReadOnly || this.#block.state !== 'none' ? unchanged : readWrite,
     );
+    if (!this.#failed && this.#block.state === 'none' && endsInQuery(this.#parts, this.#at))
+      this.#context.injectFixed('simple', IN_SINGLE_REQUEST);
     if (!this.#failed || this.#block.state === 'none') this.#block.state = 'explicit';
   }
 

@@ -61,6 +61,7 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   const begin = parts.isBlockOpen === true ? undefined : openBlock(context, style);
   const isQuery = message[0] === Frontend.query;
+  context.transaction.endedBy = isQuery ? context.clientText(message.subarray(5, -1)) : null;
   const kind = certain ? WRITE : parts.isRead === true ? READ : POSSIBLE_WRITE;
   const source = isQuery ? { text: message.subarray(5, -1) } : undefined;
   const demand = { kind, locks: parts.locks, source };

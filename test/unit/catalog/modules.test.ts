@@ -31,6 +31,15 @@ describe('the catalog modules', () => {
     expect(TEXTS.map(({ file }) => `src/${folderOf(file)}/${file}`).sort()).toEqual(FILES.toSorted());
   });
 
+  it('do not rely on the results of statement_timestamp() and current_query(), which a client can influence', () => {
+    const callers = FILES.filter((file) =>
+      /\b(?:statement_timestamp|current_query)\(\)/.test(read(file).replaceAll(/--.*/g, '')),
+    );
+    // These use the functions only for a cache, or for a decision about the caller's own objects.
+    const harmless = /\/(?:client-request|two-phase)\.sql$|sequences/;
+    expect(callers.filter((file) => !harmless.test(file))).toEqual([]);
+  });
+
   it('leave every step of an upgrade to the migrations', () => {
     const isStep = ({ migrate, install = '' }: CatalogModule) =>
       migrate !== undefined || upgradeSteps(install) !== null;

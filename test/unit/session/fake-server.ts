@@ -1,4 +1,4 @@
-import { PROXY_MARK } from '../../../src/catalog/sql/constants.ts';
+import { ON_BEHALF_MARK, PROXY_MARK } from '../../../src/catalog/sql/constants.ts';
 import {
   commandComplete,
   errorResponse,
@@ -13,8 +13,9 @@ import { Frontend } from '../../../src/wire/codes.ts';
 import type { TransactionStatus } from '../../../src/wire/codes.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 
-/** Removes the proxy's mark, an empty statement and a comment that PostgreSQL ignores. */
-const withoutMark = (sql: string): string => sql.replace(PROXY_MARK, '');
+/** Removes the proxy's marks, which are empty statements and comments that PostgreSQL ignores. */
+const withoutMark = (sql: string): string =>
+  sql.startsWith(ON_BEHALF_MARK) ? sql.slice(ON_BEHALF_MARK.length).split('; -- ')[0] : sql.replace(PROXY_MARK, '');
 
 const empty = (type: string): Buffer => message(type);
 

@@ -23,3 +23,39 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
   RAISE WARNING '{{name}}() remains a wrapper because other objects depend on it';
 END
 $do$;
+
+-- @define keep_original(name, result)
+-- Makes the C code of a built-in function without parameters available under the suffix `_here`. The function itself
+-- can then get an SQL body, which the planner inlines. Unlike a wrapper, it keeps its OID, so that older defaults and
+-- views get the new behavior too. It must not be declared STRICT, or a body with CASE would not be inlined.
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here() RETURNS {{result}} LANGUAGE internal AS '{{name}}';
+DO $do$
+DECLARE
+  original regprocedure := 'pg_catalog.{{name}}_here()';
+  grantee regrole;
+BEGIN
+  -- Undo the database's default privileges, which pg_dump would reproduce.
+  FOR grantee IN
+    SELECT x.grantee FROM pg_proc p, aclexplode(p.proacl) x WHERE p.oid = original AND x.grantee NOT IN (0, p.proowner)
+  LOOP
+    EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original, grantee);
+  END LOOP;
+  IF NOT has_function_privilege('public', original, 'EXECUTE') THEN
+    EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original);
+  END IF;
+END
+$do$;
+
+-- @define restore_original(name, result)
+-- Reverts keep_original(). The copy stays if a user's object depends on it.
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.{{name}}_here()') IS NULL THEN RETURN; END IF;
+  CREATE OR REPLACE FUNCTION pg_catalog.{{name}}() RETURNS {{result}} LANGUAGE internal AS '{{name}}';
+  BEGIN
+    DROP FUNCTION pg_catalog.{{name}}_here();
+  EXCEPTION WHEN dependent_objects_still_exist THEN
+    RAISE WARNING '{{name}}_here() remains because other objects depend on it';
+  END;
+END
+$do$;

@@ -13,7 +13,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   answer text;
 BEGIN
-  EXECUTE multimaster.get_sealed('latest_query', statement_timestamp()) INTO answer;
+  EXECUTE multimaster.get_sealed('latest_query', statement_timestamp_here()) INTO answer;
   PERFORM set_config('multimaster.latest_answer', ARRAY[answer]::text, true);
   RETURN NULL;
 END
@@ -47,7 +47,7 @@ BEGIN
     RETURN answer;
   END IF;
   {{begin_rolled_back}}
-    PERFORM multimaster.set_sealed('latest_query', statement_timestamp(), query),
+    PERFORM multimaster.set_sealed('latest_query', statement_timestamp_here(), query),
       set_config('multimaster.latest_answer', '', true), set_config('session_replication_role', 'origin', true);
     -- Fetching the row by its position takes no predicate lock.
     INSERT INTO multimaster.snapshot_request VALUES (gen_random_uuid()) RETURNING ctid INTO place;

@@ -76,7 +76,7 @@ DECLARE
 BEGIN
   IF tg_tag <> 'DROP EXTENSION' THEN RETURN; END IF;
   GET DIAGNOSTICS context = PG_CONTEXT;
-  IF current_query() || E'\n' || context ~* '\mdrop\s+extension\M[^;]*\mplpgsql\M' THEN
+  IF current_query_here() || E'\n' || context ~* '\mdrop\s+extension\M[^;]*\mplpgsql\M' THEN
     RAISE EXCEPTION 'cannot drop extension plpgsql because other objects depend on it'
       USING ERRCODE = 'dependent_objects_still_exist',
         DETAIL = 'The functions of schema multimaster are written in it.';

@@ -11,7 +11,7 @@
 CREATE OR REPLACE FUNCTION multimaster.only_changed_partition(stack text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  written text COLLATE "C" := CASE WHEN strpos(stack, E'\n') = 0 THEN current_query()
+  written text COLLATE "C" := CASE WHEN strpos(stack, E'\n') = 0 THEN current_query_here()
     ELSE substr(stack, strpos(stack, E'\n') + 1) END;
   parts text[] COLLATE "C";
 BEGIN

@@ -156,7 +156,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
-  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp_here());
   state text := 'u';
   called text;
   context text := '';
@@ -188,7 +188,7 @@ BEGIN
     PERFORM multimaster.tell_owners();
     -- Record which functions depend on temporary tables. After the DROP, the catalogs no longer show that.
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
-      PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(),
+      PERFORM multimaster.set_sealed('passing_functions', statement_timestamp_here(),
         ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
     -- Save the call stack, because later checks search it for the statement's text (running_text in second-run.sql).
@@ -201,7 +201,7 @@ BEGIN
   END IF;
   PERFORM set_config('multimaster.of_temporary', '', true);
   PERFORM set_config('multimaster.ddl_context', context, true);
-  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), stack || state);
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp_here(), stack || state);
 END
 $function$;
 
@@ -217,7 +217,7 @@ BEGIN
   {{return_if_unobserved}}
   -- The statement has renamed schema multimaster. Leave it to on_own_check() to raise the error.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
-  state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
+  state := right(multimaster.get_sealed('ddl_stack', statement_timestamp_here()), 1);
   IF state = 'e' THEN RETURN; END IF;
   PERFORM multimaster.refuse_changing_other_temporary();
   {{refuse_outdated_snapshot(ARRAY(
@@ -309,7 +309,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
-  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp_here());
   relation oid;
   called text;
 BEGIN
@@ -318,7 +318,7 @@ BEGIN
   -- A statement that commits internally, such as CREATE INDEX CONCURRENTLY, loses the stack at that commit. It always
   -- runs at top level, so no outer statement's entry is lost.
   IF stack = '' THEN RETURN; END IF;
-  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), left(stack, -1));
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp_here(), left(stack, -1));
   IF tg_tag = 'ALTER TABLE' THEN
     GET DIAGNOSTICS called = PG_CONTEXT;
     FOR relation IN
@@ -353,10 +353,10 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp_here());
   permanent text;
   has_temporary boolean;
-  passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp()), ''), '{}');
+  passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp_here()), ''), '{}');
 BEGIN
   IF pg_my_temp_schema() <> 0 THEN
     -- If a temporary object was dropped, lock the temporary schema as a marker. parking_obstacle() finds that lock, and
@@ -378,12 +378,12 @@ BEGIN
   -- no objects, so it is sent unchanged.
   IF has_temporary AND tg_tag <> 'DROP OWNED' THEN
     PERFORM set_config('multimaster.dropped',
-      concat(tg_tag, ' ', permanent, CASE WHEN current_query() ~* '\mcascade\M' THEN ' CASCADE' END), true);
+      concat(tg_tag, ' ', permanent, CASE WHEN current_query_here() ~* '\mcascade\M' THEN ' CASCADE' END), true);
     stack := left(stack, -1) || 'm';
   ELSE
     stack := left(stack, -1) || 'd';
   END IF;
-  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), stack);
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp_here(), stack);
 END
 $function$;
 

@@ -120,7 +120,7 @@ BEGIN
   IF NOT multimaster.is_origin() AND current_setting('multimaster.quiet', true) = 'on' THEN RETURN; END IF;
   -- Skip the statements of an extension's script. Before PostgreSQL 18, they would appear to be at top level.
   IF current_setting('multimaster.ddl_stack', true) ~ (CASE event WHEN 'ddl_command_start' THEN 'e$' ELSE 'ee$' END)
-    AND multimaster.get_sealed('ddl_stack', statement_timestamp()) <> ''
+    AND multimaster.get_sealed('ddl_stack', statement_timestamp_here()) <> ''
   THEN RETURN; END IF;
   GET DIAGNOSTICS called = PG_CONTEXT;
   -- Remove the frames of this function and of its call.
@@ -130,14 +130,14 @@ BEGIN
     RETURN;
   END IF;
   depth := cardinality(string_to_array(called, E'\n'));
-  so_far := coalesce(nullif(multimaster.get_sealed('effects_so_far', statement_timestamp()), ''), '{}');
+  so_far := coalesce(nullif(multimaster.get_sealed('effects_so_far', statement_timestamp_here()), ''), '{}');
   own := coalesce(so_far -> depth, '{}');
   IF event = 'ddl_command_start' THEN
     -- The stack lacks the text of an SQL function.
-    source := CASE WHEN NOT {{is_nested}} THEN current_query()
+    source := CASE WHEN NOT {{is_nested}} THEN current_query_here()
       WHEN called ~ '^[^\n]*\nSQL statement "' THEN called END;
     is_long := {{is_nested}} AND length(source) >= 20000
-      AND ({{is_client}} OR current_query() ~* '(create|alter)\s+extension');
+      AND ({{is_client}} OR current_query_here() ~* '(create|alter)\s+extension');
     -- A long script would be searched for each of its statements. That is needless if GRANT names all its objects,
     -- because COMMIT compares the rows that it has written.
     own := multimaster.take_facts(CASE WHEN tag = 'DROP OWNED' THEN 'ownership'
@@ -157,7 +157,7 @@ BEGIN
     PERFORM set_config('multimaster.effects', concat(effects), true);
   END IF;
   so_far := CASE WHEN own IS NULL THEN so_far - depth ELSE so_far || jsonb_build_object(depth, own) END;
-  PERFORM multimaster.set_sealed('effects_so_far', statement_timestamp(), concat(nullif(so_far, '{}')));
+  PERFORM multimaster.set_sealed('effects_so_far', statement_timestamp_here(), concat(nullif(so_far, '{}')));
 END
 $function$;
 

@@ -194,8 +194,8 @@ BEGIN
       'SELECT NOT multimaster.text_is_predictable(%L) OR multimaster.may_read_moments(%1$L)', {{running_text}}
     ))::boolean
   THEN
-    PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
-      ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
+    PERFORM multimaster.set_sealed('rewritten', statement_timestamp_here(),
+      ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp_here()), ' ', relation::oid)));
     -- Save the count of written rows before the statement's first rewrite. If the count grows, a function has written
     -- during the rewrite. on_second_run() then refuses the statement, because the other nodes would keep the writes of
     -- their own replay too.

@@ -122,7 +122,7 @@ CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   rewritten oid[] :=
-    string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
+    string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp_here()), ''), ' ')::oid[];
   -- Whether the statement runs inside a function. The text of such a statement is written to the WAL only after it has
   -- run. For CREATE TABLE AS, replay would then get the rows before their table exists, so the rows must be sent again.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
@@ -130,7 +130,7 @@ DECLARE
 BEGIN
   {{return_if_unobserved}}
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), '');
+  PERFORM multimaster.set_sealed('rewritten', statement_timestamp_here(), '');
   FOR touched IN
     SELECT DISTINCT c.oid::regclass AS relation, c.relkind, c.relpersistence, c.relispopulated, d.command_tag
     FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class x WHERE x.oid = d.objid OFFSET 0) c

@@ -79,7 +79,7 @@ $function$;
 
 -- @define running_text
 -- The client's query, followed by the call stack if the schema statement runs inside a function.
-concat(current_query(), current_setting('multimaster.ddl_context', true))
+concat(current_query_here(), current_setting('multimaster.ddl_context', true))
 
 -- @define rows_written_so_far
 -- The number of this backend's writes to users' tables and large objects, according to its unflushed statistics.

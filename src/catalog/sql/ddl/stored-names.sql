@@ -92,7 +92,7 @@ BEGIN
     CONTINUE WHEN relations = '{}';
     GET DIAGNOSTICS called = PG_CONTEXT;
     -- The call stack lacks the text of an SQL function, and of an extension's script.
-    CONTINUE WHEN concat(current_query(), ' ', called) !~* concat('\nSQL function|\m(extension|',
+    CONTINUE WHEN concat(current_query_here(), ' ', called) !~* concat('\nSQL function|\m(extension|',
       CASE altered.classid WHEN 'pg_class'::regclass THEN 'add|drop' ELSE 'rename' END, ')\M');
     PERFORM multimaster.exclude_writers(relations);
     -- The new attribute of a row type may need the trigger.

@@ -27,7 +27,7 @@ BEGIN
     objects := ARRAY(
       SELECT o.oid FROM (
         SELECT DISTINCT coalesce(m[1], lower(m[2]))::name
-        FROM regexp_matches(left(current_query(), 1000), '"([^"]+)"|(\w+)', 'g') m
+        FROM regexp_matches(left(current_query_here(), 1000), '"([^"]+)"|(\w+)', 'g') m
       ) w (name), LATERAL (
         SELECT x.oid FROM pg_class x WHERE x.relname = w.name
         UNION ALL SELECT x.oid FROM pg_type x WHERE x.typname = w.name

@@ -21,7 +21,7 @@ BEGIN
     PERFORM pg_catalog.set_config('jit', 'off', true);
   END IF;
   IF {{reports_locks}} THEN
-    IF pg_catalog.current_query() OPERATOR(pg_catalog.~) {{statements_after_probe}} THEN
+    IF pg_catalog.current_query_here() OPERATOR(pg_catalog.~) {{statements_after_probe}} THEN
       PERFORM multimaster.require_held_lock(value, part, held_as);
     ELSE
       RAISE INFO '% %', part, value USING ERRCODE = '{{ADVISORY_LOCK_NOTICE}}';
@@ -104,7 +104,7 @@ $do$;
 -- @define statements_after_probe
 -- Matches the proxy's statements that run a user's code after the probe. A setting could not mark them, because that
 -- code may run RESET ALL.
-'^(COMMIT$|PREPARE TRANSACTION |SELECT multimaster[.]fire_deferred[(][)]$)'
+'^(;/[*][a-z ]+[*]/)?(PREPARE TRANSACTION |(COMMIT|SELECT multimaster[.]fire_deferred[(][)])($|; -- ))'
 
 -- @define reports_locks
 pg_catalog.current_setting('{{REPORT_LOCKS}}', true) OPERATOR(pg_catalog.=) 'on'

@@ -11,8 +11,8 @@
 CREATE OR REPLACE FUNCTION multimaster.is_proxy_call(stack text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF starts_with(current_query(), '{{PROXY_MARK}}') AND strpos(stack, chr(10)) = 0 THEN RETURN true; END IF;
-  RETURN {{is_superuser_session}} OR multimaster.get_sealed('marked_at_gate', statement_timestamp()) = 'on';
+  IF starts_with(current_query_here(), '{{PROXY_MARK}}') AND strpos(stack, chr(10)) = 0 THEN RETURN true; END IF;
+  RETURN {{is_superuser_session}} OR multimaster.get_sealed('marked_at_gate', statement_timestamp_here()) = 'on';
 END
 $function$;
 

@@ -10,7 +10,7 @@
 -- and pg_read_all_data can read every table.
 --
 -- Only the proxy's functions may call set_sealed(), which sets a value until the end of the transaction. get_sealed()
--- returns the value, or an empty string if its seal is not valid. `since` is statement_timestamp() or
+-- returns the value, or an empty string if its seal is not valid. `since` is statement_timestamp_here() or
 -- transaction_timestamp(), and limits the seal to that statement or transaction. All calls for one setting must use the
 -- same timestamp function.
 

@@ -107,10 +107,10 @@ DECLARE
   called text;
 BEGIN
   GET DIAGNOSTICS called = PG_CONTEXT;
-  IF concat(search_path, current_query(), called) !~* 'pg_temp_' THEN RETURN; END IF;
+  IF concat(search_path, current_query_here(), called) !~* 'pg_temp_' THEN RETURN; END IF;
   PERFORM multimaster.refuse_other_temporary(search_path);
   PERFORM multimaster.refuse_other_temporary(m[1])
-  FROM regexp_matches(concat(current_query(), ' ', called), '\m(pg_temp_\d+)"?\s*\.', 'gi') m;
+  FROM regexp_matches(concat(current_query_here(), ' ', called), '\m(pg_temp_\d+)"?\s*\.', 'gi') m;
 END
 $function$;
 

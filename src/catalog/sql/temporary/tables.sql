@@ -132,7 +132,7 @@ BEGIN
   END IF;
   RAISE NOTICE 'view "%" will be a temporary view', found_view.relname;
   IF parse_ident(
-    (regexp_match(current_query(),
+    (regexp_match(current_query_here(),
       '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+{{name_pattern}}\s*\.\s*({{name_pattern}})', 'i'))[1])
       = ARRAY[found_view.relname::text]
   THEN
@@ -140,7 +140,7 @@ BEGIN
       USING ERRCODE = 'invalid_table_definition';
   END IF;
   place := multimaster.enter_temporary_schema();
-  IF current_query() ~* '\mor\s+replace\M' THEN
+  IF current_query_here() ~* '\mor\s+replace\M' THEN
     -- The DROP below runs as a superuser, so check here that the client may replace the old view. The client has just
     -- created the new view, so found_view.relowner is the client's role.
     IF EXISTS (

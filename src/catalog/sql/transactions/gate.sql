@@ -40,7 +40,7 @@ BEGIN
           ' ');
         IF posted[1] = token AND posted[3] = token THEN
           statement := multimaster.from_utf8(decode(posted[2], 'hex'));
-          PERFORM multimaster.set_sealed('marked_at_gate', statement_timestamp(),
+          PERFORM multimaster.set_sealed('marked_at_gate', statement_timestamp_here(),
             CASE WHEN starts_with(statement, '{{PROXY_MARK}}') THEN 'on' ELSE '' END);
           RETURN statement;
         END IF;

@@ -19,7 +19,7 @@ BEGIN
     -- transaction.
     FROM pg_catalog.pg_cursor() c
       WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
-        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp()));
+        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp_here()));
 END
 $function$;
 

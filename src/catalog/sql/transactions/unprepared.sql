@@ -38,7 +38,7 @@ BEGIN
     WHEN EXISTS (
       SELECT FROM pg_cursors
       WHERE is_holdable AND name <> 'multimaster gate'
-        AND creation_time >= least(transaction_timestamp(), statement_timestamp())
+        AND creation_time >= least(transaction_timestamp(), statement_timestamp_here())
     ) THEN 'has a cursor WITH HOLD'
     WHEN EXISTS (SELECT FROM pg_foreign_table) AND EXISTS (
       SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation

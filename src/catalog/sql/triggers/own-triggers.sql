@@ -27,7 +27,7 @@ BEGIN
   END IF;
   GET DIAGNOSTICS stack = PG_CONTEXT;
   PERFORM multimaster.show_own_triggers(pg_catalog.to_regclass(m[1]))
-  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query()),
+  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query_here()),
     $pattern${{all_triggers_pattern}}$pattern$, 'gi') m;
 END
 $function$;

@@ -13,9 +13,9 @@ BEGIN
   IF current_setting('transaction_isolation') <> 'read committed' OR {{has_other_event_trigger}} THEN
     RETURN false;
   END IF;
-  PERFORM multimaster.set_sealed('unobserved', statement_timestamp(), 'on');
+  PERFORM multimaster.set_sealed('unobserved', statement_timestamp_here(), 'on');
   EXECUTE statement;
-  PERFORM multimaster.set_sealed('unobserved', statement_timestamp(), '');
+  PERFORM multimaster.set_sealed('unobserved', statement_timestamp_here(), '');
   IF {{has_other_event_trigger}} THEN
     RAISE serialization_failure
       USING MESSAGE = 'could not serialize access due to a concurrently created event trigger';
@@ -30,5 +30,5 @@ EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname NOT IN ({{TRIGGER_NAMES}}
 -- @define return_if_unobserved
 -- PL/pgSQL that ends an event trigger if execute_unobserved() runs the current statement.
 IF current_setting('multimaster.unobserved', true) = 'on' THEN
-  IF multimaster.get_sealed('unobserved', statement_timestamp()) = 'on' THEN RETURN; END IF;
+  IF multimaster.get_sealed('unobserved', statement_timestamp_here()) = 'on' THEN RETURN; END IF;
 END IF;

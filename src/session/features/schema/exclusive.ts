@@ -6,6 +6,7 @@ import { answered, CANCELLED } from '../../context.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import { queryParts } from '../../backend/injected.ts';
 import type { ClientSegment } from '../../backend/segments.ts';
+import type { ClientText } from '../../backend/statements.ts';
 import { commitTransaction } from '../../commit/commit.ts';
 import { sendProbe } from '../../commit/probe.ts';
 import { rollBack, takeAbort } from '../../commit/rollback.ts';
@@ -28,6 +29,8 @@ export interface ExclusiveStatement {
   readonly locks: boolean;
   /** The statement as the client sent it. `text` may be a rewritten form. */
   readonly source: StatementSource;
+  /** The whole text of the Query. */
+  readonly request: ClientText;
 }
 
 /**
@@ -68,6 +71,7 @@ export function* exclusive(context: Context, statement: ExclusiveStatement): Cor
 
 function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { notices: number }): Coroutine<Attempt> {
   context.injectBegin('simple');
+  context.transaction.endedBy = statement.request;
   const leaseError = yield* leaseFor(context, 'simple', statement);
   if (leaseError !== undefined) return yield* fail(context, errorResponse(leaseError));
   const tableWaitError = yield* awaitTables(context, 'simple', statement);

@@ -7,6 +7,7 @@ import { answeredOrLost } from '../../context.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { InjectedSegment } from '../../backend/segments.ts';
+import { onBehalf } from '../../query/client-request.ts';
 import { waitForResult } from '../../wait.ts';
 
 type FinalCheckContext = ContextWith<'queriesMayLock'>;
@@ -51,7 +52,7 @@ export function fireLockingTriggers(context: FinalCheckContext, style: Style): I
   if (!mayDeferLocks(context)) return undefined;
   const names = [...context.classifier.lockingFunctions].map(textOf).join(', ');
   const sql = `SELECT multimaster.fire_locking_triggers(ARRAY[${names}]::pg_catalog.name[])`;
-  return context.inject(style, sql);
+  return context.inject(style, onBehalf(context, sql));
 }
 
 const TAKE_LATE_SEQUENCES =

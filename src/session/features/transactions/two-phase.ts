@@ -15,6 +15,7 @@ import { fromHex, inUtf8 } from '../schema/ddl.ts';
 import { leaseForDeferred } from '../lease/lease.ts';
 import { reportToken } from '../reads/reads.ts';
 import { waitForResult } from '../../wait.ts';
+import { injectOnBehalf } from '../../query/client-request.ts';
 import { refuseWrite } from '../membership/readmission.ts';
 
 const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
@@ -34,7 +35,11 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const refusal = refuseWrite(context) ?? (yield* leaseForDeferred(context, style));
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
-  const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.isMarked('listens')})`);
+  const refusing = injectOnBehalf(
+    context,
+    style,
+    `SELECT multimaster.refuse_parking(${transaction.isMarked('listens')})`,
+  );
   const query = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
   yield* answered(query);
   const error = refusing.error ?? query.error;

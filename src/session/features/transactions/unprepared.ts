@@ -6,6 +6,7 @@ import { answered, answeredOrLost, awaitOwnCancel } from '../../context.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { UnpreparedTransaction, LentOrigin, PendingCommit } from '../../../ports/commits.ts';
+import { injectOnBehalf } from '../../query/client-request.ts';
 import { waitFor } from '../../wait.ts';
 
 type UnpreparedContext = ContextWith<'isSerializable'>;
@@ -41,7 +42,7 @@ export function staysUnprepared(
  */
 export function* beginUnprepared(context: UnpreparedContext, style: Style): Coroutine<UnpreparedInSession | Buffer> {
   const deferred =
-    context.gate === undefined ? context.injectFixed(style, 'SELECT multimaster.fire_deferred()') : undefined;
+    context.gate === undefined ? injectOnBehalf(context, style, 'SELECT multimaster.fire_deferred()') : undefined;
   const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
   yield* answered(ready);
   return deferred?.failed ?? ready.failed ?? new UnpreparedInSession(context, style, BigInt(ready.rows[0][0] ?? 0));
