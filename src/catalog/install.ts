@@ -101,6 +101,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
     await ensureTriggers(client, options);
     await client.query(fragment('list_unknown_code'));
+    await client.query(fragment('extend_activity_view'));
     const isNewNode =
       installed?.node_id !== options.nodeId || !installed.same_system || installed.version === INCOMPLETE_VERSION;
     const budget = new LockBudget(client, async () => {

@@ -41,8 +41,22 @@ it('reaches the other sessions while a node is suspended, and names that node', 
   await expect.poll(() => caller.rows('SELECT state FROM multimaster.nodes WHERE id = 3')).toEqual([['excluded']]);
   for (const session of [caller, superuser])
     expect(await session.rows('SELECT DISTINCT node FROM multimaster.activity ORDER BY 1')).toEqual([[1], [2]]);
+  const sql = 'SELECT usename FROM pg_stat_activity WHERE pid = $1 AND txid_current() > 0';
+  expect(await caller.rows(sql, victim.pid)).toEqual([['ann']]);
   expect(caller.notices).toEqual(['could not list the sessions of node 3: node 3 is not a member of the cluster']);
   expect(superuser.notices).toEqual([expect.stringMatching(/node 3 did not answer|no link to node 3/)]);
   expect(await endOf(superuser.rows('SELECT multimaster.cancel_backend(3, 1)'))).toBe('55000');
   await c.cluster.dev('resume', '3');
+});
+
+it('lists the sessions for a write when a node has just crashed, but not without a majority', async () => {
+  const [other, caller] = [await on(1, 'ann'), await on(2)];
+  await expect.poll(() => caller.rows('SELECT state FROM multimaster.nodes WHERE id = 3')).toEqual([['member']]);
+  const read = `SELECT count(*)::int FROM pg_stat_activity WHERE pid IN (${other.pid}, ${caller.pid})`;
+  await c.cluster.dev('kill', '3', 'proxy');
+  expect(await caller.rows(`${read} AND txid_current() > 0`)).toEqual([[2]]);
+  await caller.rows('BEGIN');
+  await c.cluster.dev('kill', '1', 'proxy');
+  expect(await endOf(caller.rows(read))).toBe('55000');
+  for (const node of ['1', '3']) await c.cluster.dev('start', node, 'proxy');
 });

@@ -99,3 +99,5 @@ export const DETACH_REFUSED = /^DETACH PARTITION CONCURRENTLY is not supported/;
 
 /** The prefix of the error message when security/restore-guard.sql blocks a function. The function's name follows. */
 export const COPY_BLOCKED = 'pgmm_copy ';
+/** If several nodes have a process ID, pg_stat_activity adds this number, times the node's ID, to the later ones. */
+export const PIDS_PER_NODE = 10_000_000;

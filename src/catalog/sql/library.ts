@@ -91,6 +91,7 @@ const FILES: readonly string[] = [
   'monitoring/cluster-views.sql',
   'transactions/gate.sql',
   'monitoring/activity.sql',
+  'monitoring/cluster-sessions.sql',
   'monitoring/row-versions.sql',
   'sequences/last-value.sql',
   'sequences/session-values.sql',

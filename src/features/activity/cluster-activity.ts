@@ -1,15 +1,19 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import * as z from 'zod';
+import { PIDS_PER_NODE } from '../../catalog/sql/constants.ts';
 import { toReport } from '../../cluster/error-reports.ts';
 import { ACTIVITY_ACTIONS } from '../../cluster/messages.ts';
 import type { ActivityAnswer, ActivityMessage, ActivityRequest } from '../../cluster/messages.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { PendingRequests } from '../../runtime/pending-requests.ts';
+import { NoLink, PendingRequests } from '../../runtime/pending-requests.ts';
 import { backendOf, perform, readSharedObjects, recordRowVersions, type ProxyWaits } from './local-activity.ts';
 import type { SharedConnection } from './shared-connection.ts';
 
 const ANSWER_TIMEOUT = 5000;
+/** Milliseconds after which a member that has no link is asked again. */
+const RETRY_DELAY = 100;
 /** A seal, and the request in hexadecimal; see catalog/sql/monitoring/activity.sql. */
 const NOTICE = /^([0-9a-f]{64}) ([0-9a-f]{1,400000})$/;
 
@@ -21,6 +25,9 @@ const SHARED_OBJECTS = z.object({ action: z.literal('shared objects') });
 /** Reports the tables whose xmin or ctid a query will return; see catalog/sql/monitoring/row-versions.sql. */
 const ROW_VERSIONS = z.object({ action: z.literal('row versions'), tables: z.array(z.string()) });
 
+/** Asks for the sessions of the other members; see catalog/sql/monitoring/cluster-sessions.sql. */
+const SESSIONS = z.object({ action: z.literal('sessions'), role: z.string(), isSuperuser: z.boolean() });
+
 const BACKEND_REQUEST = z.object({
   action: z.enum(ACTIVITY_ACTIONS),
   /** Null for all nodes. */
@@ -30,6 +37,8 @@ const BACKEND_REQUEST = z.object({
   sequences: z.array(z.string()).optional(),
   isSuperuser: z.boolean(),
 });
+
+type NodeAnswer = ActivityAnswer & { readonly node: NodeId };
 
 interface Options {
   readonly self: NodeId;
@@ -84,7 +93,7 @@ export class ClusterActivity {
       this.#requests.onAnswer(from, id, message);
       return;
     }
-    this.#options.send(from, { t: 'activity', id, ...(await this.#askHere(message).catch(failure)) });
+    this.#options.send(from, { t: 'activity', id, ...(await this.#askHere(message, false).catch(failure)) });
   }
 
   async #answer(database: string, backend: number, notice: string): Promise<void> {
@@ -107,7 +116,29 @@ export class ClusterActivity {
       return await this.#options.connection.run(database, readSharedObjects).catch(failure);
     const { data: report } = ROW_VERSIONS.safeParse(request);
     if (report !== undefined) return await this.#reportRowVersions({ ...report, database, role: '', pid: 0 });
+    const { data: listing } = SESSIONS.safeParse(request);
+    if (listing !== undefined) return await this.#listSessions(database, listing);
     return await this.#askNodes(database, BACKEND_REQUEST.parse(request));
+  }
+
+  /** A member that has no link is awaited as a commit would await it: until it answers, or is excluded. */
+  async #listSessions(database: string, { role, isSuperuser }: z.infer<typeof SESSIONS>): Promise<NodeAnswer[]> {
+    const { self, nodes, isMember } = this.#options;
+    const expiry = performance.now() + ANSWER_TIMEOUT;
+    const ask = async (node: NodeId): Promise<NodeAnswer[]> => {
+      while (isMember(node)) {
+        try {
+          const answer = await this.#ask(node, { action: 'activity', database, role, pid: 0 }, isSuperuser);
+          return [{ ...answer, node }];
+        } catch (error) {
+          if (error instanceof NoLink && performance.now() < expiry) await delay(RETRY_DELAY);
+          else if (isMember(node)) return [{ node, ...failure(error) }];
+        }
+      }
+      return [];
+    };
+    const peers = nodes().filter((node) => node !== self);
+    return (await Promise.all(peers.map(ask))).flat();
   }
 
   /** This node records the report last, because its record lets other sessions proceed without a report. */
@@ -151,7 +182,7 @@ export class ClusterActivity {
 
   async #ask(node: NodeId, request: ActivityRequest, isSuperuser: boolean): Promise<ActivityAnswer> {
     const { self, isMember, send } = this.#options;
-    if (node === self) return await this.#askHere(request);
+    if (node === self) return await this.#askHere(request, true);
     // A node that is not a member may have missed a renaming of roles, so that the name means another role there.
     const absent = [self, node].find((one) => !isMember(one));
     if (absent !== undefined && !isSuperuser && request.action !== 'find')
@@ -161,15 +192,16 @@ export class ClusterActivity {
     return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'want-activity', id, ...request }));
   }
 
-  async #askHere(request: ActivityRequest): Promise<ActivityAnswer> {
+  async #askHere(request: ActivityRequest, isOwn: boolean): Promise<ActivityAnswer> {
     const { self, connection, waits } = this.#options;
     const expiry = performance.now() + ANSWER_TIMEOUT;
     return await connection.run(request.database, async (client) => {
       // A late signal could hit a later statement.
       if (performance.now() > expiry) throw new Error(`node ${self} did not answer in time`);
       const moved = [...this.#formerPids].flatMap(([pid, former]) => (former === request.pid ? pid : []));
-      const pid = await backendOf(client, request.pid, moved);
-      return { rows: await perform(client, { ...request, pid }, waits) };
+      const isQualified = Math.floor(request.pid / PIDS_PER_NODE) === self;
+      const pid = isQualified ? request.pid % PIDS_PER_NODE : await backendOf(client, request.pid, moved);
+      return { rows: await perform(client, { ...request, pid }, waits, isOwn && pid === request.pid) };
     });
   }
 }

@@ -23,7 +23,8 @@ const SESSIONS = `pg_stat_activity WHERE (application_name LIKE 'pgmm%' AND usen
 
 /** The query text is limited because the answer shares a link with heartbeats. */
 const ACTIVITY = `SELECT pid, datname, usename, application_name, backend_type, backend_start, xact_start, query_start,
-  state_change, state, wait_event_type, wait_event, left(query, 2048) AS query FROM ${SESSIONS}`;
+  state_change, state, wait_event_type, wait_event, client_addr, client_hostname, client_port,
+  left(query, 2048) AS query FROM ${SESSIONS}`;
 
 const LOCK_WAITS = `SELECT pid, unnest(pg_blocking_pids(pid)) AS blocker
   FROM (SELECT DISTINCT pid FROM pg_locks WHERE NOT granted) waiting`;
@@ -69,12 +70,20 @@ export async function recordRowVersions(
 /**
  * Performs a request on this node's server, and returns a JSON array of rows. The request's role is the current user,
  * so that PostgreSQL applies its own rules. Only built-in functions may run here, because they cannot reset the role.
+ * `isHere` is true if the backend that asks could signal the process itself.
  */
-export async function perform(client: ControlClient, request: ActivityRequest, waits: ProxyWaits): Promise<string> {
+export async function perform(
+  client: ControlClient,
+  request: ActivityRequest,
+  waits: ProxyWaits,
+  isHere: boolean,
+): Promise<string> {
   const { action, role, pid } = request;
   // Every role may learn whether a process ID exists: pg_cancel_backend() reveals it.
-  if (action === 'find')
-    return await asJson(client, `SELECT pid FROM ${SESSIONS} AND backend_type = 'client backend' AND pid = $1`, [pid]);
+  if (action === 'find') {
+    const found = `SELECT pid, $2::boolean AS "isHere" FROM ${SESSIONS} AND backend_type = 'client backend' AND pid = $1`;
+    return await asJson(client, found, [pid, isHere]);
+  }
   if (action === 'positions') {
     const sql = 'SELECT multimaster.known_positions($1) AS json';
     return (await client.ask<{ json: string }>(sql, [request.sequences])).rows[0].json;

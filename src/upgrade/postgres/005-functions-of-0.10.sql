@@ -6,4 +6,5 @@ DROP FUNCTION IF EXISTS
   multimaster.call_or_run(name, text[], text),
   multimaster.claim_values(integer[], oid[]),
   multimaster.is_in_blocks(regclass),
-  multimaster.refuse_releasing(name[]);
+  multimaster.refuse_releasing(name[]),
+  multimaster.signal_quietly(integer, bigint);

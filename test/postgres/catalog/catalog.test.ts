@@ -589,6 +589,28 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await expect(asReplay()).rejects.toThrow('fired');
   });
 
+  it('restores pg_stat_activity and the built-in functions that it has given a body', async () => {
+    const BUILT_INS = `SELECT pg_get_functiondef(oid) FROM pg_proc WHERE oid < 16384 AND prokind = 'f'
+      UNION ALL SELECT pg_get_viewdef('pg_stat_activity') ORDER BY 1`;
+    await uninstallCatalog(client);
+    const untouched = await server.connect();
+    const { rows } = await untouched.query<[string]>({ text: BUILT_INS, rowMode: 'array' });
+    await untouched.end();
+    expect(await column(BUILT_INS)).toEqual(rows.flat());
+  });
+
+  it('extends pg_stat_activity at a later start if a prepared transaction has read it', async () => {
+    const isExtended = async () => {
+      await installCatalog(client, { nodeId: NODE, stride: STRIDE });
+      return (await column(`SELECT pg_get_viewdef('pg_stat_activity') ~ 'other_sessions'`))[0];
+    };
+    await uninstallCatalog(client);
+    await client.query(`BEGIN; SELECT FROM pg_stat_activity; PREPARE TRANSACTION 'reader'`);
+    expect(await isExtended()).toBe(false);
+    await client.query(`COMMIT PREPARED 'reader'`);
+    expect(await isExtended()).toBe(true);
+  });
+
   it('restores the built-in pg_notify() once nothing depends on its replacement', async () => {
     const own = async () => (await column(`SELECT proname FROM pg_proc WHERE oid = 3036`))[0];
     expect(await own()).toBe('pg_notify_here');

@@ -67,7 +67,10 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
   ),
   ...group(
     'It lists or signals sessions, which each node does as the current user.',
+    'ask_members(text,integer,integer)',
     'ask_nodes(text,integer,integer)',
+    'is_listed_elsewhere(integer)',
+    'other_sessions()',
     'cancel_backend(integer,integer)',
     'from_nodes(text,integer,integer)',
     'node_of_backend(integer)',
@@ -76,7 +79,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'pg_get_sequence_data(regclass)',
     'pg_sequence_last_value(regclass)',
     'pg_terminate_backend(integer,bigint)',
-    'signal_quietly(integer,bigint)',
     'terminate_backend(integer,integer,bigint)',
   ),
   ...group(
@@ -143,6 +145,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'has_pending_triggers()',
     'held_mark(boolean)',
     'is_own_row(xid,oid,tid)',
+    'listed_node(integer)',
     'parking_obstacle(boolean)',
     'refuse_lockout()',
     'refuse_renamed_roles()',

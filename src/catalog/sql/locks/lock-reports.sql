@@ -16,10 +16,7 @@
 CREATE OR REPLACE FUNCTION multimaster.report_lock_key(value anyelement, part text, held_as text) RETURNS anyelement
 LANGUAGE plpgsql STRICT PARALLEL RESTRICTED COST 1e-30 AS $function$
 BEGIN
-  -- Code that JIT has compiled runs the SQL body for the inner call too. That must not be compiled in its turn.
-  IF pg_catalog.abs(pg_catalog.current_setting('jit_above_cost')::pg_catalog.float8) OPERATOR(pg_catalog.<) 1 THEN
-    PERFORM pg_catalog.set_config('jit', 'off', true);
-  END IF;
+  {{avoid_nested_jit}}
   IF {{reports_locks}} THEN
     IF pg_catalog.current_query_here() OPERATOR(pg_catalog.~) {{statements_after_probe}} THEN
       PERFORM multimaster.require_held_lock(value, part, held_as);
@@ -105,6 +102,12 @@ $do$;
 -- Matches the proxy's statements that run a user's code after the probe. A setting could not mark them, because that
 -- code may run RESET ALL.
 '^(;/[*][a-z ]+[*]/)?(PREPARE TRANSACTION |(COMMIT|SELECT multimaster[.]fire_deferred[(][)])($|; -- ))'
+
+-- @define avoid_nested_jit
+-- Code that JIT has compiled runs the SQL body for the inner call too. That must not be compiled in its turn.
+IF pg_catalog.abs(pg_catalog.current_setting('jit_above_cost')::pg_catalog.float8) OPERATOR(pg_catalog.<) 1 THEN
+  PERFORM pg_catalog.set_config('jit', 'off', true);
+END IF;
 
 -- @define reports_locks
 pg_catalog.current_setting('{{REPORT_LOCKS}}', true) OPERATOR(pg_catalog.=) 'on'

@@ -13,18 +13,28 @@ BEGIN
 END
 $function$;
 
+-- Returns the answer that a mailbox has for a request, or null.
+CREATE OR REPLACE FUNCTION multimaster.posted_answer(mailbox integer, token text) RETURNS jsonb
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  posted text[];
+BEGIN
+  IF pg_read_file({{mailbox_file}}, 0, length(token), true) IS DISTINCT FROM token THEN RETURN NULL; END IF;
+  posted := string_to_array(pg_read_file({{mailbox_file}}), ' ');
+  RETURN CASE WHEN posted[3] = token THEN multimaster.from_utf8(decode(posted[2], 'hex'))::jsonb END;
+END
+$function$;
+
 -- Sends a sealed request to the proxy in a notice, and polls a mailbox (transactions/gate.sql) for the answers.
 CREATE OR REPLACE FUNCTION multimaster.send_activity_request(request jsonb) RETURNS jsonb
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  token text := gen_random_uuid();
-  -- Unlike process IDs, backend numbers are few, and so are the files. Procedures use the numbers from 0 up.
-  mailbox integer := (SELECT -1 - split_part(l.virtualtransaction, '/', 1)::integer FROM pg_locks l
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'virtualxid' LIMIT 1);
+  token text := coalesce(request ->> 'token', gen_random_uuid()::text);
+  mailbox integer := {{own_mailbox}};
   content text :=
     encode(multimaster.to_utf8((request || jsonb_build_object('mailbox', mailbox, 'token', token))::text), 'hex');
   expiry timestamptz := clock_timestamp() + interval '20 s';
-  posted text[];
+  answer jsonb;
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
     RAISE object_not_in_prerequisite_state USING HINT = 'Connect to the port of pgmm.',
@@ -34,9 +44,8 @@ BEGIN
     USING ERRCODE = '{{ACTIVITY_NOTICE}}';
   WHILE clock_timestamp() < expiry LOOP
     PERFORM pg_sleep(0.003);
-    CONTINUE WHEN pg_read_file({{mailbox_file}}, 0, length(token), true) IS DISTINCT FROM token;
-    posted := string_to_array(pg_read_file({{mailbox_file}}), ' ');
-    IF posted[3] = token THEN RETURN multimaster.from_utf8(decode(posted[2], 'hex'))::jsonb; END IF;
+    answer := multimaster.posted_answer(mailbox, token);
+    IF answer IS NOT NULL THEN RETURN answer; END IF;
   END LOOP;
   RAISE object_not_in_prerequisite_state USING MESSAGE = 'the proxy did not answer a request about sessions',
     HINT = 'Its log has the reason.';
@@ -122,27 +131,31 @@ BEGIN
 END
 $function$;
 
--- Calls pg_terminate_backend(), or pg_cancel_backend() if "timeout" is null, and hides their warnings.
-CREATE OR REPLACE FUNCTION multimaster.signal_quietly(pid integer, timeout bigint) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
-BEGIN
-  IF timeout IS NULL THEN RETURN pg_cancel_backend(pid); END IF;
-  RETURN pg_terminate_backend(pid, timeout);
-END
-$function$;
-
--- Returns the node on which a client has this process ID, or null. A process that the transaction has seen in the local
--- pg_stat_activity counts as local even if it has exited since.
+-- Returns the other node on which a client has this process ID, or null. A process that the transaction has seen in
+-- pg_stat_activity is the one that is meant, even if it has exited since. Any other ID may come from another
+-- connection, and is refused if several nodes have it.
 CREATE OR REPLACE FUNCTION multimaster.node_of_backend(pid integer) RETURNS integer
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+  listed integer := multimaster.listed_node(pid);
   nodes integer[];
+  is_here boolean;
 BEGIN
-  IF pid <= 0 OR EXISTS (SELECT FROM pg_stat_get_activity(pid)) THEN RETURN NULL; END IF;
-  nodes := ARRAY(SELECT n.node FROM multimaster.from_nodes('find', NULL, pid) n ORDER BY 1);
+  IF listed > 0 THEN RETURN listed; END IF;
+  IF pid <= 0 OR pid = pg_backend_pid() THEN RETURN NULL; END IF;
+  IF listed = 0 OR NOT {{is_client}} THEN
+    IF {{is_local_process}} THEN RETURN NULL; END IF;
+  END IF;
+  SELECT array_agg(n.node ORDER BY n.node), bool_or(n.item -> 'isHere' = 'true') INTO nodes, is_here
+  FROM multimaster.from_nodes('find', NULL, pid) n;
   IF cardinality(nodes) > 1 THEN
     RAISE ambiguous_parameter USING MESSAGE = format('PID %s exists on nodes %s', pid, array_to_string(nodes, ', ')),
-      HINT = 'Use multimaster.cancel_backend(node, pid) or multimaster.terminate_backend(node, pid).';
+      HINT = {{name_the_node}};
+  END IF;
+  IF nodes IS NULL OR is_here THEN RETURN NULL; END IF;
+  IF {{is_local_process}} THEN
+    RAISE ambiguous_parameter USING MESSAGE = format('PID %s exists on this node and on node %s', pid, nodes[1]),
+      HINT = {{name_the_node}};
   END IF;
   RETURN nodes[1];
 END
@@ -152,22 +165,15 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.pg_cancel_backend(pid integer) RETURNS boolean
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF multimaster.signal_quietly(pid, NULL) THEN RETURN true; END IF;
   RETURN coalesce(multimaster.cancel_backend(multimaster.node_of_backend(pid), pid), pg_cancel_backend(pid));
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.pg_terminate_backend(pid integer, timeout bigint DEFAULT 0) RETURNS boolean
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  began timestamptz := clock_timestamp();
 BEGIN
-  IF multimaster.signal_quietly(pid, timeout) THEN RETURN true; END IF;
-  IF timeout > 0 AND pid > 0 AND EXISTS (SELECT FROM pg_stat_get_activity(pid)) THEN
-    {{end_after_timeout}}
-  END IF;
   RETURN coalesce(
-    multimaster.terminate_backend(multimaster.node_of_backend(pid), pid, timeout), pg_terminate_backend(pid));
+    multimaster.terminate_backend(multimaster.node_of_backend(pid), pid, timeout), pg_terminate_backend(pid, timeout));
 END
 $function$;
 
@@ -179,10 +185,21 @@ GRANT EXECUTE ON FUNCTION multimaster.ask_nodes(text, integer, integer) TO PUBLI
 GRANT EXECUTE ON FUNCTION multimaster.from_nodes(text, integer, integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.cancel_backend(integer, integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.terminate_backend(integer, integer, bigint) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.signal_quietly(integer, bigint) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.node_of_backend(integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.pg_cancel_backend(integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.pg_terminate_backend(integer, bigint) TO PUBLIC;
+
+-- @define own_mailbox
+-- Unlike process IDs, backend numbers are few, and so are the files. Procedures use the numbers from 0 up.
+(SELECT -1 - split_part(l.virtualtransaction, '/', 1)::integer FROM pg_locks l
+  WHERE l.pid = pg_backend_pid() AND l.locktype = 'virtualxid' LIMIT 1)
+
+-- @define is_local_process
+-- This fixes the transaction's snapshot of pg_stat_activity, so the ordinary case must not evaluate it.
+EXISTS (SELECT FROM pg_stat_get_activity(pid))
+
+-- @define name_the_node
+'Use multimaster.cancel_backend(node, pid) or multimaster.terminate_backend(node, pid).'
 
 -- @define node_error
 ERRCODE = answer.error ->> 'sqlstate', MESSAGE = answer.error ->> 'message'
