@@ -81,7 +81,8 @@ export async function perform(
   const { action, role, pid } = request;
   // Every role may learn whether a process ID exists: pg_cancel_backend() reveals it.
   if (action === 'find') {
-    const found = `SELECT pid, $2::boolean AS "isHere" FROM ${SESSIONS} AND backend_type = 'client backend' AND pid = $1`;
+    const found = `SELECT pid, $2::boolean AS "isHere" FROM ${SESSIONS}
+      AND backend_type = 'client backend' AND pid = $1`;
     return await asJson(client, found, [pid, isHere]);
   }
   if (action === 'positions') {
