@@ -75,7 +75,9 @@ it('shows a statement that polls it the sessions that have begun since', async (
 it('fails a transaction that may write if a member cannot answer, and warns any other', async () => {
   const [direct, caller] = [await c.direct(1), await on(2)];
   await direct.query(`${UNCHECKED}; REVOKE SELECT ON pg_stat_activity FROM PUBLIC`);
-  onTestFinished(async () => void (await direct.query('GRANT SELECT ON pg_stat_activity TO PUBLIC')));
+  onTestFinished(async () => {
+    await direct.query('GRANT SELECT ON pg_stat_activity TO PUBLIC');
+  });
   expect(await endOf(caller.rows('DELETE FROM gone'))).toBe('42501');
   expect(await caller.rows('SELECT pid FROM pg_stat_activity WHERE pid = pg_backend_pid()')).toEqual([[caller.pid]]);
   expect(caller.notices).toEqual([expect.stringContaining('could not list the sessions of node 1')]);
@@ -128,7 +130,9 @@ describe('a process ID that two nodes have', () => {
     const define = (sql: string) => direct.query(`CREATE OR REPLACE VIEW pg_catalog.pg_stat_activity AS ${sql}`);
     const changed = columns.replace(' pid', ` CASE application_name WHEN 'target' THEN ${pid} ELSE pid END AS pid`);
     await define(`SELECT ${changed} FROM (${query.replace(';', '')}) a`);
-    onTestFinished(async () => void (await define(query)));
+    onTestFinished(async () => {
+      await define(query);
+    });
   }
 
   it.each([2, 3])('appears once, if the other is node %i', async (node) => {
