@@ -113,7 +113,7 @@ BEGIN
     END IF;
   END LOOP;
   IF tg_tag = 'ALTER TABLE' THEN
-    called := CASE WHEN {{is_nested}} THEN called ELSE current_query() END;
+    called := CASE WHEN {{is_nested}} THEN called ELSE current_query_here() END;
     IF called ~* 'identity' AND called ~* 'replica' AND multimaster.is_origin()
       AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e'
     THEN

@@ -61,7 +61,7 @@ BEGIN
   GET DIAGNOSTICS stack = PG_CONTEXT;
   texts := ARRAY[stack, (
     SELECT string_agg(p.prosrc, ' ') FROM pg_proc p WHERE p.proname = substring(stack FROM 'SQL function "([^"]*)"')
-  ), current_query()];
+  ), current_query_here()];
   IF array_to_string(texts, ' ') ~* '\mrestart\s+identity\M' THEN RETURN true; END IF;
   -- A pattern that finds the name of the sequence, or of its identity column, in an ALTER statement.
   SELECT '\malter\s+(?:sequence|table|foreign)\M[^;]*(?<![\w$])(?:'
