@@ -71,7 +71,7 @@ export const tokensOf = (sql: string): string[] =>
   (sql.match(/"(?:[^"]|"")+"|[a-z_\u0080-\uffff](?:[\w\u0080-\uffff]|\$\w)*|\S/gi) ?? []).map(readName);
 
 /** Returns the schema or name, and the name, of each relation that follows one of the key words. */
-export const relationsAfter = (tokens: readonly string[], words = BEFORE_RELATION): string[][] =>
+const relationsAfter = (tokens: readonly string[], words = BEFORE_RELATION): string[][] =>
   tokens.flatMap((token, at) => {
     const end = tokens[at + 2] === '.' ? at + 3 : at + 1;
     return words.includes(token) && end < tokens.length ? [[tokens[at + 1], tokens[end]]] : [];

@@ -19,7 +19,7 @@ export interface NamedSequence {
   readonly isRead?: true | 'redirected' | undefined;
 }
 
-export interface UsedSequence extends NamedSequence {
+interface UsedSequence extends NamedSequence {
   /** True if the value may be taken at COMMIT. */
   readonly isDeferred: boolean;
 }

@@ -1,5 +1,5 @@
 -- Converts the interleaved sequences of protocol version 1, called "steps" in names, to blocks
--- (upgrade/postgres/sequence-blocks/blocks.sql). The conversion needs all nodes, so it runs beside clients, and this file installs
+-- (sequence-blocks/blocks.sql). The conversion needs all nodes, so it runs beside clients, and this file installs
 -- functions. Until it ends, such a sequence can be used, altered and copied.
 --
 -- Every node returns the values of its own residue class. With `stride` classes and a sequence defined as START a

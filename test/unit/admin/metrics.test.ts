@@ -64,6 +64,7 @@ describe('metrics', () => {
         'pgmm_referee_up',
         'pgmm_replay_rows_total',
         'pgmm_retention_wal_bytes',
+        'pgmm_sequence_turns_total',
         'pgmm_sequence_unordered_total',
       ],
       ...[

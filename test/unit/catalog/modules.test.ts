@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { CatalogModule } from '../../../src/catalog/module.ts';
 import { SCHEMA_NAMES, TYPE_NAMES } from '../../../src/catalog/sql/constants.ts';
 import { MODULES } from '../../../src/catalog/sql/library.ts';
-import { POSTGRES_MIGRATIONS } from '../../../src/upgrade/postgres/migrations.ts';
+import { POSTGRES_MIGRATIONS, SEQUENCE_BLOCKS } from '../../../src/upgrade/postgres/migrations.ts';
 import { filesIn, read } from '../docs/pages.ts';
 
 const FILES = filesIn('src', '.sql');
@@ -27,7 +27,8 @@ const upgradeSteps = (sql: string): string[] | null =>
 
 describe('the catalog modules', () => {
   it('are all listed in library.ts', () => {
-    const folderOf = (file: string) => (POSTGRES_MIGRATIONS.includes(file) ? 'upgrade/postgres' : 'catalog/sql');
+    const forUpgrade = [...POSTGRES_MIGRATIONS, ...SEQUENCE_BLOCKS];
+    const folderOf = (file: string) => (forUpgrade.includes(file) ? 'upgrade/postgres' : 'catalog/sql');
     expect(TEXTS.map(({ file }) => `src/${folderOf(file)}/${file}`).sort()).toEqual(FILES.toSorted());
   });
 

@@ -2,6 +2,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { Handovers } from '../../../src/features/sequences/blocks/handovers.ts';
 import { LaggingBlocks } from '../../../src/features/sequences/blocks/lagging-blocks.ts';
 import { SequenceOrder } from '../../../src/features/sequences/blocks/sequence-order.ts';
+import { TokenBucket } from '../../../src/runtime/token-bucket.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => vi.useRealTimers());
@@ -9,9 +10,10 @@ afterEach(() => vi.useRealTimers());
 const SEQUENCE = { oid: 1, name: 'public.s' };
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** One node on which a handover and a commit each take `commitMs`. */
+/** One node on which a handover and a commit each take `commitMs`. No statement exceeds the sequence's rate. */
 function node(commitMs: number, isStrict = false) {
   const state = { isFront: false, handovers: 0, unordered: 0 };
+  vi.spyOn(TokenBucket.prototype, 'take').mockReturnValue(true);
   vi.spyOn(LaggingBlocks.prototype, 'checkOnce').mockResolvedValue();
   vi.spyOn(Handovers.prototype, 'obtain').mockImplementation(async (_terms, mayAsk) => {
     if (!mayAsk()) return false;

@@ -8,7 +8,7 @@ import * as names from '../../../src/session/features/temporary/temporary-names.
 it.each([true, false])(
   'a harmless read waits for the schema model only if its refresh is deferred: %s',
   (isDeferred) => {
-    const analyzer = { sequencesOf: () => [], scopesOf: () => [] };
+    const analyzer = { sequencesOf: () => ({ sequences: [] }), scopesOf: () => [] };
     vi.spyOn(Analysis, 'of').mockReturnValue({ analyzer } as unknown as Analysis);
     vi.spyOn(names, 'harmlessNames').mockReturnValue(undefined as never);
     const classifier = { examine: () => 'read', changingSince: 1n, isDeferred };

@@ -148,7 +148,10 @@ const CASES: Record<WaitReason, Case> = {
     queries: [INSERT],
     arrange: ({ server, options }) => {
       server.rows.set('multimaster.probe', ['on,16384 16384 1 7']);
+      const privileges = { limit: () => [] };
+      const analyzer = { privileges, scopesOf: () => [], sequencesOf: () => ({ sequences: [] }) };
       vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(true);
+      vi.spyOn(Analysis.prototype, 'analyzer', 'get').mockReturnValue(analyzer as never);
       Object.assign(options.commits.lease, { claims: { schema: never } });
       const sequenceMover = {
         beginTurn: () => ({ granted: {}, end: nothing }),

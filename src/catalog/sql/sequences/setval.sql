@@ -1,5 +1,5 @@
 -- The position of a sequence does not show whether setval() or nextval() has moved it. A wrapper therefore records each
--- call of setval() for the check at COMMIT (blocks.sql). It runs with the caller's privileges.
+-- call of setval() for the check at COMMIT (touched.sql). It runs with the caller's privileges.
 --
 -- The parameter multimaster.set_sequences lists the OIDs of the sequences that the transaction has set, each between
 -- spaces.

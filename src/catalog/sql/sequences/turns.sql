@@ -1,5 +1,6 @@
 -- Reads and moves this server's sequences when their turns arrive and leave. The proxy calls these functions on a
--- connection of its own (features/sequences/server-sequences.ts). They never wait for a lock. keys.sql defines positions.
+-- connection of its own (features/sequences/server-sequences.ts). They never wait for a lock.
+-- keys.sql defines positions.
 
 -- @install
 
@@ -10,7 +11,9 @@ DECLARE
   direction integer := multimaster.sequence_direction(relation);
   place numeric;
 BEGIN
-  IF direction IS NULL OR {{is_temporary_sequence(relation)}} OR {{has_blocks(relation)}} THEN RETURN '"absent"'; END IF;
+  IF direction IS NULL OR {{is_temporary_sequence(relation)}} OR {{has_blocks(relation)}} THEN
+    RETURN '"absent"';
+  END IF;
   PERFORM pg_sequence_last_value(relation);
   direction := multimaster.sequence_direction(relation);
   place := multimaster.sequence_position(relation, direction);

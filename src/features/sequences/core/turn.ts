@@ -2,7 +2,7 @@ import type { Epoch, NodeId } from '../../../runtime/ids.ts';
 import type { Position } from './types.ts';
 
 /** The position at which a parked node's statements take values without the turn. */
-export interface Spot {
+interface Spot {
   readonly id: string;
   readonly node: NodeId;
   readonly epoch: Epoch;

@@ -40,7 +40,8 @@ BEGIN
     SELECT multimaster.next_in_class(coalesce(max(upper(b.held)) FILTER (WHERE b.used), min(lower(b.held))),
       coalesce(max(lower(r)) FILTER (WHERE b.node <> 0), now.start), now.step)
     INTO next FROM multimaster.sequence_block b, unnest(b.held) r WHERE b.sequence = relation;
-    defined := CASE WHEN next > now.high THEN 2 * now.high + 1 WHEN next IS NOT NULL THEN 2 * greatest(next, now.low) END;
+    defined := CASE WHEN next > now.high THEN 2 * now.high + 1
+      WHEN next IS NOT NULL THEN 2 * greatest(next, now.low) END;
     PERFORM multimaster.leave_blocks(relation, relation::text, trunc(defined));
     findings := findings || jsonb_build_object('sequence', relation::text, 'converted', trunc(defined)::text);
   END LOOP;

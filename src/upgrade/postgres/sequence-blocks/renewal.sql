@@ -1,6 +1,6 @@
 -- Allocates new blocks for a node whose sequence nears or has passed the end of its block (blocks.sql). The proxy calls
--- extend_values() and extend_owned() in transactions of its own (features/sequences/blocks/sequence-keeper.ts). Both return
--- the allocation messages for the other nodes, or null if there is nothing to do.
+-- extend_values() and extend_owned() in transactions of its own (features/sequences/blocks/sequence-keeper.ts). Both
+-- return the allocation messages for the other nodes, or null if there is nothing to do.
 
 -- @install
 
