@@ -10,6 +10,7 @@ import { waitFor } from '../support/wait-for.ts';
 import type { Level } from './levels.ts';
 import { runWorkloads, type RunResult } from './run.ts';
 import type { Target } from './session.ts';
+import { ascendingIds } from './workloads/ascending-ids.ts';
 import { foreignKeys } from './workloads/foreign-key.ts';
 import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
@@ -37,6 +38,7 @@ const KINDS = [
   writeSkew(true),
   counters,
   monotonic,
+  ascendingIds,
   uniqueRace,
   foreignKeys,
 ];
@@ -47,6 +49,7 @@ const PLANTED: Record<string, readonly [sql: string, kind: string]> = {
   'list-append, strict': ['UPDATE list_append_strict SET items = items || items[1]', 'duplicate-elements'],
   bank: ['UPDATE bank SET balance = balance + 1 WHERE id = 1', 'wrong-sum'],
   monotonic: ['UPDATE monotonic SET n = -1', 'wrong-count'],
+  'ascending ids': ['INSERT INTO ascending_ids OVERRIDING SYSTEM VALUE TABLE ascending_ids', 'repeated-id'],
   'unique race': ['DELETE FROM unique_race', 'lost-insert'],
   'foreign-key race': ['DELETE FROM fk_no_action_parent; INSERT INTO fk_no_action_child VALUES (-1, 1, 1)', 'orphan'],
 };

@@ -6,6 +6,7 @@ import { seedFrom } from '../support/seed.ts';
 import type { CommitOrder, Level } from './levels.ts';
 import { runWorkload, runWorkloads } from './run.ts';
 import type { Target } from './session.ts';
+import { ascendingIds } from './workloads/ascending-ids.ts';
 import { foreignKeys } from './workloads/foreign-key.ts';
 import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
@@ -34,6 +35,7 @@ const KINDS = [
   writeSkew(true),
   counters,
   monotonic,
+  ascendingIds,
   uniqueRace,
   foreignKeys,
 ];

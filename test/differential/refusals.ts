@@ -70,12 +70,6 @@ export const REFUSALS: readonly Refusal[] = [
     words: 'A duplicate key in such a statement is treated the same way',
   },
   {
-    error: /^40001 could not serialize access due to concurrent use of a sequence/,
-    isAbout: (request) => /\b(COMMIT|PREPARE TRANSACTION)\b/.test(JSON.stringify(request)),
-    page: 'sequences.md',
-    words: 'rolls back a `setval()` to a savepoint',
-  },
-  {
     error: /^42(883|P01) .*pg_temp\./,
     inPlaceOf: '3F000',
     page: 'limits.md',

@@ -147,7 +147,7 @@ const CASES: Record<WaitReason, Case> = {
     endsBy: ['cancel'],
     queries: [INSERT],
     arrange: ({ server, options }) => {
-      server.rows.set('multimaster.probe', ['on,16384 16384 1 7']);
+      server.rows.set('multimaster.probe(', ['on,16384 16384 1 7', '1']);
       const privileges = { limit: () => [] };
       const analyzer = { privileges, scopesOf: () => [], sequencesOf: () => ({ sequences: [] }) };
       vi.spyOn(Analysis.prototype, 'isReady').mockReturnValue(true);
