@@ -114,7 +114,7 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     await client.end();
     const reserved = `SELECT position > defined AS reserved FROM multimaster.reservation_of('audit_id_seq')`;
     await expect.poll(async () => (await c.on(1, reserved)).rows).toEqual([{ reserved: true }]);
-    expect((await c.on(3, 'INSERT INTO audit DEFAULT VALUES RETURNING id')).rows).toEqual([{ id: 2 }]);
+    expect((await c.on(1, 'INSERT INTO audit DEFAULT VALUES RETURNING id')).rows).toEqual([{ id: 2 }]);
   });
 
   it('has its generated columns computed alike, or is refused', async () => {
