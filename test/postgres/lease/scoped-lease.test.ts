@@ -34,9 +34,12 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
   const finds = (node: number, sql: string): Promise<unknown> =>
     waitFor(`node ${node} has a row for ${sql}`, async () => (await c.on(node, sql)).rowCount! > 0);
   const LONG = `SELECT FROM multimaster.lease WHERE state = 'revoked'`;
-  /** Waits until the client has waited longer than `lease.patience`. Only then does its backend run pg_sleep(). */
+  /**
+   * Waits until the client has waited longer than `lease.patience`. Only then does its backend run pg_sleep(). That can
+   * be brief, because it then waits for the stand-in of a locked row.
+   */
   const waitsLong = (node: number, client: pg.Client): Promise<unknown> =>
-    finds(node, `SELECT FROM pg_stat_activity WHERE pid = ${pidOf(client)} AND wait_event = 'PgSleep'`);
+    finds(node, `SELECT FROM pg_stat_activity WHERE pid = ${pidOf(client)} AND wait_event ~ 'PgSleep|transactionid'`);
   const commitAll = (clients: readonly pg.Client[]): Promise<unknown> =>
     Promise.all(clients.map((client) => client.query('COMMIT')));
 
