@@ -100,8 +100,13 @@ export interface SequenceAllocations {
 }
 
 export const NO_ALLOCATIONS: SequenceAllocations = {
-  ...{ toSend: undefined, lost: undefined },
-  ...{ names: [], defined: [], due: [], apart: [], unordered: [] },
+  toSend: undefined,
+  lost: undefined,
+  names: [],
+  defined: [],
+  due: [],
+  apart: [],
+  unordered: [],
 };
 
 type Finding =

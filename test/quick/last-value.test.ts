@@ -46,10 +46,8 @@ describe('last_value on every node', () => {
     const [[last]] = await (await on(2)).rows(`SELECT setval('s', last_value + 1) FROM s`);
     const session = await on(1);
     const results = await session.client.query(sql.replace('PADDING', `'${'x'.repeat(70_000)}'`));
-    expect([[results].flat().flatMap(({ rows }) => rows)[0], session.notices]).toMatchObject([
-      { last_value: last },
-      [],
-    ]);
+    const [row] = [results].flat().flatMap(({ rows }): unknown[] => rows);
+    expect([row, session.notices]).toMatchObject([{ last_value: last }, []]);
     await session.rows(`SELECT setval('s', 3)`);
   });
 

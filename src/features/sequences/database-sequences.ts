@@ -57,7 +57,9 @@ export class DatabaseSequences {
       move: (moves, answer) => on(mover, (client) => moveSequences(client, moves), answer),
       reserve: (reservations, answer) => {
         const findings = reservations.map(({ oid, key, era, position }) => ({
-          ...{ sequence: this.#names.get(oid) ?? '', key, era },
+          sequence: this.#names.get(oid) ?? '',
+          key,
+          era,
           reserved: String(position),
         }));
         const call = { sql: RESERVE, values: [JSON.stringify(findings)], needsNoScope: true };

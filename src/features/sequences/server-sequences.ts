@@ -30,7 +30,10 @@ function* inChunks<Item>(items: readonly Item[]): Generator<Item[]> {
 }
 
 const descriptionOf = ({ key, file, isCycle, defined, era, reserved, ...row }: Row, isInUse: boolean): Description => ({
-  ...{ key, file, isCycle, isInUse },
+  key,
+  file,
+  isCycle,
+  isInUse,
   unit: BigInt(row.unit),
   cache: BigInt(row.cache),
   first: BigInt(row.first),

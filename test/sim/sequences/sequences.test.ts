@@ -57,7 +57,7 @@ describe('turns at sequences', () => {
       'if (now < this.#syncAt || this.#round) return;',
     ],
   ] as const)('are found wrong if %s', async (name, scene, rule, file, from, to) => {
-    const run = await load({ name, edits: [[`${CORE}/${file}`, from, to]] } as Mutation);
+    const run = await load({ name, edits: [[`${CORE}/${file}`, from, to]] });
     let seed = 1;
     while (seed < 100 && !rule.test(run(seed, scene).broken ?? '')) seed += 1;
     expect(run(seed, scene).broken).toMatch(rule);

@@ -38,7 +38,13 @@ export class Server {
   describe(oid: number): Description | 'locked' {
     if (this.blocked.has(oid)) return 'locked';
     return {
-      ...{ key: `s${oid}`, file: oid, unit: 2n, first: FIRST, last: LAST, isCycle: false, defined: FIRST },
+      key: `s${oid}`,
+      file: oid,
+      unit: 2n,
+      first: FIRST,
+      last: LAST,
+      isCycle: false,
+      defined: FIRST,
       cache: oid === CACHED ? 2n : 1n,
       position: this.positions.get(oid)!,
       isInUse: this.#isInUse(oid),

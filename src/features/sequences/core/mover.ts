@@ -283,7 +283,11 @@ export class TurnMover {
     const request = this.#catalog.takeDue();
     let answer: readonly Described[] | undefined;
     this.descriptions.begun += 1;
-    yield (resume) => this.#effects.describe(request, (described) => ((answer = described), resume()));
+    yield (resume) =>
+      this.#effects.describe(request, (described) => {
+        answer = described;
+        resume();
+      });
     this.descriptions.ended += 1;
     this.describedAt = this.#node.now();
     const obsolete = this.#catalog.update(request, answer);
@@ -304,7 +308,11 @@ export class TurnMover {
     let answer: readonly Moved[] | undefined;
     for (const sequence of moves.keys()) this.moving.add(sequence);
     if (moves.size > 0)
-      yield (resume) => this.#effects.move([...moves.values()], (moved) => ((answer = moved), resume()));
+      yield (resume) =>
+        this.#effects.move([...moves.values()], (moved) => {
+          answer = moved;
+          resume();
+        });
     this.moving.clear();
     return new Map(
       Array.from(moves.keys(), (sequence, at) => {

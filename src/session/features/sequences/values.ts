@@ -47,7 +47,10 @@ export function* checkValues(
   const verdict = yield* verdictOn(context, uses, altered);
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   if (verdict instanceof PgError) return yield* abortWith(context, style, errorResponse(verdict));
-  if (verdict === undefined) return void context.sequenceFailures.valuesChecked();
+  if (verdict === undefined) {
+    context.sequenceFailures.valuesChecked();
+    return undefined;
+  }
   context.recordLoss();
   yield* rollBack(context, style);
   context.sequenceFailures.valuesLost();
