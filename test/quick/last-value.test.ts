@@ -47,7 +47,7 @@ describe('last_value on every node', () => {
     const session = await on(1);
     const results = await session.client.query(sql.replace('PADDING', `'${'x'.repeat(70_000)}'`));
     const [row] = [results].flat().flatMap(({ rows }): unknown[] => rows);
-    expect([row, session.notices]).toMatchObject([{ last_value: last }, []]);
+    expect([row, session.notices]).toMatchObject([{ last_value: last as unknown }, []]);
     await session.rows(`SELECT setval('s', 3)`);
   });
 
