@@ -269,9 +269,10 @@ async function ensureTriggers(client: ClientBase, { typeOids }: Pick<CatalogOpti
 async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS)[number]): Promise<void> {
   const wanted = trigger.always ? 'A' : 'O';
   const { rows } = await client.query<{ evtenabled: string; right: boolean }>(
-    `SELECT e.evtenabled, e.evtevent = $2 AND e.evtfoid = $3::regprocedure AS right FROM pg_event_trigger e
-     WHERE e.evtname = $1`,
-    [trigger.name, trigger.event, `multimaster.${trigger.calls}()`],
+    `SELECT e.evtenabled, e.evtevent = $2 AND e.evtfoid = $3::regprocedure
+       AND e.evttags IS NOT DISTINCT FROM $4::text[] AS right
+     FROM pg_event_trigger e WHERE e.evtname = $1`,
+    [trigger.name, trigger.event, `multimaster.${trigger.calls}()`, trigger.tags ?? null],
   );
   if (rows[0]?.right && rows[0].evtenabled === wanted) return;
   await client.query(DETACH_FOR_UPGRADE + dropTrigger(trigger.name));

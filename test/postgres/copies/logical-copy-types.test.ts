@@ -37,7 +37,7 @@ END $$`;
 const OIDS = `SELECT t.oid, t.oid::regtype::text AS name, typarray, typelem, typbasetype,
     typowner::regrole::text, typacl::text, obj_description(t.oid, 'pg_type')
   FROM pg_type t WHERE t.oid >= 16384 AND typnamespace <> 'multimaster'::regnamespace AND NOT EXISTS (
-    SELECT FROM pg_class c WHERE c.reltype <> 0 AND c.reltype IN (t.oid, t.typelem) AND c.relkind <> 'c')
+    SELECT FROM pg_class c WHERE c.reltype <> 0 AND c.reltype IN (t.oid, t.typelem) AND c.relispartition)
   ORDER BY 1`;
 
 describe.skipIf(installedBin === undefined)('the OIDs of types in a logical copy', () => {

@@ -37,10 +37,13 @@ const FOUND_BY_SCAN = [
      AS 'BEGIN GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO PUBLIC; RETURN 1; END';
    CREATE FUNCTION indexed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.grants(); END';
    INSERT INTO other VALUES (1); CREATE INDEX ON other (indexed(id))`,
-  ...[`pg_class SET relacl = '{}' WHERE relname = 'kept'`, `pg_type SET typacl = '{}' WHERE typname = 'mood'`].map(
-    (write) => `CREATE FUNCTION edit(text) RETURNS boolean LANGUAGE plpgsql
+  ...[`pg_class SET relacl = '{}' WHERE relname = 'kept'`, `pg_type SET typacl = '{}' WHERE typname = 'mood'`].flatMap(
+    (write) =>
+      ['', 'CREATE TABLE t (); '].map(
+        (before) => `${before}CREATE FUNCTION edit(text) RETURNS boolean LANGUAGE plpgsql
       AS 'BEGIN EXECUTE $1; RETURN true; END';
       INSERT INTO other VALUES (1); ALTER TABLE other ADD CHECK (edit($$UPDATE ${write}$$))`,
+      ),
   ),
 ];
 

@@ -59,9 +59,10 @@ BEGIN
     RETURN;
   END IF;
   FOR created IN
-    SELECT c.objid, c.schema_name::name AS schema, (SELECT t.typname FROM pg_type t WHERE t.oid = c.objid) AS name,
-      multimaster.type_family(c.objid) AS family
-    FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_type'::regclass
+    SELECT DISTINCT t.oid AS objid, c.schema_name::name AS schema, t.typname AS name,
+      multimaster.type_family(t.oid) AS family
+    FROM pg_event_trigger_ddl_commands() c, {{row_with_oid(pg_type, CASE c.classid WHEN 'pg_type'::regclass THEN c.objid
+      WHEN 'pg_class'::regclass THEN (SELECT r.reltype FROM pg_class r WHERE r.oid = c.objid) END)}} t
   LOOP
     -- A base type is created in two steps. It gets its own OID as a shell, and that of its array type later.
     chosen := ARRAY(
@@ -89,7 +90,8 @@ END
 $function$;
 REVOKE ALL ON FUNCTION multimaster.on_copied_type FROM PUBLIC;
 CREATE EVENT TRIGGER pgmm_copy_types_start ON ddl_command_start EXECUTE FUNCTION multimaster.on_copied_type();
-CREATE EVENT TRIGGER pgmm_copy_types_end ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN')
+CREATE EVENT TRIGGER pgmm_copy_types_end ON ddl_command_end WHEN TAG IN
+  ('CREATE TYPE', 'CREATE DOMAIN', 'CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE VIEW', 'CREATE MATERIALIZED VIEW')
   EXECUTE FUNCTION multimaster.on_copied_type();
 ALTER EVENT TRIGGER pgmm_copy_types_start ENABLE ALWAYS;
 ALTER EVENT TRIGGER pgmm_copy_types_end ENABLE ALWAYS

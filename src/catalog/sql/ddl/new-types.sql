@@ -83,18 +83,19 @@ BEGIN
 END
 $function$;
 
--- On the origin, renumbers the type of CREATE TYPE or CREATE DOMAIN. This trigger must fire last, because
--- pg_event_trigger_ddl_commands() omits a renumbered type.
-CREATE OR REPLACE FUNCTION multimaster.on_new_type() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+-- On the origin, renumbers a type that the current statement has created, and tells the other nodes.
+CREATE OR REPLACE FUNCTION multimaster.share_new_type(type oid, in_script boolean, tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   created record;
   chosen oid[];
   labels jsonb;
   obstacle text;
 BEGIN
-  IF NOT {{is_client}} OR NOT multimaster.is_active() THEN RETURN; END IF;
-  {{find_created_type}}
+  SELECT t.oid, t.typname, t.typtype, t.typarray,
+    -- The snapshot may not show the schema.
+    (parse_ident(t.typnamespace::regnamespace::text))[1] AS schema_name
+  INTO created FROM pg_type t WHERE t.oid = type;
   -- A type that was renumbered as a shell keeps that OID. PostgreSQL's own counter can be in the same range, but it
   -- gives a type and its array type nearly consecutive OIDs.
   chosen := ARRAY(
@@ -102,7 +103,7 @@ BEGIN
       AND member::bigint - {{first_type_oid}} BETWEEN 0 AND {{type_oid_count}} - 1
       AND abs(member::bigint - created.typarray::bigint) > 100000 THEN member ELSE multimaster.next_type_oid() END
     FROM unnest(multimaster.type_family(created.oid)) member);
-  obstacle := coalesce(multimaster.new_type_obstacle(created.oid, chosen), multimaster.event_trigger_obstacle(tg_tag));
+  obstacle := coalesce(multimaster.new_type_obstacle(created.oid, chosen), multimaster.event_trigger_obstacle(tag));
   IF obstacle IS NOT NULL THEN
     {{warn_of_local_oid(created.schema_name, created.typname)}}
     RETURN;
@@ -112,7 +113,35 @@ BEGIN
   PERFORM multimaster.renumber_for_client(created.oid, chosen, labels);
   PERFORM pg_logical_emit_message(true, '{{TYPE_PREFIX}}', multimaster.to_utf8(jsonb_build_object(
     'schema', created.schema_name, 'name', created.typname, 'kind', created.typtype, 'oids', chosen, 'labels', labels,
-    'inScript', created.in_extension)::text));
+    'inScript', in_script)::text));
+END
+$function$;
+
+-- On the origin, renumbers the statement's new types. This trigger must fire last, because
+-- pg_event_trigger_ddl_commands() omits a renumbered type.
+CREATE OR REPLACE FUNCTION multimaster.on_new_type() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+DECLARE
+  created record;
+BEGIN
+  IF NOT {{is_client}} OR NOT multimaster.is_active() THEN RETURN; END IF;
+  IF tg_tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
+    {{find_created_type}}
+    PERFORM multimaster.share_new_type(created.oid, created.in_extension, tg_tag);
+    RETURN;
+  END IF;
+  {{return_if_unobserved}}
+  FOR created IN
+    SELECT DISTINCT r.reltype FROM pg_event_trigger_ddl_commands() c, {{row_with_oid(pg_class, c.objid)}} r
+    WHERE c.classid = 'pg_class'::regclass AND NOT c.in_extension AND r.reltype <> 0 AND NOT r.relispartition
+      AND r.relnamespace NOT IN (pg_my_temp_schema(), 'multimaster'::regnamespace)
+      -- CREATE OR REPLACE VIEW also reports a view that this transaction has renumbered, or that is older.
+      AND (r.reltype::bigint - r.oid::bigint) & 4294967295 < 100000 AND EXISTS (
+        SELECT FROM pg_depend d
+        WHERE d.classid = 'pg_type'::regclass AND d.objid = r.reltype AND d.deptype = 'i' AND {{is_own_row(d)}})
+  LOOP
+    PERFORM multimaster.share_new_type(created.reltype, false, tg_tag);
+  END LOOP;
 END
 $function$;
 
@@ -144,6 +173,11 @@ BEGIN
   IF obstacle IS NULL THEN
     PERFORM multimaster.renumber_labels(type, nullif(sent -> 'labels', 'null'));
     PERFORM multimaster.renumber_type(type, chosen);
+    -- The rows of CREATE TABLE AS are replayed first, and their trigger has cached a plan with the type's former OID.
+    IF EXISTS (
+      SELECT FROM pg_trigger t
+      WHERE t.tgrelid = (SELECT r.typrelid FROM pg_type r WHERE r.oid = chosen[1]) AND {{writes_corrections}}
+    ) THEN DISCARD PLANS; END IF;
   ELSE
     {{warn_of_local_oid(sent ->> 'schema', sent ->> 'name')}}
   END IF;

@@ -51,6 +51,26 @@ BEGIN
       SELECT l.lanname IN ('c', 'internal') AND p.proargdefaults IS NULL AND p.protrftypes IS NULL
       FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = d.objid)
   END IS NOT TRUE;
+  IF FOUND THEN RETURN obstacle; END IF;
+  -- A reference to a whole row contains the OID of the row type, but depends at most on the relation.
+  SELECT format('It is already used by %s.', pg_describe_object(d.classid, d.objid, 0)) INTO obstacle
+  FROM pg_type t, LATERAL (
+    SELECT x.classid, x.objid FROM pg_depend x WHERE x.refclassid = 'pg_class'::regclass AND x.refobjid = t.typrelid
+    UNION SELECT 'pg_class'::regclass, t.typrelid
+  ) d
+  WHERE t.oid = type AND t.oid = ANY (moved) AND t.typrelid <> 0 AND strpos(CASE d.classid
+    WHEN 'pg_constraint'::regclass THEN (SELECT x.conbin::text FROM pg_constraint x WHERE x.oid = d.objid)
+    WHEN 'pg_attrdef'::regclass THEN (SELECT x.adbin::text FROM pg_attrdef x WHERE x.oid = d.objid)
+    WHEN 'pg_trigger'::regclass THEN (SELECT x.tgqual::text FROM pg_trigger x WHERE x.oid = d.objid)
+    WHEN 'pg_policy'::regclass THEN (SELECT concat(x.polqual, x.polwithcheck) FROM pg_policy x WHERE x.oid = d.objid)
+    WHEN 'pg_rewrite'::regclass THEN (SELECT concat(x.ev_qual, x.ev_action) FROM pg_rewrite x WHERE x.oid = d.objid)
+    WHEN 'pg_proc'::regclass THEN (SELECT x.prosqlbody::text FROM pg_proc x WHERE x.oid = d.objid)
+    WHEN 'pg_statistic_ext'::regclass THEN (SELECT x.stxexprs::text FROM pg_statistic_ext x WHERE x.oid = d.objid)
+    WHEN 'pg_publication_rel'::regclass THEN (SELECT x.prqual::text FROM pg_publication_rel x WHERE x.oid = d.objid)
+    WHEN 'pg_class'::regclass THEN concat(
+      (SELECT x.partexprs FROM pg_partitioned_table x WHERE x.partrelid = d.objid),
+      (SELECT string_agg(concat(x.indexprs, x.indpred), '') FROM pg_index x WHERE x.indrelid = d.objid))
+  END, format(' %s ', type)) > 0;
   RETURN obstacle;
 END
 $function$;
@@ -99,7 +119,7 @@ $function$;
 -- - The transaction has just created the type, and no code has used it. Arrays, records and ranges contain type OIDs.
 -- - No open session has known another type under a chosen OID, because PostgreSQL never clears its whole type cache.
 --
--- Call this function from the last ddl_command_end trigger of CREATE TYPE or CREATE DOMAIN, or as the next statement.
+-- Call this function from the last ddl_command_end trigger of the type's statement, or as the next statement.
 -- Afterwards, pg_event_trigger_ddl_commands() omits the type. Returns the catalogs that were written.
 CREATE OR REPLACE FUNCTION multimaster.renumber_type(type oid, chosen oid[]) RETURNS regclass[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$

@@ -58,9 +58,14 @@ BEGIN
     IF current_setting('transaction_isolation') <> 'read committed' OR multimaster.has_unknown_code() THEN
       locked_writes := '{0,0}';
     ELSE
-      -- A direct write voids only the count of its own catalog. CREATE TYPE ends with such a write to pg_type.
-      locked_writes := ARRAY[CASE WHEN 'pg_class'::regclass = ANY (targets) THEN 0 ELSE locked_writes[1] END,
-        CASE WHEN 'pg_type'::regclass = ANY (targets) THEN 0 ELSE locked_writes[2] END];
+      -- Renumbering a row type locks both catalogs. A direct write then shows by its lock on an index, as in
+      -- commit/catalog-writes.sql.
+      IF repeated[1] > 0 THEN
+        targets := ARRAY(SELECT i.indrelid FROM pg_index i
+          WHERE i.indrelid IN ('pg_class'::regclass, 'pg_type'::regclass) AND i.indexrelid = ANY (targets));
+      END IF;
+      -- A direct write voids only the count of its own catalog.
+      locked_writes := ARRAY[{{unless_written(pg_class, 1)}}, {{unless_written(pg_type, 2)}}];
     END IF;
   END IF;
   {{find_written(classes, pg_class, locked || reported, locked_writes[1], repeated[1], true)}}
@@ -84,6 +89,10 @@ IF {{row_writes({{catalog}})}} > 0 OR NOT is_counted THEN
     {{result}} := ARRAY(SELECT x.oid FROM {{catalog}} x WHERE {{scanned}} AND {{is_own_row(x)}});
   END IF;
 END IF;
+
+-- @define unless_written(catalog, place)
+-- The count of a catalog's locked writes and of those of new-types.sql, or 0 after a direct write.
+CASE WHEN '{{catalog}}'::regclass = ANY (targets) THEN 0 ELSE locked_writes[{{place}}] + repeated[{{place}}] END
 
 -- @define row_writes(catalog)
 (pg_stat_get_xact_tuples_inserted('{{catalog}}'::regclass) + pg_stat_get_xact_tuples_updated('{{catalog}}'::regclass))

@@ -13,6 +13,15 @@ export interface EventTrigger {
 /** The trigger that gives new types their OIDs. The tilde makes it fire after the event triggers of users. */
 export const TYPE_TRIGGER = '~multimaster_90_types';
 
+/** The commands that create types, including the row types of relations. */
+const TYPE_TAGS = [
+  ...['TYPE', 'DOMAIN', 'TABLE', 'TABLE AS', 'FOREIGN TABLE', 'VIEW', 'MATERIALIZED VIEW', 'SCHEMA'].map(
+    (kind) => `CREATE ${kind}`,
+  ),
+  'SELECT INTO',
+  'IMPORT FOREIGN SCHEMA',
+];
+
 /**
  * PostgreSQL fires the triggers of an event in the order of their names. A leading underscore sorts before lowercase
  * letters, so those triggers fire before the event triggers of users.
@@ -43,7 +52,7 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
     event: 'ddl_command_end',
     calls: 'on_new_type',
     always: false,
-    tags: ['CREATE TYPE', 'CREATE DOMAIN'],
+    tags: TYPE_TAGS,
   },
 ];
 

@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer';
 import { callsUserFunction, isLossy, SENT_COLUMN } from '../../../catalog/sql/fragments.ts';
-import { USER_TYPES_WITH_LABELS, type UserType } from '../../../catalog/user-types.ts';
+import { COPIED_TYPES, type UserType } from '../../../catalog/user-types.ts';
 import type { ServerConnection } from '../../../postgres/connection.ts';
 import { literal, quote } from '../../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
@@ -339,7 +339,7 @@ export async function readDatabase(connection: ServerConnection, name: string): 
      FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()`,
   );
   const { owner, acl, comment, hasPublic } = row;
-  const types = await ask<UserType>(connection, USER_TYPES_WITH_LABELS);
+  const types = await ask<UserType>(connection, COPIED_TYPES);
   return { name, owner, acl, comment, hasPublic, types, options: databaseOptions(row) };
 }
 
