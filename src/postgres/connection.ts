@@ -30,10 +30,12 @@ export interface ConnectionOptions {
   /** Opens a walsender that is connected to the database. */
   readonly replication?: boolean;
   /**
-   * Whether the server is outside the cluster, and so may have a different encoding. Such a server converts its text to
-   * UTF-8 itself, and raises an error if it cannot.
+   * Whether the server is outside the cluster, and so may have a different encoding. Such a server converts its text
+   * itself, to UTF-8 or to the encoding of `textFor`, and raises an error if it cannot.
    */
   readonly isForeign?: boolean;
+  /** The local connection to which a foreign server's text is passed. */
+  readonly textFor?: ServerConnection | undefined;
   /** Run-time settings for the whole session. */
   readonly settings?: OwnSettings;
   readonly connectTimeout?: number;
@@ -114,10 +116,10 @@ export class ServerConnection {
     pid: number,
     serverVersion: number,
     codec: Codec | undefined,
-    isWalsender: boolean,
+    { replication, isForeign }: ConnectionOptions,
   ) {
     this.codec = codec;
-    this.#transcoder = codec && new Transcoder(codec, isWalsender);
+    this.#transcoder = codec && new Transcoder(codec, replication === true, isForeign);
     this.#socket = socket;
     this.pid = pid;
     this.serverVersion = serverVersion;
@@ -157,7 +159,8 @@ export class ServerConnection {
       await client.connect();
       if (lossless === undefined) {
         await beginOwnSession(client);
-        await client.query(KEEP_SQL_ASCII);
+        const local = await options.textFor?.query('SHOW server_encoding');
+        await client.query(local === undefined ? KEEP_SQL_ASCII : `SET client_encoding = '${local[0][0]}'`);
       }
       if (lost.length > 0) throw lost[0];
     } catch (error) {
@@ -170,8 +173,8 @@ export class ServerConnection {
     }
     for (const event of ['data', 'end', 'close', 'error', 'drain'] as const) stream.removeAllListeners(event);
     connection.removeAllListeners();
-    const codec = lossless?.codec?.encoding === 'SQL_ASCII' ? undefined : lossless?.codec;
-    return new ServerConnection(stream, backendOf(client), versionNumber(version), codec, options.replication === true);
+    const codec = lossless?.codec?.encoding === 'SQL_ASCII' ? undefined : (lossless ?? options.textFor)?.codec;
+    return new ServerConnection(stream, backendOf(client), versionNumber(version), codec, options);
   }
 
   /** The error that closed the connection; undefined while the connection is open. */

@@ -51,11 +51,15 @@ export class Publisher {
     this.#definition = definition;
   }
 
-  /** Connects to the publisher. The connection is closed when `signal` is aborted. */
+  /**
+   * Connects to the publisher. The connection is closed when `signal` is aborted. As for PostgreSQL's apply worker, the
+   * publisher converts its text to the encoding of the `subscriber` that stores it.
+   */
   static async connect(
     definition: Definition,
     keepalive: KeepaliveSettings | undefined,
     signal: AbortSignal,
+    subscriber?: ServerConnection,
   ): Promise<Publisher> {
     requireSuperuser(definition);
     const port = invalidPort(definition.conninfo);
@@ -67,6 +71,7 @@ export class Publisher {
         settings: SETTINGS,
         replication: true,
         isForeign: true,
+        textFor: subscriber,
         ...(keepalive && { keepalive }),
       }).catch((error: unknown) => void failures.add((error as Error).message));
       if (connection !== undefined) return new Publisher(closeOnAbort(signal, connection), definition);

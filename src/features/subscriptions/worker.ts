@@ -52,7 +52,7 @@ export class SubscriptionWorker {
     let run: ApplyRun | undefined;
     try {
       await SubscriberSession.run(this.#node, this.#database, this.#end, async (session) => {
-        const publisher = await Publisher.connect(definition, this.#node.server.keepalive, signal);
+        const publisher = await Publisher.connect(definition, this.#node.server.keepalive, signal, session.connection);
         run = new ApplyRun({
           definition,
           session,

@@ -18,6 +18,8 @@ export class Transcoder {
    * message.
    */
   readonly #isWalsender: boolean;
+  /** A publisher's walsender also sends the text of COPY, and no base backup. */
+  readonly #isPublisher: boolean;
   #isDecoding = false;
   /** True between pgoutput's STREAM START and STREAM STOP, where each change begins with a transaction ID. */
   #isStreaming = false;
@@ -26,10 +28,11 @@ export class Transcoder {
   /** Accepts any chunk of the outgoing stream, and returns the converted messages that the chunk completes. */
   readonly toServer = byMessage((message) => this.#toServer(message));
 
-  constructor(codec: Codec, isWalsender: boolean) {
+  constructor(codec: Codec, isWalsender: boolean, isPublisher = false) {
     this.#toUtf8 = (text) => codec.toUtf8(text);
     this.#fromUtf8 = (text) => codec.fromUtf8(text);
     this.#isWalsender = isWalsender;
+    this.#isPublisher = isPublisher;
   }
 
   /** Converts one complete message from the server. Rows must be in text format. */
@@ -52,8 +55,11 @@ export class Transcoder {
       case COPY_BOTH_RESPONSE:
         this.#isDecoding = true;
         break;
+      case Backend.ready:
+        this.#isDecoding = false;
+        break;
       case Backend.copyData:
-        if (!this.#isWalsender) editor.rest();
+        if (!this.#isWalsender || (this.#isPublisher && !this.#isDecoding)) editor.rest();
         else if (this.#isDecoding && editor.letter() === 'w') this.#convertChange(editor);
         break;
       default:
