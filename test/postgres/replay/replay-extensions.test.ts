@@ -24,6 +24,15 @@ const FILES = {
     INSERT INTO config VALUES ('new', 1000);
     TRUNCATE keyed;
     INSERT INTO keyed VALUES (1, 'new');`,
+  'pgmm_chance.control': `default_version = '1'`,
+  'pgmm_chance--1.sql': `
+    CREATE TABLE installed (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), at timestamptz DEFAULT clock_timestamp());
+    CREATE TABLE salt (id uuid REFERENCES installed, value float8 DEFAULT random(), n serial);
+    CREATE TABLE registered (relation oid);
+    INSERT INTO installed DEFAULT VALUES;
+    INSERT INTO salt (id) SELECT id FROM installed;
+    INSERT INTO registered VALUES ('salt'::regclass);`,
+  'pgmm_chance--1--2.sql': `UPDATE salt SET value = random()`,
   'pgmm_role.control': `default_version = '1'`,
   'pgmm_role--1.sql': `CREATE ROLE scripted PASSWORD 'one'`,
   'pgmm_role--1--2.sql': `ALTER ROLE scripted PASSWORD 'two'`,
@@ -98,6 +107,23 @@ describe('replay of extensions', () => {
       ['101', '6054'],
     ]);
   });
+
+  it.each(['CREATE EXTENSION pgmm_chance', 'DO $$ BEGIN CREATE EXTENSION pgmm_chance; END $$'])(
+    "gives all nodes the origin's times and random values after %s",
+    async (sql) => {
+      const joined = 'SELECT * FROM installed JOIN salt USING (id) ORDER BY n';
+      await c.run('SET TRANSACTION ISOLATION LEVEL REPEATABLE READ', sql);
+      await c.run('INSERT INTO salt (id) SELECT id FROM installed');
+      expect(await c.rows(joined)).toHaveLength(2);
+      expect(await c.rows(`SELECT relation = 'salt'::regclass FROM registered`)).toEqual([['t']]);
+
+      const update = `ALTER EXTENSION pgmm_chance UPDATE TO '2'`;
+      expect((await c.refusal(1, 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ', update))?.code).toBe('0A000');
+      await c.run(update);
+      expect(await c.rows(joined)).toHaveLength(2);
+      await c.run('DROP EXTENSION pgmm_chance');
+    },
+  );
 
   it('gives a password that the script sets one verifier', async () => {
     for (const sql of [
@@ -177,7 +203,8 @@ describe('replay of extensions', () => {
     const inserts = (part: string[]): number => part.filter((type) => type === 'I').length;
     expect(inserts(story.slice(0, first))).toBe(0);
     expect(inserts(story.slice(first, last))).toBeGreaterThanOrEqual(103);
-    expect(inserts(story.slice(last))).toBe(1);
+    // The origin's 101 rows of the extension's tables follow, and then the client's row.
+    expect(inserts(story.slice(last))).toBe(101 + 1);
     await c.cluster.dev('start', '3', 'proxy');
     await waitFor('the node is a member again', () => isReady(c.cluster, 3), { timeoutMs: 90_000 });
     await c.expectSame();

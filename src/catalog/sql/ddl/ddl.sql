@@ -343,7 +343,10 @@ BEGIN
     PERFORM multimaster.refuse_firing_on_replay(tg_tag);
     -- Mark the end of the extension's script in the WAL. The proxy emits the same message after a top-level statement,
     -- but cannot do so for a statement inside a function. A script can itself contain ALTER EXTENSION.
-    IF right(stack, 2) <> 'ee' THEN PERFORM pg_logical_emit_message(true, 'pgmm:end', ''); END IF;
+    IF right(stack, 2) <> 'ee' THEN
+      PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
+      PERFORM multimaster.send_script_rows();
+    END IF;
   END IF;
 END
 $function$;

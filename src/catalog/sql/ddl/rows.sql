@@ -104,6 +104,40 @@ BEGIN
 END
 $function$;
 
+-- Sends the tables of an extension that its script may have written. Every node runs a script itself, and would keep its
+-- own times and random values. Call this after the script's end is marked, because replay skips a script's changes. A
+-- table that can hold OIDs is omitted, because each node needs its own.
+CREATE OR REPLACE FUNCTION multimaster.send_script_rows() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  written record;
+BEGIN
+  FOR written IN
+    SELECT c.oid::regclass AS relation, is_new
+    FROM {{relations_of(ARRAY(SELECT l.relation FROM pg_locks l
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock'))}},
+      LATERAL (SELECT EXISTS (
+        SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = -1 AND {{is_own_row(a)}})) n (is_new)
+    WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384
+      AND c.relnamespace <> 'multimaster'::regnamespace
+      AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e'
+        AND (is_new OR d.refobjid IN (
+          SELECT e.objid FROM pg_event_trigger_ddl_commands() e WHERE e.classid = 'pg_extension'::regclass)))
+      AND NOT EXISTS (SELECT FROM pg_attribute a
+        WHERE a.attrelid = c.oid AND a.attnum > 0 AND a.atttypid IN ('oid'::regtype, 'oid[]'::regtype))
+    ORDER BY c.oid
+  LOOP
+    -- The rows replace those of the other nodes, so the snapshot must show every committed one.
+    IF NOT written.is_new AND current_setting('transaction_isolation') !~ '^read' THEN
+      RAISE feature_not_supported USING HINT = 'Run the statement in a READ COMMITTED transaction.', MESSAGE = format(
+        'an extension''s script cannot change the rows of table %s at this isolation level', written.relation);
+    END IF;
+    EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', written.relation);
+    PERFORM multimaster.send_rows(written.relation);
+  END LOOP;
+END
+$function$;
+
 -- Converts an unlogged table or sequence to a logged one, on all nodes. A crash would reset an unlogged relation on one
 -- node only, and the nodes would then differ.
 CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char") RETURNS void
