@@ -5,6 +5,7 @@ import type { NodeId } from '../runtime/ids.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import { LockBudget } from './lock-budget.ts';
+import { XID_RELATIONS } from './model/stored-xids.ts';
 import type { CatalogModule } from './module.ts';
 import { INSTALLING } from './sql/constants.ts';
 import { fragment, MODULES } from './sql/library.ts';
@@ -66,6 +67,8 @@ export interface CatalogOptions {
   readonly hasPassword?: boolean;
   /** The setting `type_oids`. The default is `cluster`. */
   readonly typeOids?: 'cluster' | 'local' | undefined;
+  /** Whether the setting `session.stored_transaction_ids` lets clients compare transaction IDs as on one server. */
+  readonly hasLocalXids?: boolean | undefined;
 }
 
 interface Installed {
@@ -104,6 +107,11 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await client.query(fragment('extend_activity_view'));
     const isNewNode =
       installed?.node_id !== options.nodeId || !installed.same_system || installed.version === INCOMPLETE_VERSION;
+    await client.query(
+      options.hasLocalXids === true
+        ? fragment('remove_xid_offset', XID_RELATIONS)
+        : fragment('choose_xid_offset', String(isNewNode)),
+    );
     const budget = new LockBudget(client, async () => {
       if (isNewNode) await client.query(`UPDATE multimaster.installation SET version = ${INCOMPLETE_VERSION}`);
       await client.query(`${fragment('attach_own_objects')} COMMIT; ${BEGIN_INSTALLING}`);

@@ -206,8 +206,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'those outside the fast path, such as schema changes and calls of functions. If not set, the environment ' +
     'variable `PGMM_WAL_AUDIT` applies, or else `auto`. A change applies to new sessions. See docs/internals/audit.md.',
   'session.stored_transaction_ids':
-    'What happens to a statement that stores a snapshot, or compares stored transaction IDs. A change ' +
-    'applies to new sessions. See docs/how-to/outbox.md.',
+    'What happens to a statement that stores a snapshot, or compares transaction IDs by order. With `refuse`, ' +
+    'IDs are unique in the cluster. See docs/how-to/outbox.md.',
   'session.unlisted_clients':
     'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
     "password that the proxy's line requires.",

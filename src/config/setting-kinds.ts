@@ -108,7 +108,7 @@ export const SETTING_KINDS: Readonly<Record<string, readonly [Owner, TakesEffect
   'session.drain_timeout': ['node', 'reload'],
   'session.readmission_timeout': ['node', 'reload'],
   'session.wal_audit': ['node', 'reload'],
-  'session.stored_transaction_ids': ['node', 'reload'],
+  'session.stored_transaction_ids': ['node', 'restart'],
   'session.unlisted_clients': ['node', 'restart'],
   'access[].addresses': ['node', 'reload'],
   'access[].users': ['node', 'reload'],

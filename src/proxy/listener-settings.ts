@@ -50,9 +50,7 @@ export function sessionLimits(config: Config): NonNullable<ListenerOptions['limi
     get readmissionTimeout() {
       return session.readmissionTimeout === 'off' ? undefined : session.readmissionTimeout;
     },
-    get storedXids() {
-      return session.storedTransactionIds;
-    },
+    storedXids: session.storedTransactionIds,
     get walAudit() {
       return session.walAudit ?? walAudit;
     },

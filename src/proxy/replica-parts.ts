@@ -60,6 +60,7 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
       committers: commit.committers,
       retention: config.retention,
       guard: config.guard === 'on' ? ownClientAddress(config) : undefined,
+      hasLocalXids: config.session.storedTransactionIds !== 'refuse',
       get typeOids() {
         return config.typeOids;
       },

@@ -132,6 +132,7 @@ export class DatabaseReplica {
       stride,
       hasPassword: Boolean(this.#connections.control.password),
       typeOids: this.#options.typeOids,
+      hasLocalXids: this.#options.hasLocalXids,
     });
     await admission?.adopt(this.#connections.control);
     await switchGuard((sql, values) => this.#connections.control.ask(sql, values), this.#options.guard);

@@ -26,6 +26,7 @@ export interface LocalReplicaOptions {
     | 'retention'
     | 'guard'
     | 'typeOids'
+    | 'hasLocalXids'
   >;
   /** The order in which decided transactions are committed (docs/internals/commit-order.md). */
   readonly order: 'strict' | 'relaxed';

@@ -34,7 +34,7 @@ export const XID_POLICIES = ['allow', 'warn', 'refuse'] as const;
 export type XidPolicy = (typeof XID_POLICIES)[number];
 
 export const XID_RISK =
-  'Each node counts its own transaction IDs, so a reader that compares them skips rows, or finds wrong ones.';
+  'Each node counts its own transaction IDs, so a reader that relies on their order skips rows.';
 
 export const ID_COLUMN = /(?:^|_)(?:t?xid|tx_id|xact_id|transaction_id)$/;
 
@@ -56,10 +56,15 @@ const COMPARISON = new RegExp(
   String.raw` ${COLUMN}[<>] (?:= )?(?:\( select )?${BOUND}|${BOUND} \( \w+ \( \) \) [<>] (?:= )?${COLUMN}|` +
     String.raw`_visible_in_snapshot \( ${COLUMN}`,
 );
-const OWN_ID = String.raw`(?:pg_catalog \. )?(?:${CURRENT_ID_FUNCTIONS.join('|')}) \( \)`;
-/** Matches a comparison with the current ID. An assignment in a SET list does not match. */
-const OWN_ID_SEARCH = new RegExp(
-  String.raw` (?:where|and|or|on) (?:\( )*(?:[\w. ]{1,200} = (?:\( select )?${OWN_ID}|${OWN_ID} = )`,
+const CURRENT = String.raw`(?:(?:pg_catalog \. )?(?:${CURRENT_ID_FUNCTIONS.join('|')})|${BOUND} \( \w+) \( \)`;
+const SHORT_ID = String.raw`(?:\w+ \. )?(?:xmin|xmax|backend_xid|backend_xmin|transactionid)\b`;
+const OPENING = String.raw`(?:\( |cast \( |select ){0,6}`;
+const WIDENING = String.raw`(?: \)| (?:: :|as) (?:text|varchar|bigint|int8|numeric|xid8)\b){0,8}`;
+const SIGN = '(?:=|< >|! =|[<>](?: =)?|is (?:not )?distinct from)';
+/** Matches a comparison of a 32-bit ID with all 64 bits of a current one, which is right only in the first epoch. */
+const IGNORES_EPOCH = new RegExp(
+  String.raw` ${SHORT_ID}${WIDENING} ${SIGN} ${OPENING}${CURRENT}(?!${WIDENING} (?:[-%&#] |(?:: :|as) xid ))|` +
+    String.raw` ${CURRENT}${WIDENING} ${SIGN} ${OPENING}${SHORT_ID}(?!${WIDENING} [+|])`,
 );
 /** These match the tokens after and before an operand of a comparison by order. It can have a cast, or begin a row. */
 const ORDER_AFTER = /^(?:: : \w+ )*(?:, [\w. ]+ \) )?(?:(?:not )?between |<(?! >)|>)/;
@@ -69,6 +74,8 @@ const BEFORE_RELATION = ['from', 'join', 'table', 'only'];
 /** Splits a text into names and signs. The contents of strings count too, because they may be dynamic SQL. */
 export const tokensOf = (sql: string): string[] =>
   (sql.match(/"(?:[^"]|"")+"|[a-z_\u0080-\uffff](?:[\w\u0080-\uffff]|\$\w)*|\S/gi) ?? []).map(readName);
+
+export const ignoresEpoch = (tokens: readonly string[]): boolean => IGNORES_EPOCH.test(` ${tokens.join(' ')} `);
 
 /** Returns the schema or name, and the name, of each relation that follows one of the key words. */
 const relationsAfter = (tokens: readonly string[], words = BEFORE_RELATION): string[][] =>
@@ -82,10 +89,9 @@ function idTablesOf(tokens: readonly string[], { idTables, guessedTables }: Stor
   return namesColumn ? [...idTables, ...guessedTables] : idTables;
 }
 
-/** Returns the table whose IDs a statement compares by order, or with the ID of its own transaction. */
+/** Returns the table whose IDs a statement compares by order. */
 function findIdComparison(tokens: readonly string[], known: StoredXids): string | undefined {
   const isNamed = (name: string): boolean => tokens.includes(name);
-  if (OWN_ID_SEARCH.test(`${tokens.join(' ')} `)) return idTablesOf(tokens, known).find(isNamed);
   const isOrdered = (token: string, at: number): boolean =>
     known.idColumns.includes(token) &&
     (ORDER_AFTER.test(tokens.slice(at + 1, at + 12).join(' ')) ||

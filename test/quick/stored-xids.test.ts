@@ -20,7 +20,7 @@ beforeAll(async () => {
     CREATE FUNCTION poll() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT count(*) FROM finished';
     CREATE FUNCTION ticker() RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.tick DEFAULT VALUES; END';
     CREATE FUNCTION own_rows() RETURNS SETOF audit LANGUAGE sql
-      AS 'SELECT * FROM audit WHERE tx = pg_current_xact_id()';
+      AS 'SELECT * FROM audit WHERE xmin::text = txid_current()::text';
     CREATE FUNCTION unread(xid8) RETURNS SETOF audit STABLE LANGUAGE sql AS 'SELECT * FROM audit WHERE tx > $1';
     CREATE FUNCTION horizon() RETURNS xid8 RETURN ${XMIN}`,
   );
@@ -38,10 +38,6 @@ describe('stored transaction IDs', () => {
     ['PREPARE p AS TABLE finished', 'view "finished"'],
     ['SELECT poll()', 'function "poll"'],
     ['DO $$BEGIN PERFORM ticker(); END$$', 'function "ticker"'],
-    // The rows of another node's transaction can have the same ID.
-    ['SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx', 'table "audit"'],
-    ['DELETE FROM audit a WHERE poll > 0 AND pg_catalog.pg_current_xact_id() = a.tx', 'table "audit"'],
-    ['UPDATE payment p SET id = 1 WHERE (p.transaction_id = (SELECT txid_current()))', 'table "payment"'],
     ['SELECT own_rows()', 'function "own_rows"'],
     // The application passes a position from one query to the next.
     [`SELECT FROM audit WHERE tx >= '7' AND tx < '9'`, 'table "audit"'],
@@ -66,8 +62,8 @@ describe('stored transaction IDs', () => {
     'UPDATE audit SET poll = 1, tx = pg_current_xact_id()',
     'SELECT count(*), pg_current_snapshot() FROM payment',
     `SELECT ${OLD_XMIN}, horizon(), 'audit' /* poll() */`,
-    `SELECT FROM pg_stat_activity WHERE backend_xid::text::bigint < ${OLD_XMIN}`,
-    `SELECT FROM plain WHERE xmin::text::bigint < ${OLD_XMIN}`,
+    'SELECT tx, max(poll) FROM audit WHERE tx = pg_current_xact_id() GROUP BY tx',
+    'UPDATE payment p SET id = 1 WHERE (p.transaction_id = (SELECT txid_current()))',
     `INSERT INTO plain VALUES (${OLD_XMIN})`,
     'TABLE tick',
     `SELECT tx FROM audit WHERE tx = '7' OR tx <> '8' AND '9' <> tx AND poll > 0`,
@@ -76,6 +72,36 @@ describe('stored transaction IDs', () => {
     const session = await on(3);
     await session.rows(sql);
     expect(session.notices).toEqual([]);
+  });
+
+  it('are unique in the cluster', async () => {
+    for (const node of [1, 2, 3]) await c.on(node, 'INSERT INTO audit (poll) VALUES (-1)');
+    const nodes = await c.rows('SELECT tx::text::bigint / (2 ^ 47)::bigint FROM audit WHERE poll = -1 ORDER BY 1');
+    expect(nodes).toEqual([['1'], ['2'], ['3']]);
+  });
+
+  it.each([
+    'xmin::text = txid_current()::text',
+    'plain.xmin::text::bigint <> (SELECT pg_catalog.txid_current())',
+    'CAST(xmin AS text) = CAST(txid_current_if_assigned() AS text)',
+    '(pg_current_xact_id())::text = (xmax)::text',
+    'xmin::text::xid8 = pg_current_xact_id()',
+    `xmin::text::bigint < ${OLD_XMIN}`,
+  ])('cannot be compared without their epoch in %s', async (condition) => {
+    const refusal = await c.refusal(2, `SELECT FROM plain WHERE ${condition}`);
+    expect(refusal?.message).toBe('cannot compare a 32-bit transaction ID with a 64-bit one');
+  });
+
+  it.each([
+    'xmin = pg_current_xact_id()::xid',
+    'xmin::text = (pg_current_xact_id())::xid::text',
+    'xmin::text = (txid_current() % (2^32)::bigint)::text',
+    'xmin::text::bigint = txid_current() & 4294967295',
+    'mod(txid_current(), 4294967296) = xmin::text::bigint',
+    'xmin = CAST(pg_current_xact_id() AS xid)',
+  ])("find the transaction's own rows by %s", async (condition) => {
+    const { rowCount } = await c.on(2, 'INSERT INTO plain VALUES (1)', `SELECT FROM plain WHERE ${condition}`);
+    expect(rowCount).toBe(1);
   });
 
   it('are named by check and by the status', async () => {

@@ -1,6 +1,5 @@
 import { forEachPaced } from '../../runtime/pace.ts';
-import { CURRENT_ID_FUNCTIONS, findXidUse, ID_COLUMN, SNAPSHOT_FUNCTIONS, tokensOf } from '../../sql/stored-xids.ts';
-import type { StoredXids } from '../../sql/stored-xids.ts';
+import { CURRENT_ID_FUNCTIONS, findXidUse, ID_COLUMN, ignoresEpoch, SNAPSHOT_FUNCTIONS, tokensOf, type StoredXids } from '../../sql/stored-xids.ts';
 import type { Expression } from './expression.ts';
 import type { Definitions } from './objects.ts';
 import type { ColumnDefinition, RelationDefinition } from './relations.ts';
@@ -62,7 +61,8 @@ export async function findStoredXids({ relations, functions, builtIns }: Definit
     const [names, next] = [new Set(added), [] as string[]];
     await forEachPaced(candidates, ({ list, name, words, source, query }) => {
       if (list.includes(name) || ![words, query].some((all) => all.some((word) => names.has(word)))) return;
-      if (findXidUse([...tokensOf(source), ...query], found) === undefined) return;
+      const tokens = [...tokensOf(source), ...query];
+      if (findXidUse(tokens, found) === undefined && !ignoresEpoch(tokens)) return;
       list.push(name);
       next.push(name);
     });

@@ -9,6 +9,7 @@ const FIRST: readonly string[] = ['base/own-relations.sql', 'base/schema.sql'];
 /** The files that SEQUENCE_BLOCKS needs. */
 const BASE: readonly string[] = [
   'base/client-request.sql',
+  'base/transaction-ids.sql',
   'base/encodings.sql',
   'security/seal.sql',
   'base/own-rows.sql',

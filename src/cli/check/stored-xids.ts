@@ -16,5 +16,5 @@ export async function checkStoredXids(client: pg.Client, database: string): Prom
     return [warning(title, found, `${XID_RISK} See docs/how-to/outbox.md.`)];
   }
   const tables = storedXids.idTables.join(', ');
-  return tables === '' ? [] : [ok(title, `may be stored in ${tables}; no query may compare them`)];
+  return tables === '' ? [] : [ok(title, `may be stored in ${tables}; no query may rely on their order`)];
 }

@@ -52,6 +52,7 @@ export interface DatabaseReplicaOptions {
   /** The proxy's address, which the guard names in its error to a bypassing client. Undefined if the guard is off. */
   readonly guard: string | undefined;
   readonly typeOids?: CatalogOptions['typeOids'];
+  readonly hasLocalXids?: CatalogOptions['hasLocalXids'];
   readonly log: Logger;
   readonly own: OwnTransactions;
   readonly events: ReplicaEvents;

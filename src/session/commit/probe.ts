@@ -187,7 +187,7 @@ const HOLDABLE_CURSOR = 'holdable cursor';
 const HAS_HOLDABLE_CURSOR =
   'EXISTS (SELECT FROM pg_catalog.pg_cursors ' +
   'WHERE is_holdable AND creation_time >= pg_catalog.transaction_timestamp())';
-const XID = 'pg_catalog.pg_current_xact_id_if_assigned()';
+const XID = 'pg_catalog.pg_current_xact_id_if_assigned_here()';
 const SET_READ_ONLY = `CASE WHEN ${XID} IS NULL THEN pg_catalog.set_config('transaction_read_only', 'on', true) END`;
 
 const setting = (name: string): string => `pg_catalog.current_setting('${name}')`;

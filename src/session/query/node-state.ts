@@ -6,7 +6,7 @@ import { mayCall } from '../../sql/kinds.ts';
 import { withClusterPositions } from '../../sql/sequences/last-value.ts';
 import { charsetOf, readable } from '../../sql/text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../../sql/repeated-words.ts';
-import { findXidUse, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
+import { findXidUse, ignoresEpoch, tokensOf, XID_RISK } from '../../sql/stored-xids.ts';
 import { Words } from '../../sql/text/words.ts';
 import type { ClassifyState } from './classify-state.ts';
 
@@ -78,9 +78,13 @@ function tokensIn(sql: Buffer): string[] {
 export function xidProblem(state: ClassifyState, statements: readonly Statement[], text: Buffer): PgError | undefined {
   const { classifier, storedXids: policy = 'allow' } = state;
   if (policy === 'allow') return undefined;
-  const object = statements
-    .map((one) => findXidUse(tokensIn(examinedPart(text, one)), classifier.storedXids))
-    .find((found) => found !== undefined);
+  const texts = statements.map((one) => tokensIn(examinedPart(text, one)));
+  if (policy === 'refuse' && texts.some(ignoresEpoch))
+    return new PgError('0A000', 'cannot compare a 32-bit transaction ID with a 64-bit one', {
+      detail: 'The 64-bit IDs of each node have an epoch of their own, which makes them unique in the cluster.',
+      hint: 'Compare values of type xid, as in xmin = pg_current_xact_id()::xid, or use age().',
+    });
+  const object = texts.map((tokens) => findXidUse(tokens, classifier.storedXids)).find((found) => found !== undefined);
   if (object === undefined) return undefined;
   const message = `the transaction IDs or snapshots of ${object} are valid on only one node`;
   return new PgError(policy === 'refuse' ? '0A000' : '01000', message, {

@@ -99,7 +99,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
   it("a transaction distinguishes its rows from frozen ones with another transaction's ID", async () => {
     const other = await connect(2);
     await c.on(2, 'BEGIN');
-    const { rows } = await c.on(2, 'SELECT pg_current_xact_id() AS xid');
+    const { rows } = await c.on(2, 'SELECT pg_current_xact_id_here() AS xid');
     expect(Number(rows[0]['xid'])).toBeLessThan(2 ** 32);
     await other.query('BEGIN');
     await other.query(TAKE_FROZEN_XIDS);
@@ -108,7 +108,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
 
   it('a transaction distinguishes its rows from frozen ones with its own IDs, across 2^32', async () => {
     await c.on(1, 'BEGIN ISOLATION LEVEL REPEATABLE READ');
-    const { rows } = await c.on(1, 'SELECT pg_current_xact_id() AS xid');
+    const { rows } = await c.on(1, 'SELECT pg_current_xact_id_here() AS xid');
     expect(Number(rows[0]['xid'])).toBeLessThan(2 ** 32);
     await c.on(1, TAKE_FROZEN_XIDS);
     await c.on(1, 'CREATE FUNCTION own() RETURNS int RETURN 1');
@@ -142,7 +142,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
       1,
       'SET LOCAL ROLE ordinary',
       `SELECT DISTINCT xid >= '4294967296' AS old, multimaster.is_own_row(xid::xid, ${relation}, place) AS own
-       FROM pg_current_xact_id() xid, unnest(${places}) place`,
+       FROM pg_current_xact_id_here() xid, unnest(${places}) place`,
     );
     expect(rows).toEqual([{ old: true, own: true }]);
   });

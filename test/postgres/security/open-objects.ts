@@ -30,6 +30,10 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'in_doubt()',
     'outcome(text)',
     'token()',
+    'node_xid_offset()',
+    'with_xid_offset(pg_snapshot)',
+    'without_xid_offset(xid8)',
+    'xid_offset()',
   ),
   ...group(
     'The session calls it at COMMIT or around a schema statement.',

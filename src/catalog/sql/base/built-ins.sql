@@ -24,14 +24,14 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
 END
 $do$;
 
--- @define keep_original(name, result)
--- Makes the C code of a built-in function without parameters available under the suffix `_here`. The function itself
--- can then get an SQL body, which the planner inlines. Unlike a wrapper, it keeps its OID, so that older defaults and
--- views get the new behavior too. It must not be declared STRICT, or a body with CASE would not be inlined.
-CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here() RETURNS {{result}} LANGUAGE internal AS '{{name}}';
+-- @define keep_original(name, parameters, result)
+-- Makes the C code of a built-in function available under the suffix `_here`. The function itself can then get an SQL
+-- body, which the planner inlines. Unlike a wrapper, it keeps its OID, so that older defaults and views get the new
+-- behavior too. It must not be declared STRICT, or a body with CASE would not be inlined.
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{name}}';
 DO $do$
 DECLARE
-  original regprocedure := 'pg_catalog.{{name}}_here()';
+  original regprocedure := 'pg_catalog.{{name}}_here{{parameters}}';
   grantee regrole;
 BEGIN
   -- Undo the database's default privileges, which pg_dump would reproduce.
@@ -46,14 +46,14 @@ BEGIN
 END
 $do$;
 
--- @define restore_original(name, result)
+-- @define restore_original(name, parameters, result)
 -- Reverts keep_original(). The copy stays if a user's object depends on it.
 DO $do$
 BEGIN
-  IF to_regprocedure('pg_catalog.{{name}}_here()') IS NULL THEN RETURN; END IF;
-  CREATE OR REPLACE FUNCTION pg_catalog.{{name}}() RETURNS {{result}} LANGUAGE internal AS '{{name}}';
+  IF to_regprocedure('pg_catalog.{{name}}_here{{parameters}}') IS NULL THEN RETURN; END IF;
+  CREATE OR REPLACE FUNCTION pg_catalog.{{name}}{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{name}}';
   BEGIN
-    DROP FUNCTION pg_catalog.{{name}}_here();
+    DROP FUNCTION pg_catalog.{{name}}_here{{parameters}};
   EXCEPTION WHEN dependent_objects_still_exist THEN
     RAISE WARNING '{{name}}_here() remains because other objects depend on it';
   END;

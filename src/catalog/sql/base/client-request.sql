@@ -4,12 +4,12 @@
 
 -- @install
 
-{{keep_original(statement_timestamp, timestamptz STABLE PARALLEL SAFE)}}
+{{keep_original(statement_timestamp, (), timestamptz STABLE PARALLEL SAFE)}}
 
 CREATE OR REPLACE FUNCTION pg_catalog.statement_timestamp() RETURNS timestamptz STABLE PARALLEL SAFE COST 1
 RETURN CASE current_setting('{{SINGLE_REQUEST}}', true) WHEN 'on' THEN now() ELSE statement_timestamp_here() END;
 
-{{keep_original(current_query, text PARALLEL RESTRICTED)}}
+{{keep_original(current_query, (), text PARALLEL RESTRICTED)}}
 
 -- A marked statement ends with a comment that has the client's encoding and text, or nothing for a null.
 CREATE OR REPLACE FUNCTION pg_catalog.current_query() RETURNS text PARALLEL RESTRICTED COST 1
@@ -20,6 +20,6 @@ RETURN CASE WHEN starts_with(current_query_here(), '{{ON_BEHALF_MARK}}')
 
 -- @uninstall
 
-{{restore_original(statement_timestamp, timestamptz STABLE STRICT PARALLEL SAFE)}}
+{{restore_original(statement_timestamp, (), timestamptz STABLE STRICT PARALLEL SAFE)}}
 
-{{restore_original(current_query, text PARALLEL RESTRICTED)}}
+{{restore_original(current_query, (), text PARALLEL RESTRICTED)}}

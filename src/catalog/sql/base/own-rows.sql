@@ -11,11 +11,11 @@
 CREATE OR REPLACE FUNCTION multimaster.future_xid() RETURNS xid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  known bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
+  known bigint := pg_snapshot_xmax(pg_current_snapshot_here())::text::bigint;
   distance bigint := 64;
 BEGIN
   LOOP
-    PERFORM pg_xact_status((known + distance)::text::xid8);
+    PERFORM pg_xact_status_here((known + distance)::text::xid8);
     distance := distance + least(distance, 1000000);
   END LOOP;
 EXCEPTION WHEN invalid_parameter_value THEN
@@ -58,13 +58,13 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.is_own_row(writer xid, catalog oid, place tid) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER COST 10 SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  own bigint := pg_current_xact_id_if_assigned_here()::text::bigint;
   full_xid bigint := {{full_xid(writer, own)}};
 BEGIN
   IF full_xid IS NULL THEN RETURN false; END IF;
   IF full_xid <> own THEN
     BEGIN
-      IF pg_xact_status(full_xid::text::xid8) IS DISTINCT FROM 'in progress' THEN RETURN false; END IF;
+      IF pg_xact_status_here(full_xid::text::xid8) IS DISTINCT FROM 'in progress' THEN RETURN false; END IF;
     EXCEPTION WHEN invalid_parameter_value THEN
       -- pg_xact_status() raises this error for a transaction ID in the future.
       RETURN false;

@@ -122,10 +122,10 @@ BEGIN
   -- PostgreSQL does not stream an open transaction whose last change is incomplete, such as the TOAST rows of a failed
   -- INSERT. Writing a dummy row makes the last change a complete one.
   IF current_setting('transaction_read_only') = 'off' THEN
-    INSERT INTO multimaster.held VALUES (pg_current_xact_id());
-    DELETE FROM multimaster.held WHERE xid = pg_current_xact_id();
+    INSERT INTO multimaster.held VALUES (pg_current_xact_id_here());
+    DELETE FROM multimaster.held WHERE xid = pg_current_xact_id_here();
   END IF;
-  RETURN pg_current_xact_id();
+  RETURN pg_current_xact_id_here();
 END
 $function$;
 
@@ -155,7 +155,7 @@ CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(
-    concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place))
+    concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned_here(), origin, place))
   THEN
     RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
   END IF;
@@ -175,7 +175,7 @@ BEGIN
   IF set_config('multimaster.proxy', NULL, true) = 'on' AND pg_replication_origin_session_is_setup() THEN
     PERFORM pg_replication_origin_session_reset();
   END IF;
-  RETURN pg_xact_status(xid);
+  RETURN pg_xact_status_here(xid);
 END
 $function$;
 

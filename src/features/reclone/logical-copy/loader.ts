@@ -272,7 +272,8 @@ export class CopyLoader {
     await this.#control(copyName(name), async (client) => {
       await client.ask(`SET synchronous_commit = on`);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
-      await installCatalog(client, { nodeId: self, stride, typeOids });
+      // The node chooses the offset of its transaction IDs when it opens the database.
+      await installCatalog(client, { nodeId: self, stride, typeOids, hasLocalXids: true });
       await client.ask(`ALTER ${object} CONNECTION LIMIT ${wanted.get('CONNECTION LIMIT') ?? '-1'}
         IS_TEMPLATE ${wanted.get('IS_TEMPLATE') ?? 'false'}`);
       // End with a synchronous commit, which flushes the whole load to disk. In the first database, that transaction
