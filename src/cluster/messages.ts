@@ -199,6 +199,8 @@ export const ACTIVITY_ACTIONS = [
   'terminate',
   'positions',
   'row versions',
+  'statements',
+  'vacuum',
 ] as const;
 
 export interface ActivityRequest {
@@ -211,6 +213,8 @@ export interface ActivityRequest {
   readonly sequences?: readonly string[] | undefined;
   /** For `row versions`: the qualified names of the tables whose xmin or ctid the sender returns to a client. */
   readonly tables?: readonly string[] | undefined;
+  /** For `vacuum`: the statement as JSON (features/vacuum/command.ts). */
+  readonly command?: string | undefined;
 }
 
 /** Has either a JSON array of rows, or an error. */

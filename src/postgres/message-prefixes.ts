@@ -79,6 +79,9 @@ export const STORED_NAME_PREFIX = 'pgmm:stored-name';
  */
 export const CORRECTION_PREFIX = 'pgmm:correction';
 
+/** The message lists the tables that the transaction has analyzed; see catalog/sql/jobs/vacuum.sql. */
+export const ANALYZED_PREFIX = 'pgmm:analyzed';
+
 /** A non-transactional message that accounts for catalog writes (catalog/sql/commit/explained-writes.sql). */
 export const EXPLAINED_PREFIX = 'pgmm:explained';
 
@@ -87,5 +90,5 @@ export const ALL_PREFIXES: readonly string[] = [
   ...[GID_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
   ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX, TYPE_PREFIX, EFFECTS_PREFIX],
   ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX, EXPLAINED_PREFIX, STORED_NAME_PREFIX],
-  CORRECTION_PREFIX,
+  ...[CORRECTION_PREFIX, ANALYZED_PREFIX],
 ];

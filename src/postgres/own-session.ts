@@ -108,6 +108,7 @@ const pinIfKnown = ([name, value]: [string, string]): string =>
  * - lc_messages, which only a superuser may set. PostgreSQL reports which process holds a replication origin or slot
  *   only in the text of an error, so messages must not be translated.
  * - pg_stat_statements.track_utility, because the extension would keep an entry for each COMMIT PREPARED.
+ * - pg_stat_statements.track, because replays would count each write once for every node.
  * - synchronous_commit, whose only unsafe value is `off`. That becomes `local`, unless the connection itself chose it.
  */
 const SET_AFTER_LOGIN = `
@@ -115,7 +116,8 @@ SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
   ${Object.entries(NEWER_PINNED_SETTINGS).map(pinIfKnown).join(', ')},
   CASE WHEN pg_catalog.current_setting('is_superuser')::pg_catalog.bool
     THEN pg_catalog.concat(pg_catalog.set_config('lc_messages', 'C', false),
-      ${pinIfKnown(['pg_stat_statements.track_utility', 'off'])}) END,
+      ${pinIfKnown(['pg_stat_statements.track_utility', 'off'])},
+      ${pinIfKnown(['pg_stat_statements.track', 'none'])}) END,
   CASE WHEN pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off' THEN (
     SELECT pg_catalog.set_config(s.name, 'local', false) FROM pg_catalog.pg_settings s
     WHERE s.name OPERATOR(pg_catalog.=) 'synchronous_commit' AND s.source OPERATOR(pg_catalog.<>) 'client') END`;

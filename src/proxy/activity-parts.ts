@@ -1,3 +1,4 @@
+import { ActivityViews } from '../features/activity/activity-views.ts';
 import { Cancels } from '../features/activity/cancels.ts';
 import { ClusterActivity } from '../features/activity/cluster-activity.ts';
 import type { ProxyWaits } from '../features/activity/local-activity.ts';
@@ -14,22 +15,29 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { Listener } from '../session/frontend/listener.ts';
 import type { JobParts } from './job-parts.ts';
 import { dataNodes } from './parts.ts';
+import { createVacuum, type VacuumParts } from './vacuum-parts.ts';
 
 export interface ActivityParts {
   readonly cancels: Cancels;
   readonly activity: ClusterActivity;
+  readonly vacuum: VacuumParts;
+  readonly views: ActivityViews;
+  /** Called when a database is opened, and after a commit that has left work in it. */
+  readonly poll: (database: string) => void;
 }
 
 export function createActivity(
   config: Config,
-  { node, commits, databases, log, links, replica }: JobParts & { links: PeerLinks; replica: LocalReplica },
+  parts: JobParts & { links: PeerLinks; replica: LocalReplica },
   cancelHere: Listener['cancel'],
+  signingSecret: () => string,
 ): ActivityParts {
+  const { node, commits, databases, log, links, replica } = parts;
   const self = config.node;
   const nodes = (): NodeId[] => dataNodes(config).map(({ id }) => id);
   const send = (to: NodeId, message: PeerMessage): boolean => links.send(to, message);
   const isMember = (id: NodeId): boolean => node.core.logState.members.has(id);
-  const knowsRowVersions = (): boolean => node.core.logState.version >= SINCE_0_11;
+  const knowsNewActions = (): boolean => node.core.logState.version >= SINCE_0_11;
   const peers = (): NodeId[] => nodes().filter((id) => id !== self);
   const connection = new SharedConnection((key) =>
     connect(config, databases.nameOf(key), `${APPLICATION_NAME} activity`),
@@ -44,8 +52,26 @@ export function createActivity(
       return { blockingNode: parseGid(gid)?.node, blockingPid: node.core.leases.long.backendOf(gid) };
     },
   };
-  return {
-    cancels: new Cancels({ peers, send, cancelHere, log }),
-    activity: new ClusterActivity({ self, nodes, isMember, knowsRowVersions, send, connection, waits, log }),
+  const activity: ClusterActivity = new ClusterActivity({
+    self,
+    nodes,
+    isMember,
+    knowsNewActions,
+    send,
+    connection,
+    waits,
+    log,
+    vacuum: (database, command) => vacuum.ofPeers.request(database, command),
+  });
+  const vacuum = createVacuum(config, parts, { ask: (...request) => activity.askToVacuum(...request), signingSecret });
+  const views = new ActivityViews({
+    control: (key) => replica.database(key)?.control,
+    mayExtend: knowsNewActions,
+    log,
+  });
+  const poll = (database: string): void => {
+    vacuum.pending.poll(database);
+    views.add(database);
   };
+  return { cancels: new Cancels({ peers, send, cancelHere, log }), activity, vacuum, views, poll };
 }

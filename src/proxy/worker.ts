@@ -103,6 +103,7 @@ class Worker {
         cancel: (pid, key) => core.request('routeCancel', pid, key),
         answer: (database, pid, notice) => core.notify('answerBackend', database, pid, notice),
         setFormerPid: (pid, formerPid) => core.notify('setFormerPid', pid, formerPid),
+        setAddress: (pid, address) => core.notify('setAddress', pid, address),
       },
       safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,
       get limits() {

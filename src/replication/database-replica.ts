@@ -2,6 +2,7 @@ import { GuardKeeper, switchGuard, type UnguardedWrites } from '../catalog/guard
 import { clearTemplateRecords, installCatalog, PUBLICATION } from '../catalog/install.ts';
 import { lockedRelations } from '../catalog/model/locked-relations.ts';
 import { SchemaModel } from '../catalog/model/schema-model.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/text/parser.ts';
@@ -56,6 +57,8 @@ export class DatabaseReplica {
   readonly #locks: LockCompletion;
   /** The replayed transactions that change the allocation of sequence blocks, with the names of the sequences. */
   readonly #sequenceAllocations = new Map<Gid, readonly string[]>();
+  /** The replayed transactions that leave tables to analyze. */
+  readonly #analyses = new Set<Gid>();
   /** The connection that delivers notifications. It is opened when first needed. */
   #notifier: Promise<ServerConnection> | undefined;
   #committers!: DatabaseCommitters;
@@ -263,6 +266,7 @@ export class DatabaseReplica {
         events.usesSchema(gid, this.key, mayRename ? 'rename' : 'statement');
       },
       onRoles: (gid) => this.#schema.addRoleChange(gid),
+      onAnalyzed: (gid) => this.#analyses.add(gid),
       cancelBackend: async (pid) => {
         await this.#connections.watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
       },
@@ -271,6 +275,7 @@ export class DatabaseReplica {
         if (result.type === 'failed') {
           notifications.forget(gid);
           this.#sequenceAllocations.delete(gid);
+          this.#analyses.delete(gid);
         }
         if (result.type === 'prepared') this.#schema.prepared(gid);
         applied(gid, result);
@@ -428,6 +433,11 @@ export class DatabaseReplica {
     return this.#history;
   }
 
+  /** The connection for short queries about this database. */
+  get control(): Pick<ControlClient, 'ask'> {
+    return this.#connections.control;
+  }
+
   get lockQueries(): LockQueries {
     return this.#lockQueries;
   }
@@ -469,6 +479,7 @@ export class DatabaseReplica {
     this.#options.notifications.forget(gid);
     this.#jobs.forget(gid);
     this.#schema.forget(gid);
+    this.#analyses.delete(gid);
     this.#sequenceAllocations.delete(gid);
   }
 
@@ -495,7 +506,8 @@ export class DatabaseReplica {
 
   /** Called when the transaction or group and all earlier log entries are committed locally. */
   async onCommitted(gid: Gid): Promise<void> {
-    if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
+    const hasAnalyzed = this.#analyses.delete(gid);
+    if (this.#jobs.committed(gid) || hasAnalyzed) this.#options.events.jobsChanged(this.key);
     const sequences = this.#sequenceAllocations.get(gid);
     if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key, sequences);
     this.notify();

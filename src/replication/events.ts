@@ -62,7 +62,7 @@ export interface ReplicaEvents {
   /** Resolves when all members have committed an entry that this node has committed. */
   awaitAllMembers(index: LogIndex): Promise<void>;
   rolledBack(gid: Gid): void;
-  /** A transaction from any node has committed an update of this database's job queue. */
+  /** A transaction from any node has committed an update of this database's job queue, or tables to analyze. */
   jobsChanged(database: string): void;
   /** A transaction from another node has committed a change to the blocks of the named sequences, or of any. */
   sequencesChanged(database: string, sequences?: readonly string[]): void;

@@ -287,7 +287,8 @@ export function toMilliseconds(shown: string | null | undefined): number {
 
 // ---- the backend during a wait
 
-const SLEEP = `SELECT pg_catalog.pg_sleep(${LEASE_TIMES.backendSleep / 1000})`;
+/** The cast keeps pg_stat_statements from counting this as a client's call of pg_sleep(). */
+const SLEEP = `SELECT pg_catalog.pg_sleep(${LEASE_TIMES.backendSleep / 1000}::pg_catalog.float4)`;
 const ISOLATION = 'SHOW transaction_isolation';
 const MAY_SLEEP = `SELECT pg_catalog.has_function_privilege('pg_catalog.pg_sleep(pg_catalog.float8)', 'EXECUTE')`;
 

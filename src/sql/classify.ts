@@ -30,7 +30,6 @@ import {
   asJob,
   COPY_IN,
   LOCAL,
-  LOCAL_COMMIT,
   POSSIBLE_WRITE,
   TEMPORARY_DDL,
   READ,
@@ -125,10 +124,7 @@ const RULES: StatementRules<StatementKind> = {
   UnlistenStmt: unlistenLater,
   LoadStmt: LOCAL,
   CheckPointStmt: LOCAL,
-  VacuumStmt: (node) => {
-    const job = vacuumJob(node);
-    return job === undefined ? LOCAL_COMMIT : asJob(job);
-  },
+  VacuumStmt: (node) => asJob(vacuumJob(node)),
   ClusterStmt: (node) => asJob(clusterJob(node)),
   ReindexStmt: (node) => asJob(reindexJob(node)),
 };

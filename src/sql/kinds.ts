@@ -300,6 +300,9 @@ export function takesSnapshot(kind: StatementKind): boolean {
       return true;
     case 'local':
       return kind.sets === undefined && kind.forgets.what === 'nothing';
+    // ANALYZE can be the first statement of a transaction block.
+    case 'job':
+      return kind.job.tag === 'ANALYZE';
     default:
       return false;
   }

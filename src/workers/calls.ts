@@ -1,6 +1,7 @@
 import type { ClientName, StatementTimes } from '../commit/core/types.ts';
 import type { RetryResult } from '../commit/retry-queue.ts';
 import type { Config } from '../config/schema.ts';
+import type { OtherSessions } from '../ports/other-sessions.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Epoch, Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
 import type { AccessCheck } from '../session/access/access-check.ts';
@@ -136,6 +137,7 @@ export interface ClientCalls {
   routeCancel(pid: number, key: Buffer): Promise<boolean>;
   answerBackend(database: string, pid: number, notice: string): void;
   setFormerPid(pid: number, formerPid: number | undefined): void;
+  setAddress: OtherSessions['setAddress'];
 }
 
 export interface CommitCalls

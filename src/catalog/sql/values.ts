@@ -1,6 +1,7 @@
 import { ESCAPE_BASE } from '../../postgres/encoding/codec.ts';
 import {
   ALL_PREFIXES,
+  ANALYZED_PREFIX,
   CHECKED_PREFIX,
   CORRECTION_PREFIX,
   DDL_PREFIX,
@@ -69,6 +70,7 @@ import { TRIGGER_NAMES, TYPE_TRIGGER } from './triggers/event-triggers.ts';
 /** Values for placeholders in the .sql files. They are defined here because TypeScript also uses or computes them. */
 export const VALUES: Values = {
   ALL_PREFIXES: ALL_PREFIXES.join(','),
+  ANALYZED_PREFIX,
   CHECKED_PREFIX,
   CORRECTION_PREFIX,
   DDL_PREFIX,

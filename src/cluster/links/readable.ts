@@ -329,6 +329,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     pid: number,
     sequences: z.array(text).optional(),
     tables: z.array(text).optional(),
+    command: text.optional(),
   },
   activity: { id: count, rows: text.optional(), error: errorReport.optional() },
   report: {

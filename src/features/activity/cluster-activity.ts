@@ -4,11 +4,13 @@ import { PIDS_PER_NODE } from '../../catalog/sql/constants.ts';
 import { toReport } from '../../cluster/error-reports.ts';
 import { ACTIVITY_ACTIONS } from '../../cluster/messages.ts';
 import type { ActivityAnswer, ActivityMessage, ActivityRequest } from '../../cluster/messages.ts';
+import type { ClientAddress } from '../../ports/other-sessions.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { NoLink, PendingRequests } from '../../runtime/pending-requests.ts';
-import { backendOf, perform, readSharedObjects, recordRowVersions, type ProxyWaits } from './local-activity.ts';
+import { backendOf, perform, readAddresses, readSharedObjects, recordRowVersions } from './local-activity.ts';
+import type { ProxyWaits } from './local-activity.ts';
 import type { SharedConnection } from './shared-connection.ts';
 
 const ANSWER_TIMEOUT = 5000;
@@ -29,7 +31,7 @@ const ROW_VERSIONS = z.object({ action: z.literal('row versions'), tables: z.arr
 const SESSIONS = z.object({ action: z.literal('sessions'), role: z.string(), isSuperuser: z.boolean() });
 
 const BACKEND_REQUEST = z.object({
-  action: z.enum(ACTIVITY_ACTIONS),
+  action: z.enum(ACTIVITY_ACTIONS).exclude(['vacuum']),
   /** Null for all nodes. */
   node: z.number().nullable(),
   pid: z.number(),
@@ -44,11 +46,13 @@ interface Options {
   readonly self: NodeId;
   readonly nodes: () => readonly NodeId[];
   readonly isMember: (node: NodeId) => boolean;
-  /** Whether every node knows the action `row versions`. */
-  readonly knowsRowVersions: () => boolean;
+  /** Whether every node knows the actions `row versions` and `statements`. */
+  readonly knowsNewActions: () => boolean;
   readonly send: (to: NodeId, message: ActivityMessage) => boolean;
   readonly connection: SharedConnection;
   readonly waits: ProxyWaits;
+  /** Answers a request with the action `vacuum`. */
+  readonly vacuum: (database: string, command: string) => Promise<string>;
   readonly log: Logger;
 }
 
@@ -64,6 +68,8 @@ export class ClusterActivity {
   readonly #next = new Map<number, string | undefined>();
   /** For each backend whose session a router has moved here, the process ID that its client got at login. */
   readonly #formerPids = new Map<number, number>();
+  /** The clients of this node's backends. PostgreSQL knows only the proxy's address. */
+  readonly #addresses = new Map<number, ClientAddress>();
 
   constructor(options: Options) {
     this.#options = options;
@@ -72,6 +78,16 @@ export class ClusterActivity {
   setFormerPid(pid: number, formerPid: number | undefined): void {
     if (formerPid === undefined) this.#formerPids.delete(pid);
     else this.#formerPids.set(pid, formerPid);
+  }
+
+  setAddress(pid: number, address: ClientAddress | undefined): void {
+    if (address === undefined) this.#addresses.delete(pid);
+    else this.#addresses.set(pid, address);
+  }
+
+  /** Asks another member to run ANALYZE or VACUUM (features/vacuum/). Rejects if it does not answer. */
+  askToVacuum(node: NodeId, database: string, command: string): Promise<ActivityAnswer> {
+    return this.#ask(node, { action: 'vacuum', database, role: '', pid: 0, command }, true);
   }
 
   async answer(database: string, backend: number, notice: string): Promise<void> {
@@ -123,7 +139,7 @@ export class ClusterActivity {
 
   /** A member that has no link is awaited as a commit would await it: until it answers, or is excluded. */
   async #listSessions(database: string, { role, isSuperuser }: z.infer<typeof SESSIONS>): Promise<NodeAnswer[]> {
-    const { self, nodes, isMember } = this.#options;
+    const { self, nodes, isMember, connection } = this.#options;
     const expiry = performance.now() + ANSWER_TIMEOUT;
     const ask = async (node: NodeId): Promise<NodeAnswer[]> => {
       while (isMember(node)) {
@@ -138,14 +154,18 @@ export class ClusterActivity {
       return [];
     };
     const peers = nodes().filter((node) => node !== self);
-    return (await Promise.all(peers.map(ask))).flat();
+    const own = connection
+      .run(database, async (client) => ({ rows: await readAddresses(client, role, this.#addresses) }))
+      .catch(failure)
+      .then((answer) => ({ ...answer, node: self }));
+    return (await Promise.all([own, ...peers.map(ask)])).flat();
   }
 
   /** This node records the report last, because its record lets other sessions proceed without a report. */
   async #reportRowVersions(request: ActivityRequest): Promise<ActivityAnswer> {
-    const { self, nodes, isMember, knowsRowVersions, connection, log } = this.#options;
+    const { self, nodes, isMember, knowsNewActions, connection, log } = this.#options;
     const told = nodes()
-      .filter((node) => node !== self && isMember(node) && knowsRowVersions())
+      .filter((node) => node !== self && isMember(node) && knowsNewActions())
       .map(async (node) => {
         const { error } = await this.#ask(node, request, true).catch(failure);
         if (error !== undefined) log.warn({ peer: node, error }, 'could not report the use of xmin or ctid');
@@ -181,8 +201,10 @@ export class ClusterActivity {
   }
 
   async #ask(node: NodeId, request: ActivityRequest, isSuperuser: boolean): Promise<ActivityAnswer> {
-    const { self, isMember, send } = this.#options;
+    const { self, isMember, knowsNewActions, send } = this.#options;
     if (node === self) return await this.#askHere(request, true);
+    if (request.action === 'statements' && !knowsNewActions())
+      throw new PgError('55000', 'the upgrade of the cluster is not complete');
     // A node that is not a member may have missed a renaming of roles, so that the name means another role there.
     const absent = [self, node].find((one) => !isMember(one));
     if (absent !== undefined && !isSuperuser && request.action !== 'find')
@@ -193,7 +215,9 @@ export class ClusterActivity {
   }
 
   async #askHere(request: ActivityRequest, isOwn: boolean): Promise<ActivityAnswer> {
-    const { self, connection, waits } = this.#options;
+    const { self, connection, waits, vacuum } = this.#options;
+    const { action } = request;
+    if (action === 'vacuum') return { rows: await vacuum(request.database, request.command ?? '') };
     const expiry = performance.now() + ANSWER_TIMEOUT;
     return await connection.run(request.database, async (client) => {
       // A late signal could hit a later statement.
@@ -201,7 +225,8 @@ export class ClusterActivity {
       const moved = [...this.#formerPids].flatMap(([pid, former]) => (former === request.pid ? pid : []));
       const isQualified = Math.floor(request.pid / PIDS_PER_NODE) === self;
       const pid = isQualified ? request.pid % PIDS_PER_NODE : await backendOf(client, request.pid, moved);
-      return { rows: await perform(client, { ...request, pid }, waits, isOwn && pid === request.pid) };
+      const known = { waits, addresses: this.#addresses, isHere: isOwn && pid === request.pid };
+      return { rows: await perform(client, { ...request, action, pid }, known) };
     });
   }
 }

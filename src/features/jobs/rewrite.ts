@@ -3,7 +3,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Action } from './action.ts';
 import { clusteringNote, restoreClustering } from './clustering.ts';
 import { invalidateAgain, invalidIndexNote } from './invalid-indexes.ts';
-import { impliedTables } from './sweep.ts';
+import { impliedTables, partitionedTables } from './sweep.ts';
 
 /**
  * Bounds in milliseconds for the random lock_timeout of each attempt to rewrite a table. When the attempt times out,
@@ -31,12 +31,14 @@ export const rewrite: Action = {
   async run(session, command) {
     const { each = '', targets, sweep } = command.job;
     const lockTimeout = await session.lockTimeout();
-    for (const target of targets ?? (sweep === undefined ? [] : await impliedTables(session, command.job.tag, sweep))) {
+    const tables = targets ?? (sweep === undefined ? [] : await impliedTables(session, command.job.tag, sweep));
+    const parents = sweep?.analyzes === true ? await partitionedTables(session) : [];
+    for (const sql of [...tables.map((table) => `${each} ${table}`), ...parents.map((table) => `ANALYZE ${table}`)]) {
       const began = performance.now();
       for (;;) {
         const wait = between(SHORTEST_WAIT, LONGEST_WAIT);
         try {
-          await session.runAsClient(`${each} ${target}`, { ...session.limits, lock: `${wait}ms` });
+          await session.runAsClient(sql, { ...session.limits, lock: `${wait}ms` });
           break;
         } catch (error) {
           // Skip a table that was dropped after the list was read.

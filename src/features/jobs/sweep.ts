@@ -42,6 +42,17 @@ export async function impliedTables(session: WorkSession, tag: string, sweep: Sw
   return rows.map(({ name }) => name);
 }
 
+/** Returns the roots of the partitioned tables that the client may analyze. They have no storage to rewrite. */
+export async function partitionedTables(session: WorkSession): Promise<string[]> {
+  const rows = await session.askAsClient<{ name: string }>(
+    `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
+     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+     WHERE c.relkind = 'p' AND NOT c.relispartition AND n.nspname !~ '^pg_temp_' AND (${MAINTAINS} OR ${OWNS_DATABASE})
+       AND pg_catalog.has_schema_privilege(n.oid, 'USAGE')`,
+  );
+  return rows.map(({ name }) => name);
+}
+
 /** Repeats the checks that PostgreSQL makes for REINDEX SCHEMA, DATABASE or SYSTEM before it processes any table. */
 async function checkReindex(session: WorkSession, { schema, database }: Sweep): Promise<void> {
   const owns =

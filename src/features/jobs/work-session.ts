@@ -87,7 +87,8 @@ export class WorkSession implements ConflictVictim {
       await client.connect();
       const { ofSession } = splitSettings(options.command.settings);
       await client.ask(SET_ALL, [JSON.stringify({ ...ofSession, session_replication_role: 'replica' })]);
-      if (options.command.job.shared === undefined) await client.ask(TAKE_JOB_LOCK_SQL);
+      const { shared, action } = options.command.job;
+      if (shared === undefined && action !== 'vacuum') await client.ask(TAKE_JOB_LOCK_SQL);
       const { rows } = await client.ask<{ pid: number }>('SELECT pg_catalog.pg_backend_pid() AS pid');
       const session = new WorkSession(client, rows[0].pid, options);
       options.registry.add(session.pid, session);

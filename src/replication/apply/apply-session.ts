@@ -59,6 +59,8 @@ export interface ApplySessionOptions {
   readonly onDdl: (gid: Gid, mayRename: boolean) => void;
   /** Called when a replayed transaction may have changed roles. */
   readonly onRoles: (gid: Gid) => void;
+  /** Called when a replayed transaction leaves tables for this node to analyze. */
+  readonly onAnalyzed?: (gid: Gid) => void;
   readonly events: Pick<ReplicaEvents, 'progress'>;
   readonly log?: Logger;
 }
@@ -397,6 +399,7 @@ export class ApplySession {
         notifies: (transactions) => this.#options.notifications.addReplayed(gid, transactions),
         schemaChanged: (mayRename) => this.#options.onDdl(gid, mayRename),
         rolesChanged: () => this.#options.onRoles(gid),
+        analyzed: () => this.#options.onAnalyzed?.(gid),
       },
       mode,
     );

@@ -41,6 +41,8 @@ export interface ReplayContext {
   readonly schemaChanged: (mayRename: boolean) => void;
   /** Called when the transaction may have changed roles. */
   readonly rolesChanged: () => void;
+  /** Called if the transaction leaves tables for this node to analyze. */
+  readonly analyzed: () => void;
 }
 
 /** How a transaction is replayed. */

@@ -3,6 +3,7 @@ import { unverifiedOrdinal } from '../../catalog/ddl-message.ts';
 import { CRON_JOBS } from '../../catalog/sql/constants.ts';
 import { CHECKSUM_RECORD } from '../../commit/checksum.ts';
 import {
+  ANALYZED_PREFIX,
   CHECKED_PREFIX,
   CORRECTION_PREFIX,
   DDL_PREFIX,
@@ -442,7 +443,14 @@ export class TransactionReplay {
     if (prefix === TYPE_PREFIX)
       for (const sql of this.#context.types.atMessage(content, this.#isDecided)) this.#role.asProxy.once(sql);
     if (prefix === GENERATED_PREFIX) this.#role.asProxy.once(COMPARE_CHECKSUMS, [asBytea(content)]);
+    if (prefix === ANALYZED_PREFIX) this.#queueAnalysis(content);
     return undefined;
+  }
+
+  /** The tables are analyzed after the commit, which therefore does not wait for that. */
+  #queueAnalysis(content: Buffer): void {
+    this.#role.asProxy.once('SELECT multimaster.queue_analysis($1)', [asBytea(content)]);
+    this.#context.analyzed();
   }
 
   /**

@@ -1,3 +1,5 @@
+import type { Socket } from 'node:net';
+import type { ClientAddress } from '../../ports/other-sessions.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { beginsProxyHeader, readProxyHeader, type HeaderRefusal } from '../../wire/proxy-header.ts';
 import { addressBehind, isBalancer, type Balancers } from '../access/balancers.ts';
@@ -34,6 +36,14 @@ export const malformedHeader = (problem: string): Refusal => ({
   reason: 'malformed_header',
   error: fatal('08P01', `invalid PROXY protocol header: ${problem}`),
 });
+
+/** Returns what pg_stat_activity shows for a client. `address` is that of its `ClientSource`. */
+export function shownAddress(address: string | undefined, { remoteAddress, remotePort }: Socket): ClientAddress {
+  if (address === undefined) return { address: null, port: -1 };
+  // A socket that accepts both families reports an IPv4 address as a mapped one. Type inet has no zones.
+  const plain = address.replace(/^::ffff:(?=\d+\.)|%.*$/g, '');
+  return { address: plain, port: address === remoteAddress ? (remotePort ?? null) : null };
+}
 
 /**
  * Determines the address of a new connection's client: from the PROXY protocol header if the connection comes from a

@@ -41,6 +41,8 @@ export interface Sweep {
   readonly schema?: string;
   /** The database that the statement names, if any. It must be the session's database. */
   readonly database?: string;
+  /** Set for VACUUM (FULL, ANALYZE). */
+  readonly analyzes?: true;
 }
 
 /**
@@ -81,9 +83,25 @@ export interface SubscriptionStatement {
   readonly enables?: boolean;
 }
 
+/** A table that ANALYZE or VACUUM names. The session adds its schema and name, as the server has resolved them. */
+export interface VacuumTarget {
+  readonly isOnly: boolean;
+  readonly columns: readonly string[];
+  readonly schema?: string;
+  readonly name?: string;
+}
+
+/** ANALYZE, or VACUUM without FULL (session/features/jobs/vacuum.ts). */
+export interface Vacuum {
+  readonly analyzes: boolean;
+  readonly isParallel: boolean;
+  /** Undefined for the whole database. */
+  readonly targets: readonly VacuumTarget[] | undefined;
+}
+
 export interface JobStatement {
-  /** The kind of job. `subscription` and `parallel-vacuum` run only on the client's node, outside the job queue. */
-  readonly action: JobAction | 'subscription' | 'parallel-vacuum';
+  /** The kind of job. `subscription` and `vacuum` do not use the job queue. */
+  readonly action: JobAction | 'subscription' | 'vacuum';
   /** The command tag for CommandComplete. */
   readonly tag: string;
   /** The quoted, possibly qualified name of the table. For DROP INDEX it names the index, and for DETACH the parent. */
@@ -97,6 +115,7 @@ export interface JobStatement {
   /** Set if the job concerns a database or a tablespace as a whole. */
   readonly shared?: SharedObject;
   readonly subscription?: SubscriptionStatement;
+  readonly vacuum?: Vacuum;
   /** Whether the statement may appear in a transaction block, where it runs as an ordinary schema statement. */
   readonly inBlocks: boolean;
   /** SQL that the session runs before the statement in a transaction block. */
@@ -138,28 +157,36 @@ function formatOptions(options: readonly DefElem[], without: readonly string[] =
   const parts = options.flatMap(({ defname = '', arg }) => {
     if (without.includes(defname)) return [];
     const [integer, word] = [unwrap(arg, 'Integer'), stringOf(arg)];
-    if (integer !== undefined) return `${defname} ${integer.ival ?? 0}`;
-    return word === '' ? defname : `${defname} ${quote(word)}`;
+    // The grammar accepts any identifier as an option's name.
+    const name = /^[a-z_]+$/.test(defname) ? defname : quote(defname);
+    if (integer !== undefined) return `${name} ${integer.ival ?? 0}`;
+    return word === '' ? name : `${name} ${quote(word)}`;
   });
   return parts.length === 0 ? '' : ` (${parts.join(', ')})`;
 }
 
-/**
- * Returns the job for VACUUM FULL, or for VACUUM (PARALLEL) of named tables (session/features/jobs/parallel-vacuum.ts).
- * Returns undefined for ANALYZE and other forms of VACUUM, which concern only the local server.
- */
-export function vacuumJob(node: VacuumStmt): JobStatement | undefined {
+export function vacuumJob(node: VacuumStmt): JobStatement {
   const options = unwrapAll(node.options, 'DefElem');
-  const isFull = isOn(options, 'full');
-  if (!node.is_vacuumcmd || !(isFull || isOn(options, 'parallel'))) return undefined;
-  const each = `VACUUM${formatOptions(options)}`;
-  const targets = unwrapAll(node.rels, 'VacuumRelation').map((target) => {
-    const columns = stringsOf(target.va_cols).map(quote);
-    return `${quotedName(target.relation)}${columns.length === 0 ? '' : ` (${columns.join(', ')})`}`;
-  });
-  const base = { action: 'rewrite', tag: 'VACUUM', each, inBlocks: false } as const;
-  if (!isFull) return targets.length === 0 ? undefined : { ...base, action: 'parallel-vacuum', targets };
-  return targets.length === 0 ? { ...base, sweep: { over: 'tables' } } : { ...base, targets };
+  const tag = node.is_vacuumcmd === true ? 'VACUUM' : 'ANALYZE';
+  const tables = unwrapAll(node.rels, 'VacuumRelation').map(({ relation, va_cols: columns }) => ({
+    name: quotedName(relation),
+    isOnly: relation?.inh !== true,
+    columns: stringsOf(columns),
+  }));
+  const targets = tables.map(({ name, columns }) =>
+    columns.length === 0 ? name : `${name} (${columns.map(quote).join(', ')})`,
+  );
+  const isNamed = tables.length > 0;
+  const base = { tag, each: `${tag}${formatOptions(options)}`, inBlocks: false, ...(isNamed && { targets }) };
+  const analyzes = tag === 'ANALYZE' || isOn(options, 'analyze');
+  const sweep: Sweep = { over: 'tables', ...(analyzes && { analyzes }) };
+  if (tag === 'VACUUM' && isOn(options, 'full')) return { ...base, action: 'rewrite', ...(!isNamed && { sweep }) };
+  const vacuum = {
+    analyzes,
+    isParallel: tag === 'VACUUM' && isOn(options, 'parallel'),
+    targets: isNamed ? tables.map(({ isOnly, columns }) => ({ isOnly, columns })) : undefined,
+  };
+  return { ...base, action: 'vacuum', vacuum };
 }
 
 export function clusterJob(node: ClusterStmt): JobStatement {

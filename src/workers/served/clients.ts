@@ -21,6 +21,8 @@ export class ServedClients {
   readonly #backends = new Set<number>();
   /** The backends that have a former process ID. */
   readonly #moved = new Set<number>();
+  /** The backends whose client's address is recorded. */
+  readonly #addressed = new Set<number>();
   #hasExited = false;
 
   constructor(worker: ToWorker, ports: CorePorts, { places, cancelHere, log }: ServedClientsOptions) {
@@ -64,6 +66,11 @@ export class ServedClients {
         else this.#moved.add(pid);
         ports.otherSessions?.setFormerPid(pid, formerPid);
       },
+      setAddress: (pid, address) => {
+        if (address === undefined) this.#addressed.delete(pid);
+        else this.#addressed.add(pid);
+        ports.otherSessions?.setAddress(pid, address);
+      },
     };
   }
 
@@ -80,6 +87,7 @@ export class ServedClients {
     for (const pid of this.#backends) this.#ports.registry.remove(pid);
     this.#backends.clear();
     for (const pid of this.#moved) this.calls.setFormerPid(pid, undefined);
+    for (const pid of this.#addressed) this.calls.setAddress(pid, undefined);
     for (const [name, count] of this.#taken) for (let left = count; left > 0; left--) this.#places.leave(name);
     this.#taken.clear();
   }

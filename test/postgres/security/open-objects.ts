@@ -17,7 +17,7 @@ export const READABLE: Readonly<Record<string, string>> = {
     'settings',
     'transactions',
   ),
-  ...group('Each node reads its part as the current user.', 'activity', 'blockers'),
+  ...group('Each node reads its part as the current user.', 'activity', 'blockers', 'statements'),
   pg_sequences: 'It tests the same privileges as the system view.',
 };
 
@@ -87,6 +87,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'lastval()',
     'sequence_values()',
   ),
+  ...group('It describes an ANALYZE or VACUUM.', 'vacuum_session(text)', 'vacuum_targets(regclass[],jsonb)'),
   ...group('It converts its argument.', 'exact_utf8(text)', 'from_utf8(bytea)', 'to_utf8(text)'),
   ...group(
     'The session calls it for a statement about temporary objects.',

@@ -17,7 +17,8 @@ DECLARE
   is_allowed boolean;
 BEGIN
   CASE prefix COLLATE "C"
-    WHEN '{{GID_PREFIX}}' THEN is_allowed := {{may_emit_gid}} AND {{hide_prepare}} IS NOT NULL;
+    WHEN '{{GID_PREFIX}}' THEN
+      is_allowed := {{may_emit_gid}} AND {{hide_prepare}} IS NOT NULL AND {{announce_analyzed}} IS NOT NULL;
     WHEN '{{END_PREFIX}}' THEN is_allowed := true;
     WHEN '{{DDL_PREFIX}}', '{{SEQUENCES_PREFIX}}' THEN
       {{require_proxy(emit_message)}}

@@ -98,8 +98,9 @@ BEGIN
 END
 $function$;
 
+-- In a FunctionCall, pg_stat_statements would take the queries of this function for a client's statements.
 CREATE OR REPLACE FUNCTION multimaster.probe(gid text, looks_after_sequences boolean, confined_to oid[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET pg_stat_statements.track = none AS $function$
 DECLARE
   {{sequence_variables}}
 BEGIN
@@ -183,5 +184,5 @@ pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'r
 -- @define emit_gid(answer)
 -- An expression that writes the gid to the WAL, and evaluates to `answer`. It is an expression because PERFORM would be
 -- slower: PL/pgSQL has to start a query for each PERFORM.
-CASE WHEN NOT ({{may_emit_gid}}) OR {{hide_prepare}} IS NULL THEN NULL
+CASE WHEN NOT ({{may_emit_gid}}) OR {{hide_prepare}} IS NULL OR {{announce_analyzed}} IS NULL THEN NULL
   WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN {{answer}} END

@@ -5,8 +5,17 @@
 CREATE OR REPLACE FUNCTION multimaster.activity_request(state jsonb, action text, node integer, pid integer)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF (action IN ('activity', 'blockers', 'find', 'cancel', 'terminate') AND pid IS NOT NULL) IS NOT TRUE THEN
+  IF (action IN ('activity', 'blockers', 'find', 'cancel', 'terminate', 'statements') AND pid IS NOT NULL) IS NOT TRUE
+  THEN
     RAISE invalid_parameter_value USING MESSAGE = 'invalid request about sessions';
+  END IF;
+  IF action = 'statements' THEN
+    PERFORM FROM pg_extension e WHERE e.extname = 'pg_stat_statements';
+    IF NOT FOUND THEN
+      RAISE object_not_in_prerequisite_state
+        USING MESSAGE = 'extension "pg_stat_statements" is not installed in this database',
+          HINT = 'Add it to shared_preload_libraries, restart, and run CREATE EXTENSION pg_stat_statements.';
+    END IF;
   END IF;
   RETURN jsonb_build_object('action', action, 'node', node, 'pid', pid, 'role', current_user,
     'isSuperuser', EXISTS (SELECT FROM pg_roles r WHERE r.rolname = current_user AND r.rolsuper));
@@ -69,7 +78,8 @@ BEGIN
     IF answer.error IS NULL THEN
       RETURN QUERY SELECT answer.node, jsonb_array_elements(answer.rows::jsonb);
     ELSIF target IS NULL AND answer.error ->> 'sqlstate' <> '42501' THEN
-      RAISE WARNING 'could not list the sessions of node %: %', answer.node, answer.error ->> 'message';
+      RAISE WARNING 'could not list the % of node %: %',
+        CASE action WHEN 'statements' THEN action ELSE 'sessions' END, answer.node, answer.error ->> 'message';
     ELSIF answer.error ? 'detail' THEN
       RAISE USING {{node_error}}, DETAIL = answer.error ->> 'detail';
     ELSIF answer.error ? 'hint' THEN
@@ -84,14 +94,26 @@ BEGIN
 END
 $function$;
 
-SELECT multimaster.define_view('multimaster.activity', $view$
-  SELECT n.node, a.pid, a.datname, a.usename, a.application_name, a.backend_type, a.backend_start, a.xact_start,
-    a.query_start, a.state_change, a.state, a.wait_event_type, a.wait_event, a.query
-  FROM multimaster.from_nodes('activity', NULL, 0) n, pg_catalog.jsonb_to_record(n.item) a (
-    pid integer, datname name, usename name, application_name text, backend_type text, backend_start timestamptz,
-    xact_start timestamptz, query_start timestamptz, state_change timestamptz, state text, wait_event_type text,
-    wait_event text, query text)
-$view$);
+-- Creates the view multimaster.activity, or gives it the columns that a proxy before SINCE_0_11 has not installed. That
+-- is left until the end of the upgrade (features/activity/activity-views.ts), and must not keep other queries waiting.
+CREATE OR REPLACE FUNCTION multimaster.extend_activity() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '50ms' AS $function$
+BEGIN
+  PERFORM FROM pg_attribute a WHERE a.attrelid = to_regclass('multimaster.activity') AND a.attname = 'client_addr';
+  IF FOUND THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly($view$
+    CREATE OR REPLACE VIEW multimaster.activity AS
+    SELECT n.node, a.pid, a.datname, a.usename, a.application_name, a.backend_type, a.backend_start, a.xact_start,
+      a.query_start, a.state_change, a.state, a.wait_event_type, a.wait_event, a.query, a.client_addr, a.client_port
+    FROM multimaster.from_nodes('activity', NULL, 0) n, pg_catalog.jsonb_to_record(n.item) a (
+      pid integer, datname name, usename name, application_name text, backend_type text, backend_start timestamptz,
+      xact_start timestamptz, query_start timestamptz, state_change timestamptz, state text, wait_event_type text,
+      wait_event text, query text, client_addr inet, client_port integer)
+  $view$);
+END
+$function$;
+
+SELECT multimaster.extend_activity() WHERE to_regclass('multimaster.activity') IS NULL;
 SELECT multimaster.set_comment('multimaster.activity', NULL, 'pg_stat_activity of all nodes');
 
 SELECT multimaster.define_view('multimaster.blockers', $view$

@@ -25,7 +25,8 @@ END
 $function$;
 
 -- Returns the rows of the other members, each with a process ID that no other row of the view has. The transaction
--- remembers the node of each, so that a signal for that ID cannot reach another process.
+-- remembers the node of each, so that a signal for that ID cannot reach another process. The addresses of this node's
+-- clients follow, as rows with the key "isHere".
 CREATE OR REPLACE FUNCTION multimaster.list_sessions(request jsonb) RETURNS jsonb
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -56,7 +57,9 @@ BEGIN
     WHERE coalesce(r.backend_type = 'client backend', r.datname IS NOT NULL AND r.usename IS NOT NULL)
   ) s;
   PERFORM multimaster.set_sealed('listed_sessions', transaction_timestamp(), coalesce(nodes, '{}')::text);
-  RETURN sessions;
+  RETURN coalesce(sessions, '[]') || coalesce((
+    SELECT jsonb_agg(item) FROM jsonb_to_recordset(answers) a (rows text), jsonb_array_elements(a.rows::jsonb) item
+    WHERE item ? 'isHere'), '[]');
 END
 $function$;
 
@@ -129,21 +132,31 @@ $do$;
 -- query IDs are omitted, because they would mean something else here.
 DO $do$
 BEGIN
-  IF strpos(pg_get_viewdef('pg_catalog.pg_stat_activity'::regclass), 'other_sessions') > 0 OR EXISTS (
+  IF strpos(pg_get_viewdef('pg_catalog.pg_stat_activity'::regclass), 'isHere') > 0 OR EXISTS (
     SELECT FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
     WHERE l.relation = 'pg_catalog.pg_stat_activity'::regclass AND l.pid IS NULL
   ) THEN RETURN; END IF;
   CREATE OR REPLACE VIEW pg_catalog.pg_stat_activity AS
+  WITH listed AS MATERIALIZED (
+    SELECT * FROM jsonb_to_recordset(multimaster.other_sessions()) s (
+      datname name, pid integer, usename name, application_name text, client_addr inet, client_hostname text,
+      client_port integer, backend_start timestamptz, xact_start timestamptz, query_start timestamptz,
+      state_change timestamptz, wait_event_type text, wait_event text, state text, query text, backend_type text,
+      "isHere" boolean))
   SELECT d.oid AS datid, d.datname, s.pid, NULL::integer AS leader_pid, u.oid AS usesysid, u.rolname AS usename,
     s.application_name, s.client_addr, s.client_hostname, s.client_port, s.backend_start, s.xact_start, s.query_start,
     s.state_change, s.wait_event_type, s.wait_event, s.state, NULL::xid AS backend_xid, NULL::xid AS backend_xmin,
     NULL::bigint AS query_id, s.query, s.backend_type
-  FROM jsonb_to_recordset(multimaster.other_sessions()) s (
-    datname name, pid integer, usename name, application_name text, client_addr inet, client_hostname text,
-    client_port integer, backend_start timestamptz, xact_start timestamptz, query_start timestamptz,
-    state_change timestamptz, wait_event_type text, wait_event text, state text, query text, backend_type text)
-  LEFT JOIN pg_database d ON d.datname = s.datname LEFT JOIN pg_authid u ON u.rolname = s.usename
-  UNION ALL {{server_activity}};
+  FROM listed s LEFT JOIN pg_database d ON d.datname = s.datname LEFT JOIN pg_authid u ON u.rolname = s.usename
+  WHERE s."isHere" IS NULL
+  UNION ALL
+  SELECT s.datid, s.datname, s.pid, s.leader_pid, s.usesysid, s.usename, s.application_name,
+    CASE WHEN c."isHere" THEN c.client_addr ELSE s.client_addr END,
+    CASE WHEN c."isHere" THEN NULL ELSE s.client_hostname END,
+    CASE WHEN c."isHere" THEN c.client_port ELSE s.client_port END, s.backend_start, s.xact_start, s.query_start,
+    s.state_change, s.wait_event_type, s.wait_event, s.state, s.backend_xid, s.backend_xmin, s.query_id, s.query,
+    s.backend_type
+  FROM ({{server_activity}}) s LEFT JOIN listed c ON c."isHere" AND c.pid = s.pid AND s.client_port IS NOT NULL;
 END
 $do$;
 

@@ -346,7 +346,7 @@ $function$;
 
 -- Whether the relation is an emulated temporary table on which VACUUM could use parallel workers, which requires two or
 -- more indexes. If so, raises the warning that PostgreSQL gives for a true temporary table, and the caller disables the
--- workers (session/features/jobs/parallel-vacuum.ts).
+-- workers (session/features/jobs/vacuum.ts).
 CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -65,7 +65,8 @@ function* keepBackendActive(
   wait: JobWait,
   { job, text, statementTimeout }: SubmittedJob,
 ): Coroutine {
-  const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${job.shared === undefined})`;
+  const hasLock = job.shared === undefined && job.vacuum === undefined;
+  const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${hasLock})`;
   while (wait.result === undefined) {
     const began = performance.now();
     const call = context.link.add(new AwaitJobSegment(), statement(style, sql));

@@ -13,7 +13,7 @@ import { abortWith, failureOf } from '../../commit/rollback.ts';
 import { describeDdl, runDdl } from '../schema/ddl.ts';
 import { checkEventTriggers } from './job-triggers.ts';
 import { leaseFor } from '../lease/lease.ts';
-import { vacuumInParallel } from './parallel-vacuum.ts';
+import { runVacuum } from './vacuum.ts';
 import { awaitJob } from './job-wait.ts';
 import { concernsTemporary } from '../temporary/temporary-tables.ts';
 
@@ -44,8 +44,7 @@ export function* runJob(
 ): Coroutine<Buffer | undefined> {
   const { job, text, offset } = statement;
   yield* settled(context);
-  if (job.action === 'parallel-vacuum')
-    return yield* vacuumInParallel(context, style, job, context.decode(text.bytes, 0, text.bytes.length));
+  if (job.vacuum !== undefined) return yield* runVacuum(context, style, { ...statement, vacuum: job.vacuum });
   if (yield* concernsTemporary(context, style, text)) return yield* runOnTemporary(context, style, job, text);
   if (context.ddl.jobs === undefined) return errorResponse(NO_JOBS);
   if (context.link.clientReadOnly) return errorResponse(READ_ONLY(job.tag));

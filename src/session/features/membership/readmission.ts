@@ -46,7 +46,7 @@ export function countsAsWrite(context: ReadmissionContext, { statements, showsDa
 export function needsMembership(kind: StatementKind): boolean {
   if (kind.type === 'write') return kind.certain;
   if (kind.type === 'lock') return kind.locks.calls.some(isTaking);
-  return kind.type === 'ddl' || (kind.type === 'job' && kind.job.action !== 'parallel-vacuum');
+  return kind.type === 'ddl' || (kind.type === 'job' && kind.job.action !== 'vacuum');
 }
 
 /**

@@ -21,8 +21,18 @@ describe('statements that every node runs for itself', () => {
     expect(kindOf(sql)).toMatchObject({ type: 'job', job });
   });
 
-  it.each(['vacuum t', 'vacuum (full false) t', 'vacuum (full 0) t', 'analyze t', 'checkpoint'])('not %s', (sql) => {
-    expect(kindOf(sql)?.type).toBe('local');
+  it.each([
+    ['vacuum', 'VACUUM', { analyzes: false, targets: undefined }],
+    ['vacuum (full false, analyze) t', 'VACUUM (full "false", analyze)', { analyzes: true }],
+    ['vacuum (full 0, parallel 2) t', 'VACUUM (full 0, parallel 2)', { isParallel: true }],
+    ['analyze only t (a)', 'ANALYZE', { analyzes: true, targets: [{ isOnly: true, columns: ['a'] }] }],
+  ])('%s, outside the job queue', (sql, each, vacuum) => {
+    expect(kindOf(sql)).toMatchObject({ type: 'job', job: { action: 'vacuum', each, vacuum } });
+  });
+
+  it.each(['analyze', 'cluster'])('keeps the name of an option of %s a name', (command) => {
+    const each = `${command.toUpperCase()} ("verbose) t; --")`;
+    expect(kindOf(`${command} ("verbose) t; --") t`)).toMatchObject({ job: { each } });
   });
 
   it('finds the place for a name, and the table, whatever surrounds them', () => {
