@@ -184,7 +184,12 @@ export class Proxy {
     this.#comparing = createComparison(config, dataParts);
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
-    this.#sessions = createActivity(config, dataParts, (pid, key) => this.#listener.cancel(pid, key));
+    this.#sessions = createActivity(
+      config,
+      dataParts,
+      (pid, key) => this.#listener.cancel(pid, key),
+      this.#signingSecret,
+    );
 
     // The ports for clients and operators.
     this.#accessCheck = createAccessCheck(config, log);
@@ -239,6 +244,8 @@ export class Proxy {
     services.every(10_000, () => this.#compact());
     services.every(5000, () => void this.#databases.poll());
     services.add(this.#jobs);
+    services.add(this.#sessions.vacuum);
+    services.every(1000, () => void this.#sessions.views.poll());
     services.add(this.#recloner);
     services.add(this.#sequences.keeper);
     services.add(this.#sequences.turns);
@@ -289,7 +296,13 @@ export class Proxy {
       absentNodes: () => absentNodes(this.#config, this.#node),
       replica: () => this.#replica,
       clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
-      connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences.keeper, this.#sequences.turns],
+      connectedParts: () => [
+        this.#subscriptions,
+        this.#jobs,
+        this.#sessions.vacuum,
+        this.#sequences.keeper,
+        this.#sequences.turns,
+      ],
       dropped: (key) => this.#forgetDatabase(key),
     });
   }
@@ -448,7 +461,10 @@ export class Proxy {
       node: () => this.#node,
       replica: () => this.#replica,
       commits: () => this.#commits,
-      checkJobs: (database) => this.#jobs.poll(database),
+      checkJobs: (database) => {
+        this.#jobs.poll(database);
+        this.#sessions.poll(database);
+      },
       checkSequences: (database, sequences) => this.#sequences.turns.changed(database, sequences),
       catchUp: this.#catchUp,
       links: this.#voter.links,
@@ -477,7 +493,7 @@ export class Proxy {
       routingStatus: () => this.#status.routing(),
       commits: this.#commits,
       ddl: {
-        jobs: this.#subscriptions,
+        jobs: this.#sessions.vacuum.before(this.#subscriptions),
         mailbox: (database) => mailboxes.open(database),
         sequences: this.#sequences.keeper,
         sequenceMover: this.#sequences.turns,
@@ -493,6 +509,7 @@ export class Proxy {
         cancel: (pid, key) => this.#sessions.cancels.forward(pid, key),
         answer: (database, pid, notice) => void this.#sessions.activity.answer(database, pid, notice),
         setFormerPid: (pid, formerPid) => this.#sessions.activity.setFormerPid(pid, formerPid),
+        setAddress: (pid, address) => this.#sessions.activity.setAddress(pid, address),
       },
       knownSafety: (database) => this.#replica.lastKnown(database)?.safety,
     });

@@ -35,6 +35,7 @@ import { moveSequenceAfterDuplicate, recordDuplicate } from './features/sequence
 import { beginReads } from './features/reads/reads.ts';
 import { ClientSegment, PassSegment } from './backend/segments.ts';
 import type { Segment } from './backend/segments.ts';
+import { IdleTimeouts } from './backend/idle-timeouts.ts';
 import { ServerLink } from './backend/server-link.ts';
 import type { TimeSlice } from './time-slice.ts';
 import { handleCancel, refusesAbort, waitFor } from './wait.ts';
@@ -114,6 +115,7 @@ export class Engine implements ConflictVictim {
   readonly #link: ServerLink;
   readonly #stream = new ClientStream();
   readonly #dispatcher: Dispatcher;
+  readonly #idleTimeouts: IdleTimeouts;
   readonly #routed: RoutedSession | undefined;
   #retry: PassSegment | undefined;
   /**
@@ -158,6 +160,7 @@ export class Engine implements ConflictVictim {
     if (options.isRouted === true)
       this.#context.router = this.#routed = new RoutedSession(this.#context, options.onMoved);
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
+    this.#idleTimeouts = new IdleTimeouts(this.#context);
     const startup = new PassSegment(false);
     startup.closed = true;
     this.#context.activity.authenticate(this.#authenticate(this.#link.add(startup)));
@@ -264,6 +267,7 @@ export class Engine implements ConflictVictim {
     // Outstanding replies will never arrive, so an abort must stop waiting for them.
     this.#context.phase.abortEnded();
     this.#context.activity.close();
+    this.#idleTimeouts.update();
     this.#context.retries.leaveQueue();
     this.#context.resetTransaction();
     this.#context.advisoryIfUsed?.close();
@@ -365,6 +369,7 @@ export class Engine implements ConflictVictim {
     this.#pumping = true;
     try {
       while (this.toClient.finalError === undefined && this.#step());
+      this.#idleTimeouts.update();
       if (this.#stream.buffered === 0) this.#context.slice?.restart();
       if (this.#routed !== undefined && !this.#hasEnoughInput) this.#routed.channel.sendCredit();
     } finally {
@@ -449,6 +454,7 @@ export class Engine implements ConflictVictim {
       return reconcileLocks(context, 'extended');
     if (context.sequenceFailures.hasDuplicate && this.#link.status === 'I' && !context.backend.isLost)
       return afterDuplicateKey(context);
+    if (this.#idleTimeouts.areSuspended) return this.#idleTimeouts.resume();
     const retry = this.#retry;
     this.#retry = undefined;
     if (retry !== undefined) return this.#dispatcher.repeat(retry);

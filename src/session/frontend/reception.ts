@@ -18,7 +18,7 @@ import { INPUT_TOO_LARGE, SESSIONS, STREAMS, countForRole, counterOfAddress } fr
 import type { ConnectionCounters } from '../access/limits.ts';
 import { NO_RESERVE, checkRoom, takeSession } from '../access/reserve.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
-import type { ClientSource, Refusal } from './client-source.ts';
+import { shownAddress, type ClientSource, type Refusal } from './client-source.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from '../context.ts';
 import { connectToServer } from '../backend/connect.ts';
@@ -385,6 +385,7 @@ export class Reception {
         if (!this.#sessions.has(session)) return;
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
+        this.#options.otherSessions?.setAddress(pid, shownAddress(address, socket));
       },
       onActivityRequest: (notice) => this.#options.otherSessions?.answer(database, backend.pid, notice),
       onMoved: (formerPid) => this.#options.otherSessions?.setFormerPid(backend.pid, formerPid),
@@ -409,6 +410,7 @@ export class Reception {
         if (backend.key === undefined) return;
         this.#keys.delete(keyOf(backend.pid, backend.key.key));
         registry.remove(backend.pid);
+        this.#options.otherSessions?.setAddress(backend.pid, undefined);
         if (client.isRouted) this.#options.otherSessions?.setFormerPid(backend.pid, undefined);
       },
     });

@@ -145,6 +145,7 @@ const REFUSED = ["security label on large object 1 is 'x'", 'create event trigge
 
 /** Statements that run as jobs. test/unit/sql/jobs/jobs.test.ts checks the details. */
 const JOBS = [
+  ...['vacuum', 'analyze t'],
   'create database d',
   'drop database d',
   "create tablespace s location '/s'",
@@ -156,7 +157,7 @@ const JOBS = [
 ];
 
 const LOCAL = [
-  ...['vacuum', 'analyze t', 'checkpoint'],
+  'checkpoint',
   ...["load 'x'", 'discard all', 'discard plans', 'deallocate all', 'deallocate p', 'lock t'],
   ...[
     'prepare p as insert into t values (1)',
