@@ -162,6 +162,12 @@ interface NodeDetails extends Pick<Build, 'version'> {
   readonly retainedWal: number;
   /** The settings and versions that differ between that node's PostgreSQL and the local one. */
   readonly drift: readonly Drift[];
+  /** The settings that the next start of that server will change. */
+  readonly pendingRestart?: readonly string[];
+  /** The reasons why that server or its proxy would not run after a restart. */
+  readonly restartObstacles?: readonly string[];
+  /** The reasons why that server has not stored changes of ALTER SYSTEM. */
+  readonly refusedSettings?: readonly string[];
 }
 
 interface PostgresStatus {

@@ -19,6 +19,8 @@ export interface NodeReportsOptions {
  * unchanged.
  */
 const REFRESH = 10_000;
+/** Milliseconds in which PostgreSQL's processes react to a reload. */
+const RELOAD_TIME = 200;
 
 /**
  * Exchanges the details that the status shows about other nodes. The commit protocol does not depend on these reports.
@@ -50,7 +52,15 @@ export class NodeReports {
   }
 
   receive(from: NodeId, report: NodeReport): void {
+    // The same change may have been made here, and an outdated profile would show it as a difference.
+    const former = this.#received.get(from);
+    if (former !== undefined && !isDeepStrictEqual(former.profile, report.profile)) this.expire();
     this.#received.set(from, report);
+  }
+
+  /** Makes `publish` read the settings of PostgreSQL again soon. */
+  expire(): void {
+    this.#refreshedAt = performance.now() - REFRESH + RELOAD_TIME;
   }
 
   /** Sends this node's report to each peer that has not been sent the current version. Called periodically. */

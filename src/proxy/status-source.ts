@@ -11,7 +11,7 @@ import { shownSettings } from '../config/shown-settings.ts';
 import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
 import { BUILD } from '../cluster/build.ts';
 import { NodeReports } from '../cluster/node-reports.ts';
-import { findDrift, versionIn } from '../postgres/server-profile.ts';
+import { findDrift, listIn, versionIn } from '../postgres/server-profile.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { asFailure, Observer } from './observer.ts';
 import { currentConfigFile } from '../runtime/command-text.ts';
@@ -72,7 +72,7 @@ export class NodeStatusSource implements StatusSource {
   constructor(parts: StatusParts) {
     this.#parts = parts;
     this.#catchUp = new CatchUpWatch(parts);
-    const { config, links, replica, listener, maintenance, databases, log } = parts;
+    const { config, links, replica, listener, maintenance, databases, serverSettings, log } = parts;
     this.observer = new Observer({ ...parts, server: { isUp: () => replica.isUp, usage: () => databases.usage() } });
     this.reports = new NodeReports({
       describe: () => ({
@@ -89,7 +89,8 @@ export class NodeStatusSource implements StatusSource {
           .filter(({ nodes }) => nodes.includes(config.node))
           .map(({ code, headline }) => ({ code, headline })),
       }),
-      readProfile: () => (replica.isUp ? databases.profile() : undefined),
+      readProfile: () =>
+        replica.isUp ? databases.profile().then((read) => serverSettings.addProblems(read)) : undefined,
       peers: () => otherNodes(config).filter((id) => links.isUp(id)),
       send: (to, report) => links.send(to, report),
       log,
@@ -287,6 +288,9 @@ export class NodeStatusSource implements StatusSource {
       postgresVersion: versionIn(profile),
       clients: clients.map(([address, sessions]) => ({ address, sessions })),
       drift: findDrift(own.profile, profile),
+      pendingRestart: listIn(profile, 'pending restart'),
+      restartObstacles: listIn(profile, 'restart obstacles'),
+      refusedSettings: listIn(profile, 'refused settings'),
     };
   }
 

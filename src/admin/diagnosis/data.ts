@@ -119,19 +119,6 @@ export function diagnoseInDoubt({ node, inDoubt }: ClusterStatus): Finding[] {
   ];
 }
 
-export function diagnoseDrift({ node, nodes }: ClusterStatus): Finding[] {
-  return nodes.flatMap(({ id, report }) => {
-    const drift = (report?.drift ?? []).map(({ name, here, there }) => `${name} is '${there}', not '${here}'`);
-    if (drift.length === 0) return [];
-    return finding(
-      'servers-differ',
-      [id],
-      `PostgreSQL is set up differently on nodes ${node} and ${id}`,
-      `Make the PostgreSQL servers alike, or results depend on the node. On node ${id}, ${drift.join('; ')}.`,
-    );
-  });
-}
-
 export function diagnoseSecretChange({ secretChange }: ClusterStatus): Finding[] {
   if (secretChange === undefined) return [];
   return [finding('secret-change', [], 'A change of the secret is unfinished', `${capitalized(secretChange)}.`)];

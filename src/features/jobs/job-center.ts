@@ -156,6 +156,11 @@ export class JobCenter implements ClusterJobs {
     return wait;
   }
 
+  /** Runs one of the proxy's own statements in the first database of every node. */
+  writeOnAllNodes(sql: string): Promise<void> {
+    return this.#writer(SERVER_QUEUE).write(sql);
+  }
+
   /**
    * Determines how a new job will run, such as whether it has a second phase and whether it can be undone. It also
    * validates a job on a database or tablespace, and passes any error to the client through `wait`.

@@ -13,6 +13,7 @@ import type { RaftNode } from '../../consensus/raft-node.ts';
 import type { JobCenter } from '../../features/jobs/job-center.ts';
 import type { LocalReplica } from '../../replication/local-replica.ts';
 import type { Recloner } from '../../features/reclone/recloner.ts';
+import type { LocalSettings } from '../../features/server-settings/local-settings.ts';
 import type { Referee } from '../../consensus/referee/referee.ts';
 import type { TransactionSpool } from '../../replication/decode/spool.ts';
 import type { Listener } from '../../session/frontend/listener.ts';
@@ -39,6 +40,7 @@ export interface StatusParts {
   readonly bypasses: BypassRecord;
   readonly secrets: { readonly nextStep: string | undefined };
   readonly jobs: JobCenter;
+  readonly serverSettings: Pick<LocalSettings, 'addProblems'>;
   readonly comparison: Comparison;
   readonly events: EventLog;
   readonly databases: Pick<Databases, 'nameOf' | 'profile' | 'usage'>;

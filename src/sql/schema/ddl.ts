@@ -19,9 +19,10 @@ import {
   moveDatabaseJob,
   renameDatabaseJob,
 } from '../jobs/databases.ts';
+import { alterSystemJob } from '../jobs/alter-system.ts';
 import { alterEventTrigger } from './event-triggers.ts';
 import { createIndexJob, detachJob, dropIndexJob } from '../jobs/jobs.ts';
-import { asJob, DDL, LOCAL_COMMIT, TRUNCATE, unsupported, WRITE } from '../kinds.ts';
+import { asJob, DDL, TRUNCATE, unsupported, WRITE } from '../kinds.ts';
 import { skipDropOfOwnObjects } from './own-objects.ts';
 import { executeNested, perform } from '../perform.ts';
 import { alterSubscription, createSubscription, dropSubscription } from '../jobs/subscriptions.ts';
@@ -151,8 +152,7 @@ export const DDL_RULES = {
   AlterDatabaseSetStmt: DDL,
   /** Each node records the collation version of its own machine. */
   AlterDatabaseRefreshCollStmt: DDL,
-  /** ALTER SYSTEM is not replicated, because each server has its own configuration. */
-  AlterSystemStmt: LOCAL_COMMIT,
+  AlterSystemStmt: (node) => asJob(alterSystemJob(node)),
   CreateEventTrigStmt: (node) => (node.eventname === 'login' ? LOGIN_TRIGGER : DDL),
   AlterEventTrigStmt: alterEventTrigger,
   CreatePublicationStmt: DDL,

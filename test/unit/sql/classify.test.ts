@@ -153,6 +153,7 @@ const JOBS = [
   'alter subscription s enable',
   'alter subscription s refresh publication',
   'drop subscription s',
+  'alter system set a = 1',
 ];
 
 const LOCAL = [
@@ -165,7 +166,6 @@ const LOCAL = [
     'fetch c',
     'close c',
     'set a = 1',
-    'alter system set a = 1',
     'reset a',
   ],
   ...['set local a = 1', 'set constraints all deferred', 'set role x', 'set transaction isolation level serializable'],

@@ -30,7 +30,8 @@ function outcome(kind: StatementKind): string {
   if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
   if (kind.type === 'write' && kind.onlyReads === true) return 'local';
   if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';
-  if (kind.type === 'job' && kind.job.action === 'subscription') return 'replicated; a proxy runs it';
+  if (kind.type === 'job' && ['subscription', 'alter-system'].includes(kind.job.action))
+    return 'replicated; a proxy runs it';
   // A write counts as replicated too: the other nodes receive its effects instead of its text.
   if (kind.type === 'ddl' || kind.type === 'write') return 'replicated';
   return kind.type === 'unsupported' ? `refused: ${kind.reason}` : kind.type;

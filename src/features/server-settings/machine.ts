@@ -1,0 +1,50 @@
+/** Examines the server's machine through SQL, because the proxy may run on another machine or in another container. */
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { asPgError } from '../../postgres/errors.ts';
+import type { Machine } from './obstacles.ts';
+
+const FACTS = `SELECT pg_read_file('/proc/meminfo', 0, 65536, true) AS memory,
+  (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR') AS libdir, current_setting('dynamic_library_path') AS path`;
+
+/**
+ * Whether a file is a module of PostgreSQL, all of which export this symbol; null if there is no such file. Loading the
+ * file would tell more, but would run its code in a way that it may not expect.
+ */
+const IS_MODULE = `SELECT CASE WHEN NOT isdir THEN position('Pg_magic_func'::bytea IN pg_read_binary_file($1)) > 0 END
+  AS "isModule" FROM pg_stat_file($1, true)`;
+
+const SUFFIXES = ['', '.so', '.dylib', '.dll'];
+
+/** The SQLSTATEs for a path that cannot be read, leads through a file, or is too long. */
+const BAD_PATH = ['42501', '42809', '58P03', 'XX000'];
+
+async function isModule(client: ControlClient, paths: readonly string[]): Promise<boolean> {
+  try {
+    for (const path of paths) {
+      const found = (await client.ask<{ isModule: boolean | null }>(IS_MODULE, [path])).rows[0].isModule;
+      if (found !== null) return found;
+    }
+  } catch (error) {
+    if (!BAD_PATH.includes(asPgError(error).sqlstate)) throw error;
+  }
+  return false;
+}
+
+export async function readMachine(client: ControlClient): Promise<Machine> {
+  const [{ memory, libdir, path }] = (await client.ask<{ memory: string | null; libdir: string; path: string }>(FACTS))
+    .rows;
+  const figure = (name: string): number =>
+    Number(new RegExp(String.raw`^${name}:\s*(\d+)`, 'm').exec(memory ?? '')?.[1] ?? Infinity);
+  const libraries = new Map<string, Promise<boolean>>();
+  return {
+    memory: figure('MemTotal') * 1024,
+    hugePages: figure('HugePages_Total') * figure('Hugepagesize') * 1024,
+    hasLibrary(name, directories = path) {
+      const places = name.includes('/') ? [name] : directories.split(':').map((directory) => `${directory}/${name}`);
+      const paths = SUFFIXES.flatMap((suffix) => places.map((one) => one.replace(/^\$libdir/, () => libdir) + suffix));
+      const found = libraries.get(paths[0]) ?? isModule(client, paths);
+      libraries.set(paths[0], found);
+      return found;
+    },
+  };
+}

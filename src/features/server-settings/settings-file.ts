@@ -1,0 +1,130 @@
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { belongsToMachine, isCustom, readServerSettings, type ServerSettings } from '../../postgres/server-settings.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { literal, quote } from '../../runtime/sql-text.ts';
+import type { SettingChange } from '../../sql/jobs/jobs.ts';
+import { readMachine } from './machine.ts';
+import { newObstacles, Values, type Machine, type Needs, type Obstacle } from './obstacles.ts';
+
+export const NOT_ALLOWED = new PgError('0A000', 'ALTER SYSTEM is not allowed in this environment');
+
+/** The settings whose elements PostgreSQL quotes. It accepts any list for them. */
+const QUOTED_LIST = /^(?:search_path|temp_tablespaces|\w+_libraries)$/;
+
+/** A server does not start with lower limits than its slots and origins need, whoever has created them. */
+const IN_USE = `SELECT (SELECT count(*) FROM pg_replication_slots)::int AS slots,
+  (SELECT count(*) FROM pg_replication_origin_status)::int AS origins`;
+
+/** Returns the text that ALTER SYSTEM writes to the file, apart from quotes that make no difference. */
+const flatten = (name: string, values: readonly string[]): string =>
+  values.map((value) => (QUOTED_LIST.test(name) && !/^\w+$/.test(value) ? quote(value) : value)).join(', ');
+
+/** The local server's postgresql.auto.conf, for one task on one connection. */
+export class SettingsFile {
+  readonly #client: ControlClient;
+  readonly #settings: ServerSettings;
+  readonly #needs: Needs;
+  readonly #machine: Machine;
+  #stored: ReadonlyMap<string, string>;
+
+  private constructor(client: ControlClient, settings: ServerSettings, needs: Needs, machine: Machine) {
+    this.#client = client;
+    this.#settings = settings;
+    this.#needs = needs;
+    this.#machine = machine;
+    this.#stored = settings.stored;
+  }
+
+  static async open(client: ControlClient, needs: Needs): Promise<SettingsFile> {
+    const [{ slots, origins }] = (await client.ask<{ slots: number; origins: number }>(IN_USE)).rows;
+    const all = {
+      ...needs,
+      replicationSlots: Math.max(needs.replicationSlots, slots),
+      replicationOrigins: Math.max(needs.replicationOrigins, origins),
+    };
+    return new SettingsFile(client, await readServerSettings(client), all, await readMachine(client));
+  }
+
+  /** Throws if `store` would, and leaves the file's values as they were. */
+  async check(change: SettingChange): Promise<void> {
+    const { name, values } = change;
+    await this.#refuseObstacles(change);
+    const former = this.#stored.get(name);
+    const isCertain = QUOTED_LIST.test(name) ? this.#settings.known.has(name) : values === null && former !== undefined;
+    if (isCertain) return;
+    // PostgreSQL can validate most values only by storing them.
+    await this.#alter(change);
+    if (values !== null) await this.#alter({ name, values: former === undefined ? null : [former] });
+  }
+
+  async store(change: SettingChange): Promise<void> {
+    if (change.values === null && this.#settings.isComplete && !this.#stored.has(change.name)) return;
+    await this.#refuseObstacles(change);
+    await this.#alter(change);
+    this.#stored = this.#after(this.#stored, change);
+  }
+
+  /** Divides the stored settings into those that RESET ALL removes, and those that this node must keep. */
+  async planReset(): Promise<{ removed: string[]; kept: string[] }> {
+    this.#requireWritable();
+    const plan = { removed: [] as string[], kept: [] as string[] };
+    let stored = this.#stored;
+    for (const name of this.#stored.keys()) {
+      const without = this.#after(stored, { name, values: null });
+      const isKept = belongsToMachine(name) || (await this.#obstaclesBetween(stored, without)).length > 0;
+      (isKept ? plan.kept : plan.removed).push(name);
+      if (!isKept) stored = without;
+    }
+    return plan;
+  }
+
+  /** Returns what the next start would break. A direct connection or an editor can have stored any value. */
+  async restartObstacles(): Promise<Obstacle[]> {
+    const next = Values.atStart(this.#settings, this.#stored);
+    return await newObstacles(Values.running(this.#settings), next, this.#needs, this.#machine);
+  }
+
+  #after(stored: ReadonlyMap<string, string>, { name, values }: SettingChange): ReadonlyMap<string, string> {
+    const after = new Map(stored);
+    if (values === null) after.delete(name);
+    else after.set(name, flatten(name, values));
+    return after;
+  }
+
+  #obstaclesBetween(before: ReadonlyMap<string, string>, after: ReadonlyMap<string, string>): Promise<Obstacle[]> {
+    const settings = this.#settings;
+    return newObstacles(Values.atStart(settings, before), Values.atStart(settings, after), this.#needs, this.#machine);
+  }
+
+  #requireWritable(): void {
+    const { known, isComplete, errors } = this.#settings;
+    if (known.get('allow_alter_system')?.resetValue === 'off') throw NOT_ALLOWED;
+    if (isComplete) return;
+    throw new PgError('F0000', 'could not read the configuration files', {
+      detail: `PostgreSQL reports: ${errors.join('; ')}.`,
+      hint: 'Correct the file first.',
+    });
+  }
+
+  async #refuseObstacles(change: SettingChange): Promise<void> {
+    this.#requireWritable();
+    const { name, values } = change;
+    const obstacle = (await this.#obstaclesBetween(this.#stored, this.#after(this.#stored, change))).at(0);
+    if (obstacle === undefined) return;
+    const message =
+      values === null
+        ? `cannot reset parameter "${name}"`
+        : `invalid value for parameter "${name}": "${values.join(', ')}"`;
+    throw new PgError('22023', message, obstacle);
+  }
+
+  async #alter({ name, values }: SettingChange): Promise<void> {
+    // Before PostgreSQL 17, ALTER SYSTEM accepts a custom setting only if the session has a value for it.
+    if (isCustom(name))
+      await this.#client.ask(`SELECT set_config($1, '', true) WHERE current_setting($1, true) IS NULL`, [name]);
+    const target = name.split('.').map(quote).join('.');
+    await this.#client.ask(
+      values === null ? `ALTER SYSTEM RESET ${target}` : `ALTER SYSTEM SET ${target} = ${values.map(literal).join()}`,
+    );
+  }
+}
