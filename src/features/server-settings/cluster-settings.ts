@@ -116,7 +116,7 @@ export class ClusterSettings implements ClusterJobs {
     const removed = new Set(answers.flatMap((answer) => answer.removed ?? []));
     if (kept.size > 0) {
       const detail = `These belong to one machine, or the cluster needs them: ${[...kept].sort().join(', ')}.`;
-      wait.notice(new PgError('00000', 'some parameters were not reset', { severity: 'NOTICE', detail }));
+      wait.notice(new PgError('01000', 'some parameters were not reset', { severity: 'WARNING', detail }));
     }
     return [...removed].filter((name) => !kept.has(name)).map((name) => ({ name, values: null }));
   }

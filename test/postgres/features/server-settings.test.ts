@@ -129,7 +129,9 @@ describe('ALTER SYSTEM through a proxy', () => {
 
   it('obeys allow_alter_system on each node', async ({ skip }) => {
     if (!(await isAtLeast(17))) skip();
-    onTestFinished(async () => void (await direct(3, 'SELECT pg_reload_conf()')));
+    onTestFinished(async () => {
+      await direct(3, 'SELECT pg_reload_conf()');
+    });
     append(3, 'postgresql.conf', 'allow_alter_system = off');
     await direct(3, 'SELECT pg_reload_conf()');
     for (const node of [3, 1])
@@ -222,7 +224,9 @@ it('refuses and reports a list of output plugins without pgoutput', async ({ ski
   const name = 'output_plugin_libraries';
   if ((await direct(1, `SELECT current_setting('${name}', true)`)) === null) skip();
   expect((await c.refusal(1, `ALTER SYSTEM SET ${name} = wal2json`))?.detail).toContain('needs pgoutput');
-  onTestFinished(async () => void (await direct(3, `ALTER SYSTEM RESET ${name}`, 'SELECT pg_reload_conf()')));
+  onTestFinished(async () => {
+    await direct(3, `ALTER SYSTEM RESET ${name}`, 'SELECT pg_reload_conf()');
+  });
   await direct(3, `ALTER SYSTEM SET ${name} = wal2json`, 'SELECT pg_reload_conf()');
   await expect.poll(() => direct(3, `SHOW ${name}`), SOON).toBe('wal2json');
   const results = await checkPostgres(loadConfig(new PlaygroundDirectory(c.cluster.dir).node(3).config));
@@ -260,6 +264,6 @@ it('changes nothing without a majority, where pg_reload_conf() warns and reloads
   await client.query('SELECT pg_reload_conf()');
   expect(notices.join()).toContain('could not reload the configuration of all nodes');
   await expect.poll(() => shown('work_mem'), SOON).toEqual(['8MB', '9MB', '9MB']);
-  await expect(client.query('ALTER SYSTEM SET jit = off')).rejects.toThrow();
+  await expect(client.query('ALTER SYSTEM SET jit = off')).rejects.toMatchObject({ code: '57P03' });
   expect(stored('jit')).toEqual(onAll(undefined));
 });

@@ -3,8 +3,16 @@ import { findDrift, listEntry, type NamedValues } from '../../../src/postgres/se
 import { belongsToMachine, shownValue, type Setting } from '../../../src/postgres/server-settings.ts';
 
 const setting = (vartype: string, unit: string | null): Setting => ({
-  ...{ name: 'one', context: 'user', source: 'default', bootValue: null, resetValue: null, isPending: false },
-  ...{ vartype, unit, min: '-1', max: '2147483647' },
+  name: 'one',
+  context: 'user',
+  source: 'default',
+  bootValue: null,
+  resetValue: null,
+  isPending: false,
+  vartype,
+  unit,
+  min: '-1',
+  max: '2147483647',
 });
 
 it.each([
