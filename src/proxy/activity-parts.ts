@@ -30,7 +30,7 @@ export function createActivity(
   config: Config,
   parts: JobParts & { links: PeerLinks; replica: LocalReplica },
   cancelHere: Listener['cancel'],
-  signingSecret: () => string,
+  { signingSecret, reload }: { signingSecret: () => string; reload: () => Promise<void> },
 ): ActivityParts {
   const { node, commits, databases, log, links, replica } = parts;
   const self = config.node;
@@ -60,6 +60,7 @@ export function createActivity(
     send,
     connection,
     waits,
+    reload,
     log,
     vacuum: (database, command) => vacuum.ofPeers.request(database, command),
   });

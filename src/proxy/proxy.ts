@@ -52,6 +52,7 @@ import { ServerAdmission } from './admission.ts';
 import { LineageCheck } from './lineage-check.ts';
 import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
+import { createServerSettings, type ServerSettingsParts } from './server-settings-parts.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
@@ -93,6 +94,7 @@ export class Proxy {
   readonly #maintenance: Maintenance;
   readonly #listener: Listener;
   readonly #jobs: JobCenter;
+  readonly #serverSettings: ServerSettingsParts;
   readonly #subscriptions: Subscriptions;
   readonly #admin: AdminServer;
   readonly #status: NodeStatusSource;
@@ -180,16 +182,16 @@ export class Proxy {
     const dataParts = { ...jobParts, links, replica: this.#replica, metrics: this.#metrics };
     this.#sequences = createSequences(config, dataParts, this.#signingSecret);
     const { keeper: sequences, turns: sequenceMover } = this.#sequences;
-    this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences, sequenceMover });
+    this.#serverSettings = createServerSettings(config, dataParts, this.#jobs, () => this.#status.reports.expire());
+    const { cluster: jobs } = this.#serverSettings;
+    this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs, sequences, sequenceMover });
     this.#comparing = createComparison(config, dataParts);
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
-    this.#sessions = createActivity(
-      config,
-      dataParts,
-      (pid, key) => this.#listener.cancel(pid, key),
-      this.#signingSecret,
-    );
+    this.#sessions = createActivity(config, dataParts, (pid, key) => this.#listener.cancel(pid, key), {
+      signingSecret: this.#signingSecret,
+      reload: () => jobs.reload(),
+    });
 
     // The ports for clients and operators.
     this.#accessCheck = createAccessCheck(config, log);
@@ -246,6 +248,7 @@ export class Proxy {
     services.add(this.#jobs);
     services.add(this.#sessions.vacuum);
     services.every(1000, () => void this.#sessions.views.poll());
+    services.every(500, () => this.#serverSettings.local.poll());
     services.add(this.#recloner);
     services.add(this.#sequences.keeper);
     services.add(this.#sequences.turns);
@@ -434,6 +437,7 @@ export class Proxy {
       bypasses: this.#bypasses,
       secrets: this.secrets,
       jobs: this.#jobs,
+      serverSettings: this.#serverSettings.local,
       comparison: this.#comparing.comparison,
       events: this.#events,
       databases: this.#databases,
@@ -464,6 +468,7 @@ export class Proxy {
       checkJobs: (database) => {
         this.#jobs.poll(database);
         this.#sessions.poll(database);
+        this.#serverSettings.local.wake(database);
       },
       checkSequences: (database, sequences) => this.#sequences.turns.changed(database, sequences),
       catchUp: this.#catchUp,

@@ -4,7 +4,6 @@ import type { ClusterStatus } from '../status.ts';
 import {
   diagnoseBypasses,
   diagnoseDifferences,
-  diagnoseDrift,
   diagnoseInDoubt,
   diagnoseSecretChange,
   diagnoseStoredXids,
@@ -35,6 +34,7 @@ import {
   diagnoseSlots,
   diagnoseStale,
 } from './server.ts';
+import { diagnoseServerSettings, diagnoseTuning } from './server-settings.ts';
 import { diagnoseSettings } from './settings.ts';
 import { diagnoseShortages } from './shortages.ts';
 import {
@@ -69,13 +69,14 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...diagnoseSettings(facts),
     ...diagnoseLowDisks(facts),
     ...diagnoseClocks(facts, peers),
-    ...diagnoseDrift(facts),
+    ...diagnoseServerSettings(facts),
     ...diagnoseVersions(facts),
     ...diagnoseUntested(facts),
     ...diagnoseSecretChange(facts),
     ...diagnoseMembers(facts, peers),
     ...diagnoseUnscannedWal(facts),
     ...diagnoseStoredXids(facts),
+    ...diagnoseTuning(facts),
   ];
 }
 

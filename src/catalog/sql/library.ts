@@ -120,6 +120,7 @@ const FILES: readonly string[] = [
   'jobs/jobs.sql',
   'jobs/job-guard.sql',
   'jobs/vacuum.sql',
+  'jobs/server-settings.sql',
   'notifications/notify.sql',
   'notifications/listen.sql',
   'base/perform.sql',

@@ -5,6 +5,7 @@ import { isInUse } from '../../replication/commit/commit-origins.ts';
 import { matchesOwnWalsenders, NAME_STANDBYS, waitsForItself } from '../../replication/slots/standby-names.ts';
 import { quoteIdentifier } from './connection.ts';
 import { checkDumpTools } from './dump-tools.ts';
+import { checkOutputPlugins } from './output-plugins.ts';
 import { requiredResources, type RequiredResources } from './required-resources.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
@@ -31,6 +32,7 @@ export async function checkServer(client: pg.Client, config: Config, created: nu
     await checkVersion(client, config, settings.get('server_version') ?? ''),
     ...checkLimits(settings, config, version, created, await countOtherOrigins(client, config)),
     ...checkModes(settings),
+    ...checkOutputPlugins(settings),
   ];
   results.push(await checkRole(client, config), await checkRecovery(client), await checkClock(client));
   results.push(...(await checkPrepared(client, config)), ...(await checkDumpTools(client, config)));

@@ -30,6 +30,9 @@ const ROW_VERSIONS = z.object({ action: z.literal('row versions'), tables: z.arr
 /** Asks for the sessions of the other members; see catalog/sql/monitoring/cluster-sessions.sql. */
 const SESSIONS = z.object({ action: z.literal('sessions'), role: z.string(), isSuperuser: z.boolean() });
 
+/** Asks for a reload of all servers; see catalog/sql/jobs/server-settings.sql. */
+const RELOAD = z.object({ action: z.literal('reload') });
+
 const BACKEND_REQUEST = z.object({
   action: z.enum(ACTIVITY_ACTIONS).exclude(['vacuum']),
   /** Null for all nodes. */
@@ -53,6 +56,7 @@ interface Options {
   readonly waits: ProxyWaits;
   /** Answers a request with the action `vacuum`. */
   readonly vacuum: (database: string, command: string) => Promise<string>;
+  readonly reload: () => Promise<void>;
   readonly log: Logger;
 }
 
@@ -130,6 +134,7 @@ export class ClusterActivity {
   async #perform(database: string, request: unknown): Promise<ActivityAnswer | ActivityAnswer[]> {
     if (SHARED_OBJECTS.safeParse(request).success)
       return await this.#options.connection.run(database, readSharedObjects).catch(failure);
+    if (RELOAD.safeParse(request).success) return await this.#options.reload().then(() => ({}), failure);
     const { data: report } = ROW_VERSIONS.safeParse(request);
     if (report !== undefined) return await this.#reportRowVersions({ ...report, database, role: '', pid: 0 });
     const { data: listing } = SESSIONS.safeParse(request);

@@ -99,9 +99,15 @@ export interface Vacuum {
   readonly targets: readonly VacuumTarget[] | undefined;
 }
 
+/** ALTER SYSTEM SET, or RESET if `values` is null. The name is in lower case. */
+export interface SettingChange {
+  readonly name: string;
+  readonly values: readonly string[] | null;
+}
+
 export interface JobStatement {
-  /** The kind of job. `subscription` and `vacuum` do not use the job queue. */
-  readonly action: JobAction | 'subscription' | 'vacuum';
+  /** The kind of job. The client's node runs those that are no `JobAction`, outside the job queue. */
+  readonly action: JobAction | 'subscription' | 'vacuum' | 'alter-system';
   /** The command tag for CommandComplete. */
   readonly tag: string;
   /** The quoted, possibly qualified name of the table. For DROP INDEX it names the index, and for DETACH the parent. */
@@ -116,6 +122,8 @@ export interface JobStatement {
   readonly shared?: SharedObject;
   readonly subscription?: SubscriptionStatement;
   readonly vacuum?: Vacuum;
+  /** For ALTER SYSTEM, except RESET ALL. */
+  readonly setting?: SettingChange;
   /** Whether the statement may appear in a transaction block, where it runs as an ordinary schema statement. */
   readonly inBlocks: boolean;
   /** SQL that the session runs before the statement in a transaction block. */

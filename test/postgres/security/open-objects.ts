@@ -69,6 +69,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'shared_rows()',
     'unseen_change(bigint)',
   ),
+  ...group('It requires EXECUTE on pg_reload_conf() of the current user.', 'ask_reload(boolean)', 'reload_nodes()'),
   ...group(
     'It lists or signals sessions, which each node does as the current user.',
     'ask_members(text,integer,integer)',

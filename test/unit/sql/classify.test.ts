@@ -154,6 +154,7 @@ const JOBS = [
   'alter subscription s enable',
   'alter subscription s refresh publication',
   'drop subscription s',
+  'alter system set a = 1',
 ];
 
 const LOCAL = [
@@ -166,7 +167,6 @@ const LOCAL = [
     'fetch c',
     'close c',
     'set a = 1',
-    'alter system set a = 1',
     'reset a',
   ],
   ...['set local a = 1', 'set constraints all deferred', 'set role x', 'set transaction isolation level serializable'],

@@ -226,6 +226,7 @@ const SEQUENCE_KEYS: SourceTable = {
 
 const PLAIN_TABLES = Object.entries({
   sequence_reservation: ['key', 'era', 'position'],
+  server_setting: ['name', 'arguments', 'change'],
   subscription: ['key', 'name', 'enabled', 'tables'],
   subscription_progress: ['key', 'part', 'position'],
 }).map(([name, columns]): SourceTable => ({

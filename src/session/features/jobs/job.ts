@@ -11,6 +11,7 @@ import type { ClientText } from '../../backend/statements.ts';
 import { commitImplicit } from '../../commit/explicit.ts';
 import { abortWith, failureOf } from '../../commit/rollback.ts';
 import { describeDdl, runDdl } from '../schema/ddl.ts';
+import { alterSystem } from './alter-system.ts';
 import { checkEventTriggers } from './job-triggers.ts';
 import { leaseFor } from '../lease/lease.ts';
 import { runVacuum } from './vacuum.ts';
@@ -45,6 +46,8 @@ export function* runJob(
   const { job, text, offset } = statement;
   yield* settled(context);
   if (job.vacuum !== undefined) return yield* runVacuum(context, style, { ...statement, vacuum: job.vacuum });
+  if (job.action === 'alter-system' && context.ddl.jobs !== undefined)
+    return yield* alterSystem(context, style, context.ddl.jobs, statement);
   if (yield* concernsTemporary(context, style, text)) return yield* runOnTemporary(context, style, job, text);
   if (context.ddl.jobs === undefined) return errorResponse(NO_JOBS);
   if (context.link.clientReadOnly) return errorResponse(READ_ONLY(job.tag));
