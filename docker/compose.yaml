@@ -20,6 +20,8 @@ x-postgres: &postgres
     - --max_replication_slots=20
     - --max_wal_senders=20
     - --max_active_replication_origins=40
+    # Docker starts the server again when "pgmm restart" has shut it down.
+    - --pgmm.supervised=on
   # Parallel queries need more than Docker's 64 MB.
   shm_size: 1gb
   environment: { POSTGRES_DB: app, POSTGRES_PASSWORD: change-me }

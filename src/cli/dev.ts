@@ -76,7 +76,8 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     );
 
   nodeCommand(dev, io, 'kill', 'kill a node with SIGKILL');
-  nodeCommand(dev, io, 'start', 'start a killed node, and wait until it accepts connections');
+  nodeCommand(dev, io, 'stop', 'shut a node down cleanly');
+  nodeCommand(dev, io, 'start', 'start a killed or stopped node, and wait until it accepts connections');
   nodeCommand(dev, io, 'pause', 'suspend a node with SIGSTOP');
   nodeCommand(dev, io, 'resume', 'resume a suspended node');
 

@@ -20,6 +20,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
     router: async () => (await import('./router.ts')).routerCommand(),
     status: async () => (await import('./status.ts')).statusCommand(),
     reload: async () => (await import('./reload.ts')).reloadCommand(),
+    restart: async () => (await import('./restart.ts')).restartCommand(),
     secret: async () => (await import('./secret.ts')).secretCommand(),
     maintenance: async () => (await import('./maintenance.ts')).maintenanceCommand(),
     verify: async () => (await import('./verify.ts')).verifyCommand(),

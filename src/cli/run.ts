@@ -20,6 +20,7 @@ import { Reloader } from '../proxy/operations/reload.ts';
 import { Witness } from '../proxy/witness.ts';
 import { checkKeepalive } from './check/machine.ts';
 import { refuseUnfinishedRestore } from './restore/state.ts';
+import { executeAgain, OwnProgram } from './restart/own-program.ts';
 import { configOption } from './config-option.ts';
 import { refuseUnfinishedDecision } from './force-quorum/decision.ts';
 import { describeBuild } from '../cluster/build.ts';
@@ -43,27 +44,33 @@ export function runCommand(): Command {
     .description('run a proxy or a witness')
     .addOption(configOption())
     .action(async (options: { config: string }) => {
-      let config;
-      try {
-        config = loadConfig(options.config);
-      } catch (error) {
-        if (!(error instanceof ConfigError)) throw error;
-        process.stderr.write(`${error.message}\n`);
-        process.exitCode = 1;
-        return;
+      for (;;) {
+        let config;
+        try {
+          config = loadConfig(options.config);
+        } catch (error) {
+          if (!(error instanceof ConfigError)) throw error;
+          process.stderr.write(`${error.message}\n`);
+          process.exitCode = 1;
+          return;
+        }
+        const log = createLogger(config.log.level, config.node, config.log.format);
+        if ((await run(config, resolve(options.config), log)) === 'stop') return;
+        executeAgain();
       }
-      await run(config, resolve(options.config), createLogger(config.log.level, config.node, config.log.format));
     });
 }
 
 /**
  * Runs the proxy until a signal stops it. When the state on disk must be read again, for example to install a copy of
- * the data, the proxy is stopped and a new instance is created in the same process.
+ * the data, the proxy is stopped and a new instance is created in the same process. For `pgmm restart`, the function
+ * stops the proxy, releases `data_dir` and the signals, and returns.
  */
-async function run(config: Config, file: string, log: Logger): Promise<void> {
+async function run(config: Config, file: string, log: Logger): Promise<'stop' | 'restart'> {
   tuneV8();
   let proxy: Proxy | Witness | undefined;
   const life = { isDraining: false, isOver: false };
+  const isEnding = (): boolean => life.isDraining || life.isOver;
   const failed = (error: Error): void => {
     // Exit at once, so as not to act on state that may not be durable. The next start recovers from disk.
     log.fatal({ err: error }, 'the proxy cannot continue');
@@ -83,17 +90,12 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     );
   };
   const drainAndStop = (signal: NodeJS.Signals): void => {
-    if (life.isDraining || life.isOver) return;
+    if (isEnding()) return;
     life.isDraining = true;
     if (proxy instanceof Proxy) proxy.drain().then(() => stop(signal), failed);
     else stop(signal);
   };
-  const keepalive = checkKeepalive();
-  if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
-  const { host, access } = config.admin;
-  const readable = access === 'open' ? 'status and metrics' : 'metrics';
-  if (access !== 'token' && !/^(127\.|::1$|localhost$)/.test(host))
-    log.warn(`anyone who reaches admin.host ${host} can read ${readable}: set admin.access to token`);
+  warnAboutSetup(config, log);
   try {
     const reloader = new Reloader({
       file,
@@ -108,8 +110,10 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       ? undefined
       : async () => ({ ...(await readServerSetup(config)), proxySettings: copiedSettings(config) });
     const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup);
-    process.on('SIGHUP', () => void reloader.onSignal());
-    process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
+    const reload = (): void => void reloader.onSignal();
+    process.on('SIGHUP', reload);
+    const unlock = lockDirectory(config.dataDir, { reloads: true });
+    process.once('exit', unlock);
     migrateDataDir(config.dataDir);
     process.on('SIGTERM', drainAndStop).on('SIGINT', stop);
     await refusePortInUse(config);
@@ -117,29 +121,46 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     refuseUnfinishedDecision(config.dataDir);
     refuseUnfinishedPromotion(config.dataDir);
     log.info(startLine(config));
-    config.postgres[PASSWORDS]?.maintain(log);
+    const passwordTimer = config.postgres[PASSWORDS]?.maintain(log);
     if (!isWitness(config)) await validateHbaRules(config, log);
+    const program = new OwnProgram(file);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {
         log.error({ err: error }, `could not install the copy of the data yet: ${(error as Error).message}`);
       });
-      let over: (reason: string) => void = () => undefined;
-      const end = new Promise<string>((done) => (over = done));
-      proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, { failed, restart: over, invitations });
+      const end = new Promise<string>((done) => (program.stopProxy = done));
+      const supervisor = { failed, restart: program.stopProxy, invitations, program };
+      proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, supervisor);
       await proxy.start();
       const reason = await end;
-      if (life.isDraining || life.isOver) break;
+      if (isEnding()) break;
       log.info(`stopping, to start again: ${reason}`);
       await proxy.stop();
       proxy = undefined;
+      if (!(await program.whenStopped(log))) continue;
+      if (isEnding()) break;
+      clearInterval(passwordTimer);
+      process.off('SIGHUP', reload).off('SIGTERM', drainAndStop).off('SIGINT', stop).off('exit', unlock);
+      unlock();
+      return 'restart';
     }
     stop('SIGTERM');
+    return 'stop';
   } catch (error) {
     const [cause] = diagnose({ node: config.node, configFile: file, proxy: 'stopped', failure: asFailure(error) });
     const fields = { finding: cause.code, ...(isBug(error) && { err: error }) };
     log.fatal(fields, `could not start the proxy: ${asParagraph(cause)}`);
     process.exit(1);
   }
+}
+
+function warnAboutSetup(config: Config, log: Logger): void {
+  const keepalive = checkKeepalive();
+  if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
+  const { host, access } = config.admin;
+  const readable = access === 'open' ? 'status and metrics' : 'metrics';
+  if (access !== 'token' && !/^(127\.|::1$|localhost$)/.test(host))
+    log.warn(`anyone who reaches admin.host ${host} can read ${readable}: set admin.access to token`);
 }
 
 function startLine(config: Config): string {

@@ -61,10 +61,10 @@ export class OwnPasswords {
    * Makes this process store the passwords in `data_dir`, which it must have locked. The password file is polled,
    * because the server can get a password, and the file the next one, without any login in between.
    */
-  maintain(log: Logger): void {
+  maintain(log: Logger): NodeJS.Timeout {
     this.#log = log;
     this.refresh();
-    setInterval(() => this.refresh(), POLL_INTERVAL).unref();
+    return setInterval(() => this.refresh(), POLL_INTERVAL).unref();
   }
 
   /** Reads and records the configured password, and returns it. */

@@ -12,6 +12,7 @@ import { connect } from '../postgres/connect.ts';
 import { CloneClient } from '../features/reclone/clone-client.ts';
 import type { CloneServer } from '../features/reclone/clone-server.ts';
 import type { Recloner } from '../features/reclone/recloner.ts';
+import { serveRestarts } from '../features/restart/service.ts';
 import { LocalData, type LocalDataOptions } from '../cluster/local-data.ts';
 import { NodeIdentity } from '../cluster/identity/node-identity.ts';
 import type { ClusterNode } from '../cluster/node.ts';
@@ -194,6 +195,7 @@ export class Proxy {
     if (workers !== undefined) this.#commits.onProgress = () => workers.progressed();
     this.#status = this.#createStatusSource();
     this.#admin = this.#createAdminServer(supervisor);
+    this.#serveRestarts(supervisor);
     this.#declareServices();
   }
 
@@ -399,6 +401,18 @@ export class Proxy {
       listener: () => this.#listener,
       keepOut: (isKeptOut) => this.#node.step({ type: 'keep-out', isKeptOut }),
       canMoveClients: () => this.#commits.isWritable && this.#node.core.logState.members.size > 1,
+    });
+  }
+
+  #serveRestarts({ program }: Supervisor): void {
+    serveRestarts(this.#voter.links.commands, {
+      config: this.#config,
+      program,
+      status: () => this.#status.status(),
+      clients: {
+        drain: (isWanted) => this.#maintenance.drainForRestart(isWanted),
+        whyUnwritable: () => (this.#maintenance.isKeptOut ? undefined : this.#commits.unwritable),
+      },
     });
   }
 

@@ -1,4 +1,5 @@
 import type { Invitations } from '../features/join/invitation.ts';
+import type { Restartable } from '../features/restart/service.ts';
 
 /**
  * The interface through which a Proxy or Witness calls the code that started it. That code can replace the instance
@@ -10,4 +11,5 @@ export interface Supervisor {
   /** Asks the process to stop this instance, and to start a new instance from the state on disk. */
   readonly restart: (reason: string) => void;
   readonly invitations: Invitations;
+  readonly program: Restartable;
 }

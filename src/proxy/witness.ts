@@ -5,6 +5,7 @@ import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
 import { CloneServer } from '../features/reclone/clone-server.ts';
+import { serveRestarts } from '../features/restart/service.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
 import { IdentityFile, type Identity, validateLog, voterStateOf, newIdentity } from '../cluster/identity/identity.ts';
 import { refuseForeignLog } from '../cluster/identity/node-identity.ts';
@@ -79,7 +80,7 @@ export class Witness {
   private constructor(
     config: Config,
     log: Logger,
-    { failed, restart, invitations }: Supervisor,
+    { failed, restart, invitations, program }: Supervisor,
     disk: { identity: IdentityFile; memory: VoterState } & Pick<
       Awaited<ReturnType<typeof LogStore.open>>,
       'store' | 'restored'
@@ -127,6 +128,7 @@ export class Witness {
         lag: () => ({ node: config.node, lag: null, reason: IS_WITNESS }),
       },
     });
+    serveRestarts(this.#voter.links.commands, { config, program, status: () => this.#status() });
     this.#declareServices();
   }
 

@@ -5,7 +5,9 @@
  */
 import { execFile } from 'node:child_process';
 import { existsSync, readFileSync, realpathSync } from 'node:fs';
+import { connect } from 'node:net';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { shellWord } from './command-text.ts';
 import { listDebianServers, type DebianServer } from './debian-server.ts';
@@ -47,6 +49,21 @@ export async function startUnit(server: DebianServer): Promise<void> {
       cause: error,
     });
   });
+}
+
+/** The socket of packaging/pgmm-postgres.socket. */
+export const RESTART_SOCKET = '/run/pgmm-postgres.socket';
+
+/** Restarts the server's unit without root's privileges. If that fails, the error has the command to run. */
+export async function restartUnit(server: DebianServer): Promise<void> {
+  // systemctl cannot restart a server that runs outside its unit.
+  await stopOutsideUnit(server);
+  const socket = connect(RESTART_SOCKET);
+  socket.write(`${server.names.join('-')}\n`);
+  const answer = (await text(socket)).trim();
+  if (answer.endsWith('restarted')) return;
+  const [reason] = answer.split('\n');
+  throw new Error(`see the server's log, and run "sudo systemctl start ${unitOf(server)}" (${reason})`);
 }
 
 /** Stops the server if it runs in no systemd service, or in the service of this process. Returns whether it did. */

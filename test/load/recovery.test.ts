@@ -88,6 +88,42 @@ describe.runIf(canRun)('a primary with standbys', { timeout: 600_000 }, () => {
     console.log(`the longest pauses of the writes:\n${await ask(one, pauses)}`);
   });
 
+  it('preloads a library with "pgmm restart", and a routed session sees no error', async () => {
+    const hosts = [one, two, three];
+    const onAll = (sql: string) => Promise.all(hosts.map((host) => direct(host, sql)));
+    const before = Number(await ask(one, COUNT));
+    const session = '/usr/lib/postgresql/15/bin/psql -qAt -v ON_ERROR_STOP=1 postgresql://app:app@127.0.0.1:7432/app';
+    const writer = spare.run(`pgmm router --listen 7432 10.0.0.1 10.0.0.2 10.0.0.3 &>router.log &
+      trap "kill $!" EXIT
+      until pg_isready -q -h 127.0.0.1 -p 7432; do sleep 0.3; done
+      until [ -e restarted ]; do echo 'INSERT INTO orders DEFAULT VALUES RETURNING id;'; sleep 0.1; done | ${session}`);
+    try {
+      await expect.poll(async () => Number(await ask(one, COUNT)), SOON).toBeGreaterThan(before);
+      await onAll(`ALTER SYSTEM SET shared_preload_libraries = 'pg_stat_statements'`);
+      // The proxy must load an upgraded program.
+      await three.run(`sed -i '1a console.log("upgraded " + process.argv[2]);' /usr/lib/pgmm/bin/pgmm.js`);
+      expect(await paste(two, block('how-to/nodes', 'pgmm restart'))).toMatch(/^restarted node \d, \d, \d$/m);
+    } finally {
+      await three.run('sed -i /upgraded/d /usr/lib/pgmm/bin/pgmm.js; touch restarted');
+    }
+    const count = String(before + (await writer).trim().split('\n').length);
+    expect(await onAll(COUNT)).toEqual([count, count, count]);
+    expect(await onAll('SHOW shared_preload_libraries')).toEqual(hosts.map(() => 'pg_stat_statements'));
+    expect(await three.run('cat /var/log/pgmm.log')).toContain('upgraded run');
+    for (const host of hosts)
+      expect(await host.run('cat /proc/$(head -1 /run/postgresql/15-main.pid)/cgroup')).toContain('postgresql@15-main');
+  });
+
+  it('stops its restart at a server that does not start, and resumes', async () => {
+    await direct(one, `ALTER SYSTEM SET shared_preload_libraries = 'missing'`);
+    const advice = 'sudo systemctl start postgresql@15-main';
+    await expect(paste(two, 'sudo pgmm restart 1')).rejects.toThrow(advice);
+    await insert(two);
+    await one.run(`sed -i s/missing/pg_stat_statements/ /var/lib/postgresql/15/main/postgresql.auto.conf; ${advice}`);
+    expect(await paste(three, 'sudo pgmm restart --resume')).toContain('restarted node 1\n');
+    await insert(one);
+  });
+
   it('has its restore rehearsed from both kinds of backup', async () => {
     await one.run('pgbackrest --stanza=node backup; pgmm backup --to backup/monday; mkdir backup/wal', 'postgres');
     const backedUp = await ask(one, COUNT);

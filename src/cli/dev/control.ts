@@ -22,7 +22,7 @@ const requestSchema = z.discriminatedUnion('command', [
   z.object({ command: z.literal('status') }),
   z.object({ command: z.literal('heal') }),
   z.object({ command: z.literal('down') }),
-  z.object({ command: z.enum(['kill', 'start', 'pause', 'resume']), node, what: z.enum(COMPONENTS) }),
+  z.object({ command: z.enum(['kill', 'stop', 'start', 'pause', 'resume']), node, what: z.enum(COMPONENTS) }),
   z.object({ command: z.literal('slow'), node, percent: z.number().min(1).max(100), what: z.enum(COMPONENTS) }),
   z.object({ command: z.literal('delay'), node, milliseconds: z.number().min(0) }),
   z.object({

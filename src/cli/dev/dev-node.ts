@@ -5,11 +5,12 @@ import type { PostgresServer } from './postgres-server.ts';
 import type { ProxyProcess } from './proxy-process.ts';
 import type { Service } from './service.ts';
 
-export type NodeCommand = 'kill' | 'start' | 'pause' | 'resume';
+export type NodeCommand = 'kill' | 'stop' | 'start' | 'pause' | 'resume';
 
 /** For each command, `from` lists the process states that allow it, and `past` is the verb of its success message. */
 const COMMANDS = {
   kill: { from: ['running', 'paused'], past: 'killed' },
+  stop: { from: ['running', 'paused'], past: 'stopped' },
   start: { from: ['stopped'], past: 'started' },
   pause: { from: ['running'], past: 'paused' },
   resume: { from: ['paused'], past: 'resumed' },
@@ -79,6 +80,7 @@ export class DevNode {
     }
     signal.throwIfAborted();
     if (command === 'start') for (const service of eligible) await service.start(START_TIMEOUT_MS, signal);
+    else if (command === 'stop') for (const service of eligible.toReversed()) await service.stop();
     // Signal the proxy and PostgreSQL at the same time, to imitate a failure of their whole machine.
     else await Promise.all(eligible.map((service) => service[command]()));
     return `${past} ${eligible.map((service) => service.name).join(' and ')}`;

@@ -35,7 +35,7 @@ export interface PlaygroundOptions {
   readonly allowUntestedVersion: boolean | undefined;
   readonly router?: boolean | undefined;
   readonly proxyCommand: readonly string[];
-  /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
+  /** The command line that runs `pgmm`. The proxies use it to stop and start their servers for a reclone or restart. */
   readonly program: readonly string[];
   readonly user: RunUser | undefined;
   readonly print: (line: string) => void;
@@ -255,8 +255,7 @@ export class Playground {
       allowUntestedVersion: this.#options.allowUntestedVersion,
       witness: this.#witness,
       referee: this.#settings.referee,
-      // A reclone discards the old data, so the server can be killed instead of shut down cleanly.
-      reclone: { dataDirectory: postgresData, stop: devCommandLine('kill'), start: devCommandLine('start') },
+      reclone: { dataDirectory: postgresData, stop: devCommandLine('stop'), start: devCommandLine('start') },
     });
     replaceFile(config, text, 0o600);
   }
@@ -309,6 +308,7 @@ export class Playground {
         this.#mesh.apply(undefined);
         return 'healed: every node reaches every other, without delay';
       case 'kill':
+      case 'stop':
       case 'start':
       case 'pause':
       case 'resume': {

@@ -37,13 +37,16 @@ interface Drain {
 }
 
 /**
- * Drains the node's clients, in maintenance mode and before a shutdown (docs/reference/connections.md). The node stays
- * a member unless the operator has asked for its exclusion. In both cases it replays other nodes' transactions.
+ * Drains the node's clients, in maintenance mode and before a shutdown or restart (docs/reference/connections.md). The
+ * node stays a member unless the operator has asked for its exclusion. In both cases it replays other nodes'
+ * transactions.
  */
 export class Maintenance {
   readonly #options: MaintenanceOptions;
   /** The time at which maintenance began, in ISO 8601 format; null outside maintenance. */
   #since: string | null;
+  /** Likewise for the drain of `pgmm restart`. */
+  #restartSince: string | null = null;
   #drain: Drain | undefined;
   #isKeptOut = false;
   #shutdown: { readonly since: string; readonly proceed: () => void } | undefined;
@@ -66,9 +69,9 @@ export class Maintenance {
     return this.#since;
   }
 
-  /** Like `since`, but also set during the drain before a shutdown. */
+  /** Like `since`, but also set during the drain before a shutdown or restart. */
   get drainingSince(): string | null {
-    return this.#since ?? this.#shutdown?.since ?? null;
+    return this.#since ?? this.#restartSince ?? this.#shutdown?.since ?? null;
   }
 
   get drain(): DrainStatus | null {
@@ -81,6 +84,7 @@ export class Maintenance {
   /** The explanation that operators and load balancers see from the start of a drain; otherwise undefined. */
   get reason(): string | undefined {
     if (this.#shutdown !== undefined) return 'its proxy is draining its clients before it stops';
+    if (this.#restartSince !== null) return 'its proxy is draining its clients before it restarts';
     return this.#since === null
       ? undefined
       : `${IN_MAINTENANCE} since ${this.#since}, until "${commandText('maintenance off')}"`;
@@ -94,9 +98,14 @@ export class Maintenance {
 
   /** Acts on a change of the maintenance file, and on the completion of a drain. Called periodically. */
   poll(): void {
-    this.#followFile();
+    this.#follow(this.#read(), this.#restartSince);
     this.#followExclusion();
     if (this.#shutdown !== undefined && this.#mayStop) this.#shutdown.proceed();
+  }
+
+  /** Begins or abandons a drain like that of maintenance, which does not outlast this proxy. */
+  drainForRestart(isWanted: boolean): void {
+    this.#follow(this.#since, isWanted ? (this.#restartSince ?? new Date().toISOString()) : null);
   }
 
   /** Resolves when the pools have left or their time is over. A drain that maintenance has begun is continued. */
@@ -122,18 +131,19 @@ export class Maintenance {
     return phase === 'closing' || (phase === 'waiting' && listener().sessions === 0) || !canMoveClients();
   }
 
-  #followFile(): void {
-    const before = this.#since;
-    this.#since = this.#read();
-    if ((before === null) === (this.#since === null) || this.#shutdown !== undefined) return;
+  #follow(since: string | null, restartSince: string | null): void {
+    const before = this.drainingSince;
+    const cause = (this.#restartSince ?? restartSince) === null ? 'maintenance' : 'the drain for a restart';
+    [this.#since, this.#restartSince] = [since, restartSince];
+    if ((before === null) === (this.drainingSince === null)) return;
     const { log, listener } = this.#options;
-    if (this.#since === null) {
+    if (this.drainingSince === null) {
       if (this.#drain?.phase === 'closing') listener().drain(undefined);
       this.stop();
       this.#drain = undefined;
-      log.warn('maintenance has ended: this node accepts clients again');
+      log.warn(`${cause} has ended: this node accepts clients again`);
     } else {
-      log.warn('maintenance has begun: draining the clients');
+      log.warn(`${cause} has begun: draining the clients`);
       this.#beginDrain();
     }
   }
@@ -178,7 +188,7 @@ export class Maintenance {
     );
     return new PgError(sqlstate, message, {
       severity: 'FATAL',
-      detail: `Node ${node} is ${this.#shutdown === undefined ? 'in maintenance' : 'shutting down'}.`,
+      detail: `Node ${node} is ${this.#shutdown === undefined && this.#since !== null ? 'in maintenance' : 'shutting down'}.`,
       hint: `Connect to another node${others.length === 0 ? '' : `: ${others.join(' or ')}`}.`,
     });
   }
