@@ -1,4 +1,4 @@
-# The volume for the WAL archive and the base backups. Pods on all machines mount it.
+# The volume for the WAL archive and the base backups. The Jobs of a restore mount it on all machines.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: { name: pgmm-backup }

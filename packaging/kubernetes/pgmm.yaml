@@ -28,7 +28,10 @@ metadata: { name: pgmm }
 spec:
   replicas: 3
   serviceName: pgmm-peers
+  # No pod is ready without a majority, so none may wait for another.
   podManagementPolicy: Parallel
+  # rollout.yaml replaces the pods. The null removes the options that an earlier RollingUpdate has left.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   # A restarted pod must receive clients before the next pod drains.
   minReadySeconds: 10
   selector: { matchLabels: { app: pgmm } }
@@ -56,7 +59,6 @@ spec:
             readOnlyRootFilesystem: true
           volumeMounts:
             - { name: postgres, mountPath: /var/lib/postgresql }
-            - { name: backup, mountPath: /backup }
             - { name: shm, mountPath: /dev/shm }
             - { name: tmp, mountPath: /tmp }
             - { name: config, mountPath: /config }
@@ -82,13 +84,11 @@ spec:
             - { name: pgmm, mountPath: /var/lib/pgmm }
             # Commands find the volume's pgmm.yaml at its default path.
             - { name: pgmm, mountPath: /etc/pgmm }
-            - { name: backup, mountPath: /backup, readOnly: true }
             - { name: tmp, mountPath: /tmp }
             - { name: config, mountPath: /config }
             - { name: secrets, mountPath: /secrets }
             - { name: tls, mountPath: /tls }
       volumes:
-        - { name: backup, persistentVolumeClaim: { claimName: pgmm-backup } }
         - { name: shm, emptyDir: { medium: Memory, sizeLimit: 1Gi } }
         - { name: tmp, emptyDir: {} }
         - { name: config, configMap: { name: pgmm } }

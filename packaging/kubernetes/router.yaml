@@ -11,14 +11,15 @@ spec:
       initContainers:
         - name: router
           restartPolicy: Always
-          image: pg-multimaster
+          image: pg-multimaster:0.10.0
           args:
             - router
-            - --metrics=0.0.0.0:6435
+            - --metrics=[$(POD_IP)]:6435
             - --sslrootcert=/tls/ca.crt
             - pgmm-0.pgmm-peers
             - pgmm-1.pgmm-peers
             - pgmm-2.pgmm-peers
+          env: [{ name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }]
           startupProbe: { httpGet: { path: /healthz, port: 6435 }, periodSeconds: 1, failureThreshold: 60 }
           resources: { requests: { cpu: 100m, memory: 128Mi } }
           securityContext:

@@ -2,7 +2,18 @@
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
@@ -19,14 +30,20 @@ const block = (language: string, words: string): string =>
   blocksOf('docs/tools/kubernetes.md', language).find((text) => text.includes(words))!;
 
 describe.runIf(has('kubectl'))('the manifests', () => {
-  it.each(['.', 'restore'])('in %s follow the restricted policy, and request resources', (directory) => {
+  it.each([
+    ['.', 5],
+    ['restore', 3],
+  ])('in %s follow the restricted policy, name versions, and request resources', (directory, count) => {
+    const { version } = JSON.parse(read('package.json')) as { version: string };
+    expect(read('packaging/kubernetes/router.yaml')).toContain(`image: pg-multimaster:${version}\n`);
     const pods = kustomize(join('packaging/kubernetes', directory)).flatMap((resource) => podOf(resource) ?? []);
-    expect(pods).toHaveLength(3);
+    expect(pods).toHaveLength(count);
     for (const pod of pods) {
       expect(pod.securityContext).toMatchObject({ runAsNonRoot: true, seccompProfile: { type: 'RuntimeDefault' } });
       for (const volume of pod.volumes)
         expect(Object.keys(volume).sort().join()).toMatch(/^((configMap|emptyDir),name|name,(secret|persistent\w+))$/);
-      for (const { securityContext, resources } of containersOf(pod)) {
+      for (const { image, securityContext, resources } of containersOf(pod)) {
+        expect(['postgres:18', `pg-multimaster:${version}`]).toContain(image);
         const capabilities = { drop: ['ALL'] };
         expect(securityContext).toEqual({
           allowPrivilegeEscalation: false,
@@ -36,6 +53,22 @@ describe.runIf(has('kubectl'))('the manifests', () => {
         expect(Object.keys(resources.requests)).toEqual(['cpu', 'memory']);
       }
     }
+  });
+
+  it('start all pods at once, and leave their replacement to evictions', () => {
+    const resources = kustomize('packaging/kubernetes');
+    expect(resources.filter(({ kind }) => ['StatefulSet', 'PodDisruptionBudget'].includes(kind))).toMatchObject([
+      { spec: { podManagementPolicy: 'Parallel', updateStrategy: { type: 'OnDelete', rollingUpdate: null } } },
+      { spec: { maxUnavailable: 1 } },
+    ]);
+  });
+
+  it('restore on three machines, in pods that have the label of the manual', () => {
+    const labels = { app: /kubectl logs -l app=([\w-]+)/.exec(read('docs/tools/kubernetes.md'))![1] };
+    const rule = { topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } };
+    const affinity = { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [rule] } };
+    const job = { spec: { template: { metadata: { labels }, spec: { affinity } } } };
+    expect(kustomize('packaging/kubernetes/restore')).toMatchObject([job, job, job]);
   });
 
   it("have a PodMonitor for the proxies' admin port", () => {
@@ -152,8 +185,16 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     await site.remove();
   });
 
-  it('form a cluster at their first start, as process 1 and not as root', async () => {
-    await start(...ORDINALS);
+  it('form a cluster once the archive is writable, as process 1 and not as root', async () => {
+    const refused = await kubelet.deploy('pgmm-archive');
+    expect(await refused.ended).toBe(1);
+    expect(refused.output).toContain('user 999 cannot write to the volume pgmm-backup');
+    await kubelet.delete('pgmm-archive');
+    const started = start(...ORDINALS);
+    await waitFor('pgmm-0 waits', () => kubelet.logs.includes('waiting for the WAL archive'));
+    chownSync(kubelet.claim('pgmm-backup'), 999, 999);
+    await kubelet.deploy('pgmm-archive');
+    await started;
     await untilReady();
     expect(await proxy(0).exec('cat', '/proc/1/status', '/proc/1/cmdline')).toMatch(/Uid:\t999\t.*pgmm\0run/s);
     expect(await proxy(1).exec('pgmm', 'status')).toContain('accepts writes');
@@ -194,6 +235,48 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
       expect(await site.client.run(`${curl} --oauth2-bearer ${token}`)).toMatch(/^pgmm_writable.* 1$/m);
       await expect(site.client.run(curl)).rejects.toThrow('401');
     }
+  });
+
+  it('listen on IPv6 too', async () => {
+    for (const port of [5432, 6432, 6433, 6434]) await proxy(0).exec('bash', '-c', `: </dev/tcp/::1/${port}`);
+  });
+
+  it('are restarted by a command in one of them', async () => {
+    const superuser = 'source /config/functions.sh; superuser_psql "host=127.0.0.1 dbname=app" -c "$0"';
+    const onAll = (sql: string) => Promise.all(ORDINALS.map((one) => proxy(one).exec('bash', '-c', superuser, sql)));
+    await onAll(`ALTER SYSTEM SET shared_preload_libraries = 'pg_stat_statements'`);
+    expect(await proxy(1).exec('pgmm', 'restart')).toMatch(/^restarted node \d, \d, \d$/m);
+    expect(await onAll('SHOW shared_preload_libraries')).toEqual(ORDINALS.map(() => 'pg_stat_statements\n'));
+    await untilReady();
+  });
+
+  it('start while the volume of the backups is away, and archive their WAL when it is back', async () => {
+    const volume = kubelet.claim('pgmm-backup');
+    await kubelet.delete('pgmm-archive');
+    renameSync(volume, `${volume}.away`);
+    await restart(0);
+    expect(existsSync(volume)).toBe(false);
+    const archived = proxy(0).exec('pgmm', 'backup', '--point', 'meanwhile');
+    await waitFor('archiving fails', () => kubelet.logs.includes('pgmm-archive has not stored'));
+    renameSync(`${volume}.away`, volume);
+    await kubelet.deploy('pgmm-archive');
+    expect(await archived).toContain('is in the WAL archive');
+  });
+
+  it('archive a file twice, but never over other contents or without the password', async () => {
+    const server = kubelet.pods.get('pgmm-0')!.containers.get('postgres')!;
+    const file = '/tmp/000000FF.history';
+    const archive = (text: string, name = '20000101T000000Z') =>
+      server.exec('bash', '-c', `echo ${text} >${file}; bash /config/archive.sh ${file} /backup/${name}`);
+    for (let run = 0; run < 2; run++) await archive('one');
+    await expect(archive('two')).rejects.toThrow('exists with other contents');
+    await expect(archive('one', 'elsewhere')).rejects.toThrow('expected PUT');
+    const url = 'https://pgmm:6436/20000101T000000Z/000000FE.history';
+    const curl = ['curl', '-sS', '--cacert', '/tls/ca.crt', '--connect-to', '::pgmm-archive:', '-X', 'PUT', url];
+    expect(await proxy(1).exec(...curl)).toBe('wrong password\n');
+    const directory = join(kubelet.claim('pgmm-backup'), '20000101T000000Z');
+    expect(readFileSync(join(directory, 'wal/000000FF.history'), 'utf8')).toBe('one\n');
+    rmSync(directory, { recursive: true });
   });
 
   it('return with new addresses, after a drain and after a crash', async () => {
@@ -289,9 +372,9 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     await record(2, 'wanted');
     await proxy(0).exec('pgmm', 'backup', '--point', 'before');
     await ask(1, 'DROP TABLE events');
-    await proxy(0).exec(...block('sh', '--point now').split('-- ')[1].trim().split(' '));
-    const wal = `/backup/${backup.split('/')[0]}/wal`;
-    const list = await proxy(0).exec('pgmm', 'restore', '--list', '--from', `/backup/${backup}`, '--wal', wal);
+    await proxy(0).exec(...block('sh', '--point now').split('-- ')[1].split('\n')[0].split(' '));
+    const archive = kubelet.pods.get('pgmm-archive')!.containers.get('archive')!;
+    const list = await archive.exec('bash', '/config/list.sh', backup);
     expect(list).toContain('DROP TABLE events');
     await kubelet.delete('pgmm-1', { kill: true });
     await Promise.all([0, 2].map((ordinal) => kubelet.delete(`pgmm-${ordinal}`)));
@@ -341,7 +424,9 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     await record(1, 'alone');
     for (const ordinals of [[0, 1], ORDINALS]) {
       applyCluster({ name, supersedes }, ordinals);
-      await Promise.all([...kubelet.pods.keys()].map((pod) => kubelet.delete(pod)));
+      await Promise.all(
+        ORDINALS.flatMap((one) => (kubelet.pods.has(`pgmm-${one}`) ? kubelet.delete(`pgmm-${one}`) : [])),
+      );
       await start(...ORDINALS);
       await untilReady(ordinals);
       if (!ordinals.includes(2)) expect(await proxy(2).ended).not.toBe(0);

@@ -1,14 +1,14 @@
 # The archive_command. The arguments are a WAL file, and the directory whose subdirectory "wal" is the archive.
+# It sends the file to receive.mjs. PostgreSQL's image has no HTTP client, but it has OpenSSL.
 source /config/functions.sh
 
-target=$2/wal/$(basename "$1")
-mkdir -p "$2/wal"
-if [ -e "$target" ]; then
-  # After a crash, PostgreSQL can archive a file a second time.
-  cmp "$1" "$target"
-else
-  cp "$1" "$2/incoming"
-  sync "$2/incoming"
-  mv "$2/incoming" "$target"
-fi
-sync "$2/wal" "$2" /backup
+print_request() {
+  printf '%s\r\n' "PUT /$(basename "$2")/$(basename "$1") HTTP/1.0" "Content-Length: $(stat -c %s "$1")" \
+    "Authorization: Bearer $(sha256sum </secrets/password | cut -d' ' -f1)" ''
+  cat "$1"
+}
+
+# Only the answer counts. Its absence is a failure, whatever the exit status is.
+answer=$(print_request "$@" | timeout 30 openssl s_client -quiet -verify_quiet -nocommands -connect "$RECEIVER:6436" \
+  -servername pgmm -verify_hostname pgmm -verify_return_error -CAfile /tls/ca.crt) || true
+[[ $answer == 'HTTP/1.1 200 '* ]] || fail "$RECEIVER has not stored $1: ${answer##*$'\n'}"

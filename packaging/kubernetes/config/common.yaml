@@ -4,12 +4,14 @@ cluster:
   secret_file: /secrets/secret
 data_dir: /var/lib/pgmm/data
 listen:
+  host: '::'
   tls: { cert_file: /tls/tls.crt, key_file: /tls/tls.key }
 access:
   - { action: require-tls }
+peer_listen: { host: '::' }
 peer_tls: { mode: require, ca_file: /tls/ca.crt, cert_file: /tls/tls.crt, key_file: /tls/tls.key }
 admin:
-  host: 0.0.0.0
+  host: '::'
   access: token
   # The file is written from this one at each start.
   join: manual

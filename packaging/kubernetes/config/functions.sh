@@ -5,6 +5,8 @@ export PGUSER=postgres
 
 # The host of the node that archives its WAL and is backed up.
 ARCHIVING_HOST=pgmm-0.pgmm-peers
+# The Service that stores that WAL.
+RECEIVER=pgmm-archive
 # This file names the directory below /backup that has the server's WAL archive and base backups.
 ARCHIVE_NAME=/var/lib/postgresql/archive-name
 # This file has the system identifier of the server with which the proxy has last started.
@@ -37,7 +39,8 @@ superuser_psql() {
 print_config() {
   echo "node: $1"
   echo "postgres: { $2, password_file: /secrets/password }"
-  cat /config/common.yaml
+  # The address :: accepts both IPv4 and IPv6, but does not exist in a kernel without IPv6.
+  if [ -e /proc/net/if_inet6 ]; then cat; else sed "s/'::'/0.0.0.0/"; fi </config/common.yaml
 }
 
 # Commands such as force-quorum and restore edit pgmm.yaml, so only a changed common.yaml replaces it.

@@ -4,8 +4,14 @@ metadata: { name: pgmm-restore }
 spec:
   backoffLimit: 0
   template:
+    metadata: { labels: { app: pgmm-restore } }
     spec:
       restartPolicy: Never
+      # A new volume can be bound to the machine of its first pod, and the nodes need three machines.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: pgmm-restore } } }
       # The restore needs both pgmm and the server, so pgmm is copied into a container of the server's image.
       initContainers:
         - name: tools

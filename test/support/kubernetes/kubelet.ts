@@ -17,7 +17,7 @@ export interface Pod {
 
 /**
  * Runs the pods of Kubernetes manifests without a container engine. Each start of a pod gets a new address. Unlike
- * Kubernetes, it restarts nothing by itself, so a container that fails makes a test fail.
+ * Kubernetes, it restarts only a sidecar that has exited with status 0, so a container that fails makes a test fail.
  */
 export class Kubelet {
   readonly pods = new Map<string, Pod>();
@@ -26,6 +26,7 @@ export class Kubelet {
   readonly #images: Readonly<Record<'postgres' | 'proxy', Image>>;
   readonly #resources = new Map<string, Resource>();
   readonly #addresses = new Map<string, string>();
+  readonly #ending = new Set<Host>();
 
   /** `bin` has the programs of PostgreSQL 18. */
   constructor(site: Site, bin: string) {
@@ -80,6 +81,12 @@ export class Kubelet {
     await this.#run(name, { ...spec, volumes: [...spec.volumes, ...claims] }, `${name}.${serviceName}`);
   }
 
+  /** Starts the pod of a Deployment, which the Service of the same name selects. */
+  async deploy(name: string): Promise<Container> {
+    const { spec, containers } = await this.#run(name, podOf(this.get('Deployment', name))!, name);
+    return containers.get(spec.containers[0].name)!;
+  }
+
   /** Runs the pod of a Job or CronJob, and returns its output. Rejects with that output if it fails. */
   async runJob(kind: string, name: string, env: Record<string, string> = {}): Promise<string> {
     const spec = podOf(this.get(kind, name))!;
@@ -97,6 +104,7 @@ export class Kubelet {
   async delete(name: string, { kill = false } = {}): Promise<(number | null)[]> {
     const { spec, host, containers } = this.pods.get(name)!;
     const statuses = [];
+    this.#ending.add(host);
     for (const { name: container, image } of containersOf(spec).reverse()) {
       const signal = isPostgres(image) ? 'SIGINT' : 'SIGTERM';
       statuses.push((await containers.get(container)?.stop(kill ? 'SIGKILL' : signal)) ?? null);
@@ -123,8 +131,15 @@ export class Kubelet {
     if (hostName !== undefined) this.name(hostName, pod.host.address);
     const volumes = new Map(spec.volumes.map((one) => [one.name, this.#volume(one, directory, spec)]));
     for (const one of containersOf(spec)) {
-      const container = this.#container(name, pod, one, volumes);
-      pod.containers.set(one.name, container);
+      const launch = (): Container => {
+        const started = this.#container(name, pod, one, volumes);
+        pod.containers.set(one.name, started);
+        void started.ended.then((status) => {
+          if (status === 0 && one.restartPolicy === 'Always' && !this.#ending.has(pod.host)) launch();
+        });
+        return started;
+      };
+      const container = launch();
       if (spec.containers.includes(one)) continue;
       if (one.restartPolicy !== 'Always') await succeeded(container);
       else await waitFor(`${name}/${one.name} starts`, () => container.exec(...one.startupProbe!.exec.command));
@@ -169,8 +184,10 @@ export class Kubelet {
       chownSync(next, 0, fsGroup);
       renameSync(next, join(path, key));
     }
-    // This is fsGroupChangePolicy OnRootMismatch.
-    if (source === undefined && statSync(path).gid !== fsGroup) {
+    const claim = this.#resources.get(`PersistentVolumeClaim/${persistentVolumeClaim?.claimName}`);
+    const isShared = claim?.spec?.accessModes?.includes('ReadWriteMany') === true;
+    // This is fsGroupChangePolicy OnRootMismatch, under the default fsGroupPolicy of a storage driver.
+    if (source === undefined && !isShared && statSync(path).gid !== fsGroup) {
       execFileSync('chgrp', ['-R', String(fsGroup), path]);
       execFileSync('chmod', ['-R', 'g+rwX', path]);
       execFileSync('find', [path, '-type', 'd', '-exec', 'chmod', 'g+s', '{}', '+']);

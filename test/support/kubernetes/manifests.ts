@@ -38,6 +38,7 @@ export interface Resource {
   readonly spec?: {
     readonly template?: { readonly spec: PodSpec };
     readonly jobTemplate?: Pick<Resource, 'spec'>;
+    readonly accessModes?: readonly string[];
     readonly serviceName?: string;
     readonly volumeClaimTemplates?: readonly Pick<Resource, 'metadata'>[];
     readonly ports?: readonly { readonly port: number; readonly targetPort: number }[];
