@@ -83,6 +83,8 @@ export interface SequenceCommit {
 }
 
 export interface SequenceGrant {
+  /** Set if the node's membership has ended during the wait, so that it has no turn. */
+  readonly isVoid?: boolean;
   /** The name of a sequence because of which the statement or the commit must fail. */
   readonly refused?: string | undefined;
 }

@@ -80,6 +80,29 @@ describe('the values of a sequence', { timeout: 400_000 }, () => {
     expect(await take(3)).toBe(next + 3);
   });
 
+  it('are not taken by a statement whose node is excluded while it waits for them', async () => {
+    const { cluster, take } = await start({ relays: true });
+    await queryOnce(cluster.node(1).uri, 'ALTER TABLE t ADD PRIMARY KEY (id)');
+    const client = new pg.Client(cluster.node(3).uri).on('error', () => undefined);
+    cleanUpLater(() => client.end());
+    await client.connect();
+    await client.query('SET multimaster.write_lease = off');
+    expect(await take(1)).toBe(1);
+    const { postgresUri } = cluster.node(3);
+    const hasFollowed = async () => (await queryOnce(postgresUri, 'SELECT FROM t_id_seq WHERE last_value > 1')).length;
+    await waitFor('node 3 follows the reservation', async () => (await hasFollowed()) === 1);
+    // A slow server would not have followed it yet.
+    await queryOnce(postgresUri, `SELECT setval_here('t_id_seq', 1, false)`);
+    await cluster.dev('partition', '3', '1,2');
+    const code = client.query(INSERT).then(
+      () => 'committed',
+      (error) => error.code,
+    );
+    await take(1);
+    await cluster.dev('heal');
+    expect(['committed', '40001', '57P03']).toContain(await code);
+  });
+
   it('ascend and stay unique through crashes and stalls', async () => {
     const { cluster, acceptWrites } = await start();
     const { lower } = await underLoad(cluster, async (advance) => {

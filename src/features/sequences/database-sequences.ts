@@ -97,7 +97,7 @@ export class DatabaseSequences {
 
   beginTurn({ sequences, isAll, isExact, isBulk }: SequenceNeed): SequenceWait {
     const need = { oids: sequences.map(({ oid }) => oid), isAll, isExact, isBulk };
-    return this.#wait((answer) => this.#turns.begin(need, () => answer(GRANTED)));
+    return this.#wait((answer) => this.#turns.begin(need, () => answer(this.#isClosed ? { isVoid: true } : GRANTED)));
   }
 
   check({ uses, ...commit }: SequenceCommit): SequenceWait {

@@ -142,7 +142,7 @@ export class DatabaseTurns {
     this.advance();
   }
 
-  /** Ends the epoch. The waiting statements run, but nothing that they take can commit. */
+  /** Ends the epoch. The waiting statements are admitted without a turn, so nothing that they take can commit. */
   close(): void {
     for (const statement of this.#waiting) statement.admit();
     for (const check of this.#checks) this.#answer(check, check.open[0].use.oid);

@@ -19,6 +19,9 @@ import { isInUsableBlock, waitFor, type TimeSpent } from '../../wait.ts';
 export type LeaseContext = ContextWith<
   | 'usesLease'
   | 'sequenceFailures'
+  | 'membership'
+  | 'readmissionTimeout'
+  | 'reads'
   | 'ensureGid'
   | 'willRun'
   | 'modes'

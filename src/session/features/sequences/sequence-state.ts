@@ -95,14 +95,15 @@ export class SequenceTurnState {
     this.#deferred = { ...ANY_SEQUENCE, sequences, isAll: isAll || this.#deferred.isAll };
   }
 
-  /** Returns true if the answer is known. Otherwise `wake` is called when it is. */
+  /** Returns true if the answer is known. Otherwise `wake` is called when it is, or the request is void. */
   request(turn: SequenceWait, wake: () => void): boolean {
     const next: { grant?: SequenceGrant } = (this.#next = {});
     const { granted } = turn;
     this.keep(turn);
     if (granted instanceof Promise)
       void granted.then((grant) => {
-        next.grant = grant;
+        if (grant.isVoid !== true) next.grant = grant;
+        else if (this.#next === next) this.#next = undefined;
         wake();
       });
     else next.grant = granted;

@@ -10,9 +10,10 @@ import { waitFor } from '../../wait.ts';
 import { mayHaveBecomeWrite } from '../lease/read-scopes.ts';
 import { expandExecute } from '../lease/scopes.ts';
 import { readSearchPath } from '../lease/search-path.ts';
+import { needsReadmission, refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 import { ANY_SEQUENCE, NO_SEQUENCE } from './sequence-state.ts';
 
-type TurnContext = ContextWith<'sequenceFailures' | 'usesLease'>;
+type TurnContext = ContextWith<'sequenceFailures' | 'usesLease'> & ReadmissionContext;
 
 /** A longer statement may have so many rows that a lane is not enough. */
 const SHORT_STATEMENT = 2048;
@@ -99,6 +100,15 @@ function requestTurn(context: TurnContext, mover: SequenceMover, demand: Demand)
 }
 
 /**
+ * Whether the node has left the cluster while a write waited. The write then has no turn, and this server's position
+ * can be behind, so it could fail with a unique violation that one server would not have.
+ */
+function hasLeftCluster(context: TurnContext, { kind }: Demand): boolean {
+  if (kind.type !== 'write' || context.commits.refusal(context.database) === undefined) return false;
+  return kind.certain || (context.membership.beganAsMember && needsReadmission(context));
+}
+
+/**
  * Returns true if a statement has to wait for its sequences. The caller then runs `awaitSequences`, and dispatches the
  * statement again.
  */
@@ -107,6 +117,7 @@ export function lacksSequences(context: TurnContext, demand: Demand): boolean {
   const { sequenceTurn } = context.transaction;
   if (sequenceMover === undefined || context.link.status === 'E') return false;
   if (context.ddl.sequences?.isMixed === true && !context.usesLease) return false;
+  if (hasLeftCluster(context, demand)) return true;
   if (!requestTurn(context, sequenceMover, demand) || sequenceTurn.refused !== undefined) return true;
   sequenceTurn.willRun();
   return false;
@@ -120,7 +131,10 @@ export function* awaitSequences(
   awaitReplies?: () => Coroutine<boolean>,
 ): Coroutine<PgError | undefined> {
   const { sequenceTurn, searchPath, mayHaveSnapshot } = context.transaction;
+  let refusal: PgError | undefined;
   const isOver = (): boolean => {
+    if (hasLeftCluster(context, demand)) refusal ??= refuseWrite(context);
+    if (refusal !== undefined) return true;
     if (sequenceTurn.state !== 'none') return sequenceTurn.state === 'answered';
     if (!requestTurn(context, context.ddl.sequenceMover!, demand)) return searchPath.isWanted;
     sequenceTurn.needsNone();
@@ -131,6 +145,7 @@ export function* awaitSequences(
   if (error === undefined && searchPath.isWanted && (awaitReplies === undefined || (yield* awaitReplies())))
     error = (yield* readSearchPath(context, style)) ?? (yield* waitFor(context, 'sequence handover', wait));
   if (!mayHaveSnapshot) context.link.markIdle();
+  error ??= refusal;
   if (sequenceTurn.refused !== undefined) error ??= notObtained(sequenceTurn.refused);
   if (error !== undefined || sequenceTurn.state !== 'answered') sequenceTurn.end();
   return error;
