@@ -17,6 +17,11 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations: { summary: '{{ $labels.instance }} reports {{ $labels.code }}: pgmm status says what to do.' }
+      - alert: PgmmArchiveFailing
+        expr: pgmm_finding{code="archive-failing"} == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations: { summary: 'The server of {{ $labels.instance }} does not archive its WAL.' }
       - alert: PgmmNoLeader
         expr: sum by (job) (pgmm_log_leader) == 0
         for: 30s

@@ -107,6 +107,7 @@ export class Metrics {
   readonly inDoubt: Gauge;
   readonly inDoubtSeconds: Gauge;
   readonly retentionWal: Gauge;
+  readonly archiveWaiting: Gauge;
   readonly bypassed: Counter<'database'>;
   readonly checksumFailures: Counter;
   readonly #differences: Gauge<'node' | 'database'>;
@@ -219,6 +220,7 @@ export class Metrics {
 
     this.inDoubtSeconds = gauge('in_doubt_seconds', 'Age of the oldest transaction without a decision.');
     this.retentionWal = gauge('retention_wal_bytes', 'The value of retention.wal.');
+    this.archiveWaiting = gauge('archive_waiting_files', 'Finished WAL files that are not archived yet.');
     this.refereeUp = gauge('referee_up', '1 if the referee can vote, as seen by this node.', ['server']);
     this.refereeSeconds = histogram('referee_seconds', 'Response time of the referee.', LATENCY);
     this.waitingToRetry = gauge('waiting_for_turn', 'Clients that lost a conflict and are waiting to retry.');

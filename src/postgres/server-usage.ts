@@ -1,3 +1,4 @@
+import { readArchiver, type ArchiverState } from './archiver.ts';
 import type { ControlClient } from './control-client.ts';
 
 export interface ServerUsage {
@@ -5,6 +6,7 @@ export interface ServerUsage {
   readonly used: number;
   readonly limit: number;
   readonly directory: string;
+  readonly archiver?: ArchiverState | undefined;
 }
 
 /** PostgreSQL 15 has no reserved_connections. */
@@ -15,5 +17,5 @@ SELECT count(*)::int AS used, current_setting('data_directory') AS directory,
 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'`;
 
 export async function readUsage(client: Pick<ControlClient, 'ask'>): Promise<ServerUsage> {
-  return (await client.ask<ServerUsage>(USAGE)).rows[0];
+  return { ...(await client.ask<ServerUsage>(USAGE)).rows[0], archiver: await readArchiver(client) };
 }

@@ -1,5 +1,5 @@
 import { fragment } from '../catalog/sql/library.ts';
-import { firstDatabase, isListedDatabase, isPattern } from '../config/databases.ts';
+import { firstDatabase, isListedDatabase, isPattern, namedDatabases } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../features/jobs/server-objects.ts';
 import { connect } from '../postgres/connect.ts';
@@ -27,6 +27,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../features/subscriptions/subscriptions.ts';
 import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
 import { readUsage, type ServerUsage } from '../postgres/server-usage.ts';
+import { requireCapacity } from './database-capacity.ts';
 import { TypeOidSwitch } from './type-oid-switch.ts';
 
 /**
@@ -49,6 +50,7 @@ export interface DatabasesOptions {
   readonly dropped: (key: string) => void;
   /** Returns the data nodes that are not members. Empty if this node is none itself. */
   readonly absentNodes: () => readonly number[];
+  readonly isMember: () => boolean;
   /** Whether another node reports that it has dropped this database. */
   readonly isDroppedElsewhere: (key: string) => Promise<boolean>;
   readonly log: Logger;
@@ -60,6 +62,9 @@ const NO_SUCH_DATABASE = '3D000';
 const USERS_OF_DATABASE = `SELECT FROM pg_catalog.pg_stat_activity
   WHERE datname = $1 AND backend_type = 'client backend' AND application_name !~ '^pgmm'
   UNION ALL SELECT FROM pg_catalog.pg_prepared_xacts WHERE database = $1`;
+/** A setting of a library that is not loaded is missing or hidden. */
+const CRON_DATABASE = `SELECT current_setting('cron.database_name', true) AS name
+  WHERE NOT 'NO_SHOW_ALL' = ANY (pg_settings_get_flags('cron.database_name'))`;
 const SUBSCRIPTIONS = {
   name: 'pgmm_subscriptions',
   text: `SELECT s.oid, s.subname AS name, s.xmin, d.datname AS database
@@ -271,6 +276,14 @@ export class Databases implements ServerObjects {
     return this.#ownWrites.filter((one) => one === key).length;
   }
 
+  async requireRoomFor(name: string): Promise<void> {
+    const { config } = this.#options;
+    if (!this.#options.isMember()) return;
+    const named = namedDatabases(config).filter((one) => !this.#former.has(one));
+    const others = (this.#known ?? []).filter((one) => one.name !== name && !named.includes(one.key));
+    await this.#withClient((client) => requireCapacity(client, config, others.length + 1));
+  }
+
   async addDatabase(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
     const database = { name, key };
     // Hide the new database from `read` until it is set up. Otherwise, a reconnect to PostgreSQL in the meantime would
@@ -413,6 +426,12 @@ export class Databases implements ServerObjects {
 
   usage(): Promise<ServerUsage> {
     return this.#withClient(readUsage);
+  }
+
+  /** Returns the key of pg_cron's database, if the server has loaded that library and the database is replicated. */
+  async cronDatabase(): Promise<string | undefined> {
+    const { rows } = await this.#withClient((client) => client.ask<{ name: string }>(CRON_DATABASE));
+    return rows.length === 0 ? undefined : this.keyOf(rows[0].name);
   }
 
   /** Returns the subscriptions in the replicated databases that are currently open. */

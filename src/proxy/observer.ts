@@ -80,6 +80,7 @@ export class Observer {
   get observations(): Observations {
     const { config, node, links, peerLogs } = this.#parts;
     const now = performance.now();
+    const usage = dated(this.#usage.last);
     return {
       uptimeMs: now - this.#startedAt,
       heartbeatTimeoutMs: config.heartbeat.timeout,
@@ -93,7 +94,8 @@ export class Observer {
       })),
       dataDir: dated(this.#dataDir.last),
       postgresDisk: dated(this.#postgresDisk.last),
-      postgresConnections: dated(this.#usage.last),
+      postgresConnections: usage,
+      archiver: usage && { ...usage, value: usage.value.archiver },
       login: dated(this.#login.last),
       shortages: node.core.health.shortages,
       settingDifferences: node.core.settingDifferences,

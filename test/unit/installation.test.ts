@@ -6,7 +6,7 @@ import { Metrics } from '../../src/admin/metrics.ts';
 import { parseConfig } from '../../src/config/load.ts';
 import { configSchema } from '../../src/config/schema.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
-import { requiredResources } from '../../src/cli/check/required-resources.ts';
+import { requiredResources } from '../../src/config/required-resources.ts';
 
 const path = (file: string): URL => new URL(`../../${file}`, import.meta.url);
 const read = (file: string): string => readFileSync(path(file), 'utf8');

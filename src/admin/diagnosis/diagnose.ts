@@ -1,6 +1,7 @@
 import { FENCED } from '../../runtime/command-text.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { ClusterStatus } from '../status.ts';
+import { diagnoseArchive } from './archive.ts';
 import {
   diagnoseBypasses,
   diagnoseDifferences,
@@ -67,6 +68,7 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
     ...(facts.leader === null ? withoutLeader(facts, peers, own) : withLeader(facts, peers, own)),
     ...diagnoseNodeLists(facts, peers),
     ...diagnoseSettings(facts),
+    ...diagnoseArchive(facts),
     ...diagnoseLowDisks(facts),
     ...diagnoseClocks(facts, peers),
     ...diagnoseDrift(facts),

@@ -31,6 +31,7 @@ export const SEVERITIES = {
   unknown: 'warning',
   'roles-differ': 'warning',
   'disk-low': 'warning',
+  'archive-failing': 'warning',
   'proxy-connections': 'warning',
   'postgres-connections': 'warning',
   'copy-blocked': 'warning',

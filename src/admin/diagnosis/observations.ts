@@ -3,6 +3,7 @@ import type { Shortage } from '../../cluster/core/health/shortages.ts';
 import type { SettingDifference } from '../../cluster/core/settings-agreement.ts';
 import type { HandshakeFailure } from '../../cluster/links/handshake.ts';
 import type { ReportedProblem } from '../../cluster/messages.ts';
+import type { ArchiverState } from '../../postgres/archiver.ts';
 
 /** A value, and the milliseconds since it was observed. Ages come from the monotonic clock. */
 export interface Dated<Value> {
@@ -62,6 +63,7 @@ export interface Observations {
   /** The fuller of the file systems of PostgreSQL's data and WAL; absent if the proxy cannot see them. */
   readonly postgresDisk?: Dated<DiskSpace | undefined> | undefined;
   readonly postgresConnections?: Dated<Usage> | undefined;
+  readonly archiver?: Dated<ArchiverState | undefined> | undefined;
   /** The error of a test login, which the proxy repeats while PostgreSQL refuses its password. */
   readonly login?: Dated<Failure | undefined> | undefined;
   readonly proxyConnections?: Usage | undefined;

@@ -1,13 +1,14 @@
 import type pg from 'pg';
 import { parseGid } from '../../commit/gid.ts';
+import { requiredResources, requiredSettings, type RequiredResources } from '../../config/required-resources.ts';
 import type { Config } from '../../config/schema.ts';
 import { isInUse } from '../../replication/commit/commit-origins.ts';
 import { matchesOwnWalsenders, NAME_STANDBYS, waitsForItself } from '../../replication/slots/standby-names.ts';
 import { quoteIdentifier } from './connection.ts';
 import { checkDumpTools } from './dump-tools.ts';
-import { requiredResources, type RequiredResources } from './required-resources.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
+import { checkSlotRetention } from './slot-retention.ts';
 import { isUntested, OLDEST_MAJOR, UNTESTED_RISKS, USE_TESTED_MAJOR } from '../../runtime/postgres-versions.ts';
 import { isUntouched } from '../../replication/postgres-identity.ts';
 
@@ -31,6 +32,7 @@ export async function checkServer(client: pg.Client, config: Config, created: nu
     await checkVersion(client, config, settings.get('server_version') ?? ''),
     ...checkLimits(settings, config, version, created, await countOtherOrigins(client, config)),
     ...checkModes(settings),
+    ...checkSlotRetention(Number(settings.get('max_slot_wal_keep_size')), config),
   ];
   results.push(await checkRole(client, config), await checkRecovery(client), await checkClock(client));
   results.push(...(await checkPrepared(client, config)), ...(await checkDumpTools(client, config)));
@@ -97,15 +99,11 @@ function checkLimits(
     if (found >= wanted) return ok(name, `${found} (needs ${wanted})`);
     return failed(name, `${found}, at least ${wanted} needed`, `ALTER SYSTEM SET ${name} = ${wanted};  ${RESTART}`);
   };
-  const origins = version >= 180_000 ? 'max_active_replication_origins' : 'max_replication_slots';
   const reserved =
     Number(settings.get('superuser_reserved_connections')) + Number(settings.get('reserved_connections') ?? 0);
   return [
     checkMaxPrepared(settings, config),
-    atLeast('max_wal_senders', need.walSenders),
-    atLeast('max_replication_slots', Math.max(need.replicationSlots, version >= 180_000 ? 0 : need.replicationOrigins)),
-    ...(version >= 180_000 ? [atLeast(origins, need.replicationOrigins)] : []),
-    atLeast('max_connections', need.connections + reserved),
+    ...requiredSettings(need, settings).map(([name, wanted]) => atLeast(name, wanted)),
     checkDatabaseCapacity(settings, need, version, reserved),
   ];
 }

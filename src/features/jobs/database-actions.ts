@@ -3,7 +3,7 @@ import { faultPoint } from '../../runtime/fault-points.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { SharedObject } from '../../sql/jobs/jobs.ts';
 import type { Action } from './action.ts';
-import { checkChange, checkCopy, checkDrop, checkMissedRoles } from './database-checks.ts';
+import { checkChange, checkCopy, checkDrop, checkMissedRoles, mayCreateDatabases } from './database-checks.ts';
 import { terminateAllSessions, vacate, waitUntilUnused } from './database-sessions.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
@@ -48,7 +48,9 @@ const IN_USE = (name: string): string => `database "${name}" is being accessed b
 export const createDatabase: Action = {
   note: async (session, command) => ({ existed: await exists(session, sharedOf(command).name) }),
   async run(session, command, note) {
-    const { template = '' } = sharedOf(command);
+    const { name, template = '' } = sharedOf(command);
+    // PostgreSQL's own errors take precedence.
+    if (note['existed'] !== true && (await mayCreateDatabases(session))) await session.server.requireRoomFor(name);
     if (!command.finishes) {
       await createAndRegister(session, command, note);
       return;

@@ -28,6 +28,11 @@ async function rightsOn(session: WorkSession, database: string): Promise<Rights>
   return rows[0];
 }
 
+export async function mayCreateDatabases(session: WorkSession): Promise<boolean> {
+  const sql = 'SELECT FROM pg_roles r WHERE r.rolname = current_user AND (r.rolcreatedb OR r.rolsuper)';
+  return (await session.askAsClient(sql)).length > 0;
+}
+
 export async function checkCopy(session: WorkSession, template: string): Promise<void> {
   const { isOwner, isTemplate, mayCreate } = await rightsOn(session, template);
   if (!mayCreate) throw denied('permission denied to create database');

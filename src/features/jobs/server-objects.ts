@@ -22,6 +22,11 @@ export interface ServerObjects {
   /** Returns the absent data nodes, if the database's history has a change of roles that they may lack. */
   nodesMissingRoles(name: string): Promise<readonly number[]>;
   /**
+   * Rejects if the server's settings leave no room for this new database. A node that is catching up never rejects,
+   * because the others have created the database.
+   */
+  requireRoomFor(name: string): Promise<void>;
+  /**
    * Starts replicating a database that was just created. This waits for running write transactions, unless `isUnwanted`
    * becomes true. Rejects if the server lacks the resources, such as replication slots or connections.
    */

@@ -45,6 +45,7 @@ export class Gauges {
     metrics.inDoubt.set(count);
     metrics.inDoubtSeconds.set(oldest / 1000);
     metrics.retentionWal.set(config.retention.wal);
+    metrics.archiveWaiting.set(status.observed.archiver?.value?.waiting ?? 0);
     const { queued, busy } = replica.applyLoad;
     metrics.applyQueue.set(queued);
     metrics.applyBusy.set(busy);

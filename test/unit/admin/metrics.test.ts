@@ -18,6 +18,7 @@ describe('metrics', () => {
         'pgmm_aborts_total',
         'pgmm_apply_queue_length',
         'pgmm_apply_sessions_busy',
+        'pgmm_archive_waiting_files',
         'pgmm_build_info',
         'pgmm_bypassing_transactions_total',
         'pgmm_bytes_total',

@@ -48,6 +48,7 @@ describe('new values of a sequence', () => {
       connectedParts: () => [],
       dropped: unused,
       isDroppedElsewhere: unused,
+      isMember: () => true,
       absentNodes: () => [],
     });
     const [keeper, tried] = keeperOf(objects);

@@ -1,5 +1,5 @@
-import { namedDatabases } from '../../config/databases.ts';
-import type { Config } from '../../config/schema.ts';
+import { namedDatabases } from './databases.ts';
+import type { Config } from './schema.ts';
 
 /** The amounts of PostgreSQL's limited resources that a node requires. */
 export interface RequiredResources {
@@ -53,4 +53,21 @@ export function requiredResources(config: Config, created = 0, leftOrigins = 0):
     connections: session.maxConnections + sessions + committers + own + each.connections * created,
     each,
   };
+}
+
+/** Returns the least value of each setting that limits the databases. `settings` are those of the server. */
+export function requiredSettings(
+  need: RequiredResources,
+  settings: ReadonlyMap<string, string>,
+): [name: string, wanted: number][] {
+  const reserved =
+    Number(settings.get('superuser_reserved_connections')) + Number(settings.get('reserved_connections') ?? 0);
+  const hasOriginLimit = Number(settings.get('server_version_num')) >= 180_000;
+  const origins: [string, number] = ['max_active_replication_origins', need.replicationOrigins];
+  return [
+    ['max_wal_senders', need.walSenders],
+    ['max_replication_slots', Math.max(need.replicationSlots, hasOriginLimit ? 0 : need.replicationOrigins)],
+    ...(hasOriginLimit ? [origins] : []),
+    ['max_connections', need.connections + reserved],
+  ];
 }
