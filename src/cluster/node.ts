@@ -31,6 +31,7 @@ import {
   type ActivityMessage,
   type BulkMessage,
   type CancelMessage,
+  type LoginsMessage,
   type NodeReport,
   type PeerMessage,
 } from './messages.ts';
@@ -79,6 +80,7 @@ export interface ClusterNodeOptions {
   readonly onTurns?: ((from: NodeId, message: TurnMessage) => void) | undefined;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
   readonly onComparison?: ((from: NodeId, message: ComparisonMessage) => void) | undefined;
+  readonly onLogins?: ((from: NodeId, message: LoginsMessage) => void) | undefined;
   readonly onCancel?: ((from: NodeId, message: CancelMessage) => void) | undefined;
   readonly onActivity?: ((from: NodeId, message: ActivityMessage) => void) | undefined;
   readonly onReport?: ((from: NodeId, report: NodeReport) => void) | undefined;
@@ -420,6 +422,9 @@ export class ClusterNode implements LocalNode {
       case 'want-digests':
       case 'digests':
         return this.#options.onComparison?.(from, message);
+      case 'want-logins':
+      case 'logins':
+        return this.#options.onLogins?.(from, message);
       case 'cancel':
       case 'cancel-answer':
         return this.#options.onCancel?.(from, message);

@@ -33,6 +33,7 @@ export interface NodeParts extends Pick<
   | 'onTurns'
   | 'onHandover'
   | 'onComparison'
+  | 'onLogins'
   | 'onCancel'
   | 'onActivity'
   | 'onReport'
@@ -75,6 +76,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     onTurns: parts.onTurns,
     onHandover: parts.onHandover,
     onComparison: parts.onComparison,
+    onLogins: parts.onLogins,
     onCancel: parts.onCancel,
     onActivity: parts.onActivity,
     onReport: parts.onReport,

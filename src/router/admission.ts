@@ -19,6 +19,8 @@ const MAX_PASSWORD = 65_535;
 
 export interface Admitted {
   readonly credentials: Credentials;
+  /** Undefined if the node has asked for none. */
+  readonly password: Buffer | undefined;
   readonly upstream: Upstream;
   readonly description: Description;
 }
@@ -50,7 +52,7 @@ export async function admit(
     }
     const description = await describe(upstream.connection);
     const kept = (): Promise<Buffer> => password ?? Promise.reject(fatal('28P01', 'it now requires a password'));
-    return { credentials: { ...credentials, password: kept }, upstream, description };
+    return { credentials: { ...credentials, password: kept }, password: await password, upstream, description };
   };
   const { members } = router;
   // A node that is not ready may still serve the session, at least its reads.

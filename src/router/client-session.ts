@@ -15,6 +15,7 @@ import { isTransient, type Upstream } from './login.ts';
 import type { HeldSession, MoveResult } from './metrics.ts';
 import { Mover, type Destination, type Shared } from './move.ts';
 import { MAX_WHOLE_MESSAGE, NodeConnection } from './node-connection.ts';
+import type { KeptPassword } from './passwords.ts';
 
 /** The bytes of unsent output at which the router stops reading from the node. */
 const MAX_OUTPUT = 256 * 1024;
@@ -34,6 +35,7 @@ export class ClientSession {
   readonly #conversation: Conversation;
   readonly #mover: Mover;
   readonly #parameters: ReadonlyMap<string, string>;
+  readonly #password: KeptPassword | undefined;
   #upstream: Upstream;
   #phase: 'connected' | 'moving' | 'closed' = 'connected';
   /** The move that has yet to be counted. A repetition counts only when its results have been compared. */
@@ -43,14 +45,17 @@ export class ClientSession {
 
   /** `signal` is aborted when the client's socket closes. */
   constructor(shared: Shared, socket: Socket, admitted: Admitted, signal: AbortSignal) {
-    const { upstream, description, credentials } = admitted;
+    const { upstream, description, credentials, password } = admitted;
     this.#shared = shared;
     this.#socket = socket;
     this.#direct = new DirectSocket(socket);
     this.#upstream = upstream;
     this.#parameters = credentials.parameters;
+    const kept = password && shared.passwords.add(credentials, password, () => this.#upstream, signal);
+    this.#password = kept;
+    const current = { ...credentials, ...(kept && { password: () => Promise.resolve(kept.current.text) }) };
     this.#conversation = new Conversation(shared, upstream.connection.parameters, description.state);
-    this.#mover = new Mover(shared, this.#conversation, admitted, signal);
+    this.#mover = new Mover(shared, this.#conversation, { ...admitted, credentials: current }, signal);
   }
 
   get endpoint(): Endpoint {
@@ -60,13 +65,15 @@ export class ClientSession {
   /** Describes the session if its present state would end it with its node. */
   get held(): HeldSession | undefined {
     const { plan } = this.#conversation;
-    if (plan.type !== 'end') return undefined;
+    const refusal = this.#password?.current.refusal;
+    if (plan.type !== 'end' && refusal === undefined) return undefined;
+    const reason = plan.type === 'end' ? plan.error.detail : refusal;
     const [user, database = user, application] = ['user', 'database', 'application_name'].map((name) => {
       const value = this.#parameters.get(name);
       return value && Buffer.from(value, 'latin1').toString();
     });
     const { endpoint, key } = this.#upstream;
-    return { address: endpoint.name, pid: key.pid, user, database, application, reason: plan.error.detail };
+    return { address: endpoint.name, pid: key.pid, user, database, application, reason };
   }
 
   start(): void {

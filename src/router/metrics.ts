@@ -46,13 +46,14 @@ export class RouterMetrics {
   }
 
   /** Returns a server for /metrics, /sessions, /healthz and /readyz. */
-  createServer(held: () => readonly HeldSession[]): Server {
+  createServer(held: () => Promise<readonly HeldSession[]>): Server {
     const server = createServer({ requestTimeout: 10_000 }, ({ url = '' }, response) => {
       const send = (status: number, body: string, type: string = this.registry.contentType): void =>
         void response.writeHead(status, { 'content-type': type }).end(body);
       const [path] = url.split('?');
-      if (path === '/metrics') void this.#render(held().length).then((text) => send(200, text));
-      else if (path === '/sessions') send(200, `${JSON.stringify(held(), undefined, 2)}\n`, 'application/json');
+      if (path === '/metrics') void held().then(async ({ length }) => send(200, await this.#render(length)));
+      else if (path === '/sessions')
+        void held().then((list) => send(200, `${JSON.stringify(list, undefined, 2)}\n`, 'application/json'));
       else if (path === '/readyz' && this.#members.ready.length === 0) send(503, 'no node is ready\n');
       else if (path === '/readyz' || path === '/healthz') send(200, 'ok\n');
       else send(404, 'not found: the paths are /metrics, /sessions, /healthz and /readyz\n');

@@ -2,7 +2,7 @@
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
-import type { Description } from '../wire/router-messages.ts';
+import { MOVING_PARAMETER, type Description } from '../wire/router-messages.ts';
 import type { Admitted } from './admission.ts';
 import { findNode, NoNode, type Search } from './attempts.ts';
 import type { Connection, Conversation } from './core/conversation.ts';
@@ -13,6 +13,7 @@ import { acceptsWrites, describe, isTransient, type Upstream } from './login.ts'
 import { formerDefaults } from './login-settings.ts';
 import type { RouterMetrics } from './metrics.ts';
 import type { NodeTls } from './node-connection.ts';
+import type { Passwords } from './passwords.ts';
 import { catchUp, hasCommitted, movableState, openFailedBlock } from './restore.ts';
 import { restoreSettings, restoreStatements, unsuitable } from './restore.ts';
 
@@ -28,6 +29,7 @@ export interface Shared {
   readonly repeats: boolean;
   readonly repeatBytes: number;
   readonly metrics: RouterMetrics;
+  readonly passwords: Passwords;
   readonly log: Logger;
 }
 
@@ -48,6 +50,10 @@ class OtherDefaults extends Error {
 const showsServerDown = (error: unknown): boolean =>
   error instanceof PgError && /^57P0[123]$/.test(error.sqlstate) && error.detail === undefined;
 
+/** At a CONNECTION LIMIT, sessions move one at a time. */
+const isAtLimit = (error: unknown): boolean =>
+  error instanceof PgError && error.sqlstate === '53300' && error.message.startsWith('too many connections for');
+
 export class Mover {
   readonly #shared: Shared;
   readonly #conversation: Conversation;
@@ -62,7 +68,7 @@ export class Mover {
   constructor(shared: Shared, conversation: Conversation, admitted: Admitted, signal: AbortSignal) {
     this.#shared = shared;
     this.#conversation = conversation;
-    this.#parameters = new Map(admitted.credentials.parameters);
+    this.#parameters = new Map(admitted.credentials.parameters).set(MOVING_PARAMETER, 'on');
     this.#login = { credentials: { ...admitted.credentials, parameters: this.#parameters }, signal };
     this.#first = { types: admitted.description.types, login: admitted.description.login };
     this.#pid = admitted.upstream.key.pid;
@@ -77,7 +83,7 @@ export class Mover {
       ...this.#login,
       candidates: () => (candidates.includes(from) ? candidates.slice(0, candidates.indexOf(from)) : candidates),
       deadline: performance.now() + PLANNED_TIMEOUT,
-      persists: (error) => error instanceof OtherDefaults,
+      persists: (error) => error instanceof OtherDefaults || isAtLimit(error),
       prepare: (upstream) => this.#restore(upstream, plan, sequenceValues),
     });
   }

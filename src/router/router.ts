@@ -21,12 +21,13 @@ import { RouterMetrics } from './metrics.ts';
 import { Monitor } from './monitor.ts';
 import type { Shared } from './move.ts';
 import { KEEPALIVE } from './node-connection.ts';
+import { Passwords } from './passwords.ts';
 
 const STARTUP_TIMEOUT = 60_000;
 /** The most planned moves that begin at once from one node. Each costs the new node a login. */
 const MOVES_PER_TICK = 50;
 
-export interface RouterOptions extends Omit<Shared, 'members' | 'metrics'>, MembersOptions {
+export interface RouterOptions extends Omit<Shared, 'members' | 'metrics' | 'passwords'>, MembersOptions {
   readonly listen: ClientAddress;
   readonly clientTls: ClientTls | undefined;
   readonly metricsAddress: Address | undefined;
@@ -47,7 +48,8 @@ export class Router {
   constructor(options: RouterOptions) {
     const members = new Members(options);
     this.#options = options;
-    this.#shared = { ...options, members, metrics: new RouterMetrics(members) };
+    const passwords = new Passwords({ members, tls: options.tls, log: options.log });
+    this.#shared = { ...options, members, passwords, metrics: new RouterMetrics(members) };
     this.#monitor = new Monitor(members, options.tls, options.log);
   }
 
@@ -60,9 +62,10 @@ export class Router {
     await sleep(2 * STATUS_INTERVAL);
     const port = await this.#port.open(listen);
     if (metricsAddress === undefined) return port;
-    this.#http = this.#shared.metrics.createServer(() =>
-      [...this.#sessions.values()].flatMap(({ held }) => held ?? []),
-    );
+    this.#http = this.#shared.metrics.createServer(async () => {
+      await this.#shared.passwords.test();
+      return [...this.#sessions.values()].flatMap(({ held }) => held ?? []);
+    });
     await once(this.#http.listen(metricsAddress), 'listening');
     return port;
   }

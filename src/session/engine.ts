@@ -8,6 +8,7 @@ import type { Gid } from '../runtime/ids.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import type { Authentication } from './access/authentication.ts';
 import { INPUT_TOO_LARGE } from './access/limits.ts';
+import { awaitCronClaim, awaitLimits, type LoginChecks } from './access/login-checks.ts';
 import { onLockReport } from './features/advisory-locks/reports.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { reconcileLocks } from './features/advisory-locks/taking.ts';
@@ -72,6 +73,7 @@ export interface EngineOptions {
   readonly isRouted?: boolean;
   /** Checks the authentication exchange between the client and PostgreSQL. */
   readonly authentication: Authentication;
+  readonly checks?: LoginChecks;
   readonly commits: Commits;
   readonly ddl: DdlAnnouncer;
   readonly locks: LockCarrier;
@@ -142,7 +144,7 @@ export class Engine implements ConflictVictim {
         options.onKey(backend.key);
       },
       segmentDone: (segment) => this.#onSegmentDone(segment),
-      defersReady: () => this.#routed?.defersReady(!this.#isBusy) === true,
+      defersReady: () => this.#routed?.defersReady(!this.#isBusy) === true || this.#awaitsLimits,
       changedNoRow: () => this.#context.transaction.mark('changed no row'),
       activityRequest: (notice) => options.onActivityRequest?.(notice),
       lockReport: (notice, stack) => onLockReport(this.#context, notice, stack),
@@ -195,6 +197,10 @@ export class Engine implements ConflictVictim {
   /** True if no transaction is open and no reply is outstanding. */
   get idle(): boolean {
     return !this.#isBusy && this.#link.status === 'I';
+  }
+
+  get #awaitsLimits(): boolean {
+    return this.#options.checks?.limits !== undefined && this.#context.activity.state === 'authenticating';
   }
 
   get #isBusy(): boolean {
@@ -466,8 +472,11 @@ export class Engine implements ConflictVictim {
       }
       yield;
     }
+    const { limits, cron } = this.#options.checks ?? {};
+    if (limits !== undefined) yield* awaitLimits(this.#context, limits);
     this.#context.activity.authenticated();
     yield* beginReads(this.#context);
+    if (cron !== undefined) yield* awaitCronClaim(this.#context, cron);
   }
 
   #onAuthentication(message: Buffer): Buffer | undefined {

@@ -6,7 +6,9 @@ import { MessageSplitter, type Piece } from './message-splitter.ts';
 
 /** The startup parameter by which a router identifies itself. */
 export const ROUTER_PARAMETER = 'multimaster.router';
-/** The values of that parameter, with the version of these messages. */
+/** The startup parameter that marks the new connection of a session whose old one may still be open. */
+export const MOVING_PARAMETER = 'multimaster.moving';
+/** The values of ROUTER_PARAMETER, with the version of these messages. */
 export const [ROUTED_SESSION, STATUS_STREAM] = ['session 1', 'status 1'];
 
 /**

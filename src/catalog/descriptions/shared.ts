@@ -1,9 +1,11 @@
 // The catalogs that all databases of a server share.
+import { ownLimit } from '../../postgres/lifted-limit.ts';
 import {
   added,
   compared,
   computed,
   flag,
+  form,
   included,
   ITSELF,
   local,
@@ -81,7 +83,7 @@ export const SHARED_CATALOGS: Readonly<Record<string, Catalog>> = {
     included('oid datname daticulocale'),
     role('datdba'),
     privileges('datacl', `'d'`, 'x.datdba'),
-    plain('datconnlimit'),
+    form(ownLimit)('datconnlimit'),
     flag('datistemplate datallowconn'),
     onlyByVerify(
       encoding('encoding'),

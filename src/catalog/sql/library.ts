@@ -117,6 +117,7 @@ const FILES: readonly string[] = [
   'ddl/move-all.sql',
   'jobs/jobs.sql',
   'jobs/job-guard.sql',
+  'jobs/cron.sql',
   'notifications/notify.sql',
   'notifications/listen.sql',
   'base/perform.sql',

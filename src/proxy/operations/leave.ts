@@ -5,6 +5,7 @@ import { uninstallCatalog } from '../../catalog/install.ts';
 import { LockBudget } from '../../catalog/lock-budget.ts';
 import { EVENT_TRIGGERS } from '../../catalog/sql/triggers/event-triggers.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
+import { RESTORE_LIMITS } from '../../postgres/lifted-limit.ts';
 import type { Config } from '../../config/schema.ts';
 import { markDeparted } from '../../replication/databases/departed-databases.ts';
 import { findDatabases, pickDatabases } from '../../replication/databases/known-databases.ts';
@@ -95,6 +96,7 @@ function markReplicated(config: Config): Promise<void> {
 export async function removeOwnObjects(config: Pick<Config, 'postgres'>): Promise<string> {
   const names = await withClient(config, config.postgres.database, async (client) => {
     await dropOwnSlots(client);
+    await client.query(RESTORE_LIMITS, [[]]);
     const { rows } = await client.query<{ datname: string }>(
       'SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY datname',
     );

@@ -1,5 +1,7 @@
 import { basename } from 'node:path';
 import type { NamedStatement } from '../../postgres/connection.ts';
+import type { ConnectionLimits } from '../../ports/logins.ts';
+import { ownLimit } from '../../postgres/lifted-limit.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readBoolean } from '../../sql/transactions.ts';
 import { AuthFiles, type Field } from './auth-file.ts';
@@ -99,6 +101,7 @@ export interface ClientFacts {
   /** The value that ALTER ROLE or ALTER DATABASE gives default_transaction_read_only for this client, if any. */
   readonly readOnly: boolean | undefined;
   readonly reserve: Reserve;
+  readonly limits: ConnectionLimits | undefined;
 }
 
 const [USER, DATABASE] = ['$1::pg_catalog.text', '$2::pg_catalog.text'];
@@ -134,6 +137,8 @@ const FACTS: NamedStatement = {
     SELECT ${LOADED}, (SELECT pg_catalog.json_agg(rolname) FROM held JOIN pg_catalog.pg_authid USING (oid)),
       ${matching('$3', DATABASE)}, ${matching('$4', USER)},
       ${settingOf('default_transaction_read_only')},
+      (SELECT rolconnlimit FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name),
+      (SELECT ${ownLimit('datconnlimit')} FROM pg_catalog.pg_database WHERE datname = ${DATABASE}::pg_catalog.name),
       pg_catalog.current_setting('superuser_reserved_connections'),
       pg_catalog.current_setting('reserved_connections', true),
       (SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name),
@@ -141,8 +146,8 @@ const FACTS: NamedStatement = {
 };
 
 /**
- * Reads four things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
- * user and database, its default access mode, and its right to reserved connections.
+ * Reads five things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
+ * user and database, its default access mode, its connection limits, and its right to reserved connections.
  */
 export async function readFacts(
   connection: Queries,
@@ -154,13 +159,12 @@ export async function readFacts(
     return JSON.stringify([...new Set(entries.map(nameIn).filter((entry) => entry.startsWith('/')))]);
   };
   const values = [user, database, patterns('databases'), patterns('users')];
-  const [[loaded, roles, databasePatterns, userPatterns, readOnly, ...reserve]] = await connection.execute(
-    FACTS,
-    values,
-  );
-  const [forSuperusers, forPrivileged, isSuperuser, isPrivileged] = reserve;
+  const [[loaded, roles, databasePatterns, userPatterns, readOnly, ...rest]] = await connection.execute(FACTS, values);
+  const [ofRole, ofDatabase, forSuperusers, forPrivileged, isSuperuser, isPrivileged] = rest;
+  const limits = { role: limitIn(ofRole), database: limitIn(ofDatabase) };
   return {
     loaded: loaded ?? '',
+    limits: isSuperuser === 'f' && (limits.role ?? limits.database) !== undefined ? limits : undefined,
     reserve: {
       forSuperusers: Number(forSuperusers),
       forPrivileged: forPrivileged === null ? undefined : Number(forPrivileged),
@@ -178,5 +182,7 @@ export async function readFacts(
     },
   };
 }
+
+const limitIn = (text: string | null): number | undefined => (Number(text ?? -1) < 0 ? undefined : Number(text));
 
 const namesIn = (json: string | null): ReadonlySet<string> => new Set(JSON.parse(json ?? '[]') as string[]);

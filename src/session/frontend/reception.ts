@@ -16,6 +16,7 @@ import { bindingPasses } from '../access/channel-binding.ts';
 import type { AccessCheck, AccessDecision } from '../access/access-check.ts';
 import { INPUT_TOO_LARGE, SESSIONS, STREAMS, countForRole, counterOfAddress } from '../access/limits.ts';
 import type { ConnectionCounters } from '../access/limits.ts';
+import { prepareLogin } from '../access/login-checks.ts';
 import { NO_RESERVE, checkRoom, takeSession } from '../access/reserve.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
 import type { ClientSource, Refusal } from './client-source.ts';
@@ -29,6 +30,7 @@ import { receiveStartup } from './negotiation.ts';
 import type { Startup } from './negotiation.ts';
 import type { Commits, LockCarrier } from '../../ports/commits.ts';
 import type { VictimRegistry } from '../../ports/conflicts.ts';
+import type { Logins } from '../../ports/logins.ts';
 import type { OtherSessions } from '../../ports/other-sessions.ts';
 import type { DdlAnnouncer } from '../../ports/schema.ts';
 import { BackendSocket } from '../backend/backend-socket.ts';
@@ -92,6 +94,7 @@ export interface ReceptionOptions {
   readonly registry: VictimRegistry;
   /** In a worker, this also reaches the sessions of the other workers. */
   readonly otherSessions?: OtherSessions;
+  readonly logins?: Logins;
   /**
    * Returns the catalog data needed to classify a database's statements, such as the names of functions that may write.
    * The returned object is never modified: after the data has changed, the call returns a new object.
@@ -245,8 +248,10 @@ export class Reception {
     if (plan === undefined) return;
     const admitted = await this.#admit(socket, address, plan.who);
     if (admitted === undefined) return;
-    const { authenticate, readOnly, isServerReadOnly, reserve = NO_RESERVE } = admitted;
+    const { authenticate, readOnly, isServerReadOnly, reserve = NO_RESERVE, limits } = admitted;
     if (this.#refuse(socket, (limit) => checkRoom(places, reserve, limit))) return;
+    const client = { socket, who: plan.who, parameters: packet.parameters, limits };
+    const checks = plan.type === 'session' ? await prepareLogin(this.#options.logins, client) : {};
     const server = await this.#connect(socket);
     if (server === undefined) return;
     const authentication = authenticate(server);
@@ -268,6 +273,7 @@ export class Reception {
     settle();
     const session = this.#createSession(socket, address, server, {
       authentication,
+      checks,
       database: plan.database,
       isRouted: routing === ROUTED_SESSION,
       readOnly: plan.readOnly ?? readOnly ?? isServerReadOnly,
@@ -358,7 +364,7 @@ export class Reception {
     socket: Socket,
     address: string | undefined,
     server: Socket,
-    client: Defaults & Pick<EngineOptions, 'database' | 'authentication' | 'isRouted'>,
+    client: Defaults & Pick<EngineOptions, 'database' | 'authentication' | 'checks' | 'isRouted'>,
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
     const { database } = client;

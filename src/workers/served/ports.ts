@@ -10,7 +10,7 @@ import type { Epoch } from '../../runtime/ids.ts';
  */
 export interface CorePorts extends Pick<
   ListenerOptions,
-  'databases' | 'accessCheck' | 'closed' | 'routingStatus' | 'locks' | 'registry' | 'otherSessions'
+  'databases' | 'accessCheck' | 'closed' | 'routingStatus' | 'locks' | 'registry' | 'otherSessions' | 'logins'
 > {
   readonly commits: Commits &
     Required<

@@ -179,28 +179,35 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
   });
 
   it('check names the libraries that write from inside the server', async () => {
-    const results = await checkWorkers(c.client(1), { guard: 'off' } as Config);
+    const config = { guard: 'on', listen: { host: '::' }, postgres: { host: '/run' } } as Config;
+    const results = await checkWorkers(c.client(1), { ...config, guard: 'off' });
     expect(results).toMatchObject([{ name: 'extension pg_cron', status: 'warning' }]);
     expect(results[0].cure).toContain('guard: on');
+    expect(await checkWorkers(c.client(1), config)).toEqual([]);
+    const [remote] = await checkWorkers(c.client(1), { ...config, listen: { ...config.listen, host: '192.0.2.1' } });
+    expect(remote.cure).toContain('listen.host');
   });
 
-  it("pg_cron cannot bypass the proxy, and by the manual's recipe runs a job once, also without a node", async () => {
+  it('pg_cron cannot bypass the proxy, and runs a job that claims its own run once, also without a node', async () => {
     await c.each('CREATE EXTENSION pg_cron', 'CREATE TABLE run (job text, at timestamptz DEFAULT now())');
-    await c.on(1, `SELECT cron.schedule('direct', '* * * * *', $$INSERT INTO run VALUES ('direct')$$)`);
-    await c.on(1, `UPDATE cron.job SET nodeport = ${c.cluster.node(2).postgresPort}`);
-    const [setup, schedule] = recipe('pg_cron');
-    await c.on(1, setup);
+    // The proxy does not redirect a job with a list of hosts.
+    await c.on(
+      1,
+      `SELECT cron.schedule('direct', '* * * * *', $$INSERT INTO run VALUES ('direct')$$)`,
+      `UPDATE cron.job SET nodename = 'localhost,localhost', nodeport = ${c.cluster.node(2).postgresPort}`,
+    );
+    await c.on(1, 'CREATE TABLE cron_claim (job text, due timestamptz, PRIMARY KEY (job, due))');
     // On one machine each proxy has a different port, so each needs its own cron job.
     for (const node of [1, 2, 3]) {
       const port = new URL(c.cluster.node(node).uri).port;
-      const statements = schedule
-        .replaceAll(`'purge'`, `'purge ${node}'`)
-        .replace(`'purge ${node}', date_trunc`, `'purge', date_trunc`)
-        .replace(`'0 3 * * *'`, `'* * * * *'`)
-        .replace(/DELETE FROM session[^;]*/, `INSERT INTO run VALUES ('purge')`)
-        .replace('localhost', '127.0.0.1')
-        .replace('6432', port);
-      await c.on(1, statements);
+      await c.on(
+        1,
+        `SELECT cron.schedule('purge ${node}', '* * * * *', $job$ DO $$ BEGIN
+          INSERT INTO cron_claim VALUES ('purge', date_trunc('minute', now())) ON CONFLICT DO NOTHING;
+          IF FOUND THEN INSERT INTO run VALUES ('purge'); END IF;
+        END $$ $job$)`,
+        `UPDATE cron.job SET nodename = '127.0.0.1', nodeport = ${port} WHERE jobname = 'purge ${node}'`,
+      );
     }
     // Stop the origin. The schedulers of the other nodes have received the jobs only through replay.
     await c.cluster.dev('kill', '1');
