@@ -114,7 +114,7 @@ export class CronJobs {
     if (run === 'other') return { type: 'run' };
     if (run === 'done') return skip('run by another node');
     await sleep(this.#rank * HEAD_START);
-    for (const deadline = performance.now() + CLAIM_TIMEOUT; ; await sleep(RETRY_DELAY)) {
+    for (const deadline = performance.now() + CLAIM_TIMEOUT; ;) {
       // The scheduler of a node that has been away can be any time late.
       if (epoch === undefined || members().get(config.node) !== epoch) return skip('this node is not a member');
       try {
@@ -122,6 +122,7 @@ export class CronJobs {
       } catch (error) {
         if (performance.now() > deadline) return { type: 'fail', error: asPgError(error) };
       }
+      await sleep(RETRY_DELAY);
     }
   }
 

@@ -67,9 +67,11 @@ function* resultOf<Result>({ wake }: LoginContext, promise: Promise<Result>): Co
 /** Sends the first ReadyForQuery, which the session has withheld. Never returns for a refused client. */
 export function* awaitLimits(context: LoginContext, check: NonNullable<LoginChecks['limits']>): Coroutine {
   const error = yield* resultOf(context, check(context.backend.pid));
-  if (error === undefined) return context.client.push(readyForQuery('I'));
-  context.onLost(error);
-  for (;;) yield;
+  if (error !== undefined) {
+    context.onLost(error);
+    for (;;) yield;
+  }
+  context.client.push(readyForQuery('I'));
 }
 
 /** Waits for the only Query that pg_cron sends, and answers it unless this session is to run it. */
