@@ -503,7 +503,8 @@ describe('logins', () => {
   it('fail after a change of the password', async () => {
     const client = await router.connect({ user: 'changing', password: 'old' });
     await direct(`ALTER ROLE changing PASSWORD 'new'`);
-    await move();
+    await expect.poll(router.heldSessions).toMatchObject([{ user: 'changing' }]);
+    await loseNode();
     expect(await client.ended).toMatchObject({ detail: expect.stringContaining('authentication failed') as string });
   });
 });
