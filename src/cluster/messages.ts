@@ -89,6 +89,7 @@ export type PeerMessage =
   | TurnMessage
   | HandoverMessage
   | ComparisonMessage
+  | LoginsMessage
   | CancelMessage
   | ActivityMessage
   | NodeReport
@@ -185,6 +186,25 @@ export type HandoverMessage =
   /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
   | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
+
+export interface ListedBackend {
+  readonly pid: number;
+  /** The backend's start, in microseconds since 1970. */
+  readonly start: number;
+  readonly isRole: boolean;
+  readonly isDatabase: boolean;
+}
+
+/** The client backends of a role or a database on one server, and that server's port. */
+export interface BackendList {
+  readonly port: number;
+  readonly backends: readonly ListedBackend[];
+}
+
+/** Sent from SINCE_0_11 on. The answer has no list if the server could not be asked. */
+export type LoginsMessage =
+  | { readonly t: 'want-logins'; readonly id: number; readonly role: string; readonly database: string }
+  | { readonly t: 'logins'; readonly id: number; readonly list?: BackendList | undefined };
 
 /** A client's cancel request, and whether the receiver had its session. */
 export type CancelMessage =

@@ -41,6 +41,7 @@ import { readTls } from './listener-settings.ts';
 import { lastIndexOf } from './parts.ts';
 import { createJobs, createSubscriptions, victimRegistry } from './job-parts.ts';
 import { MEASURE_EVERY } from './observer.ts';
+import { createLogins, type LoginParts } from './login-parts.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
 import { absentNodes, createNode, createObserver, createReporter, type NodeParts } from './node-parts.ts';
@@ -104,6 +105,7 @@ export class Proxy {
   readonly #sequences: SequenceParts;
   readonly #comparing: ComparisonParts;
   readonly #sessions: ActivityParts;
+  readonly #logins: LoginParts;
   readonly #identity: IdentityKeeper;
   readonly #voter: Voter;
   readonly #log: Logger;
@@ -186,6 +188,7 @@ export class Proxy {
     this.#serverSettings = createServerSettings(config, dataParts, this.#jobs, () => this.#status.reports.expire());
     const { cluster: jobs } = this.#serverSettings;
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs, sequences, sequenceMover });
+    this.#logins = createLogins(config, { ...dataParts, sequences, sequenceMover });
     this.#comparing = createComparison(config, dataParts);
     const { comparison } = this.#comparing;
     serveRepairs(config, { ...dataParts, recloner: this.#recloner, bypasses: this.#bypasses, comparison });
@@ -257,6 +260,7 @@ export class Proxy {
     services.add(this.#comparing.comparison);
     services.add(this.#subscriptions);
     services.every(1000, () => this.#subscriptions.poll());
+    services.every(500, this.#logins.poll);
     // Persist the decided log index at shutdown, because `pgmm leave` needs to know which recent exclusions were
     // decided.
     services.add({ stop: () => this.#persistIdentity() });
@@ -299,6 +303,7 @@ export class Proxy {
       isDroppedElsewhere: (database) => this.#history.isDropped(database, this.#node.core.committed),
       hasTransactions: (key) => this.#node.core.participant.list().some(({ database }) => database === key),
       absentNodes: () => absentNodes(this.#config, this.#node),
+      isMember: () => this.#commits.isWritable,
       replica: () => this.#replica,
       clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
       connectedParts: () => [
@@ -390,6 +395,7 @@ export class Proxy {
       onTurns: (from, message) => this.#sequences.turns.onMessage(from, message),
       onHandover: (from, message) => void this.#sequences.blocks.onMessage(from, message),
       onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
+      onLogins: (from, message) => void this.#logins.lists.onMessage(from, message),
       onCancel: (from, message) => void this.#sessions.cancels.onMessage(from, message),
       onActivity: (from, message) => void this.#sessions.activity.onMessage(from, message),
       onReport: (from, report) => this.#status.reports.receive(from, report),
@@ -523,6 +529,7 @@ export class Proxy {
         position: (database) => this.#replica.lastKnown(database)?.walPosition ?? ZERO_LSN,
         carry: (gid, possible) => this.#replica.carryLocks(gid, possible),
       },
+      logins: this.#logins.port,
       registry,
       otherSessions: {
         cancel: (pid, key) => this.#sessions.cancels.forward(pid, key),

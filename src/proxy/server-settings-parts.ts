@@ -1,4 +1,4 @@
-import { requiredResources } from '../cli/check/required-resources.ts';
+import { requiredResources } from '../config/required-resources.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import { firstDatabase, namedDatabases } from '../config/databases.ts';

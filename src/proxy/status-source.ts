@@ -37,6 +37,7 @@ const LOGGED: readonly FindingCode[] = [
   'data-dir-full',
   'postgres-disk-full',
   'disk-low',
+  'archive-failing',
   'proxy-connections',
   'postgres-connections',
   'untested-postgres',

@@ -17,6 +17,7 @@ import { DESCRIPTORS } from '../workers/calls.ts';
 import type { Settings, ToCore } from '../workers/calls.ts';
 import { RemoteCommits } from '../workers/remote/commits.ts';
 import { connectToCore } from '../workers/remote/core.ts';
+import { remoteLogins } from '../workers/remote/logins.ts';
 import { Mirror } from '../workers/remote/mirror.ts';
 import { remoteSchema } from '../workers/remote/schema.ts';
 import { RemoteVictims } from '../workers/remote/victims.ts';
@@ -98,6 +99,7 @@ class Worker {
         position: (database) => mirror.position(database),
         carry: (gid, possible) => core.notify('carry', gid, possible),
       },
+      logins: remoteLogins(core),
       registry: victims,
       otherSessions: {
         cancel: (pid, key) => core.request('routeCancel', pid, key),

@@ -33,8 +33,7 @@ export const NO_STORED_XIDS: StoredXids = {
 export const XID_POLICIES = ['allow', 'warn', 'refuse'] as const;
 export type XidPolicy = (typeof XID_POLICIES)[number];
 
-export const XID_RISK =
-  'Each node counts its own transaction IDs, so a reader that relies on their order skips rows.';
+export const XID_RISK = 'Each node counts its own transaction IDs, so a reader that relies on their order skips rows.';
 
 export const ID_COLUMN = /(?:^|_)(?:t?xid|tx_id|xact_id|transaction_id)$/;
 

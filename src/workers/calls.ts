@@ -9,6 +9,7 @@ import type { ConnectionCounters } from '../session/access/limits.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
+import type { Logins } from '../ports/logins.ts';
 import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '../ports/commits.ts';
 import type { ClaimNotice, ClaimStep, LeaseRequest, TicketState } from '../ports/lease.ts';
 import type { Migration, MigrationStep, SchemaWaits } from '../ports/migrations.ts';
@@ -121,7 +122,7 @@ export interface StateCalls {
   readings(databases: readonly string[]): Readings;
 }
 
-export interface ClientCalls {
+export interface ClientCalls extends Logins {
   findDatabase(name: string): Promise<string | undefined>;
   checkAccess: AccessCheck['check'];
   isServerReadOnly: AccessCheck['isServerReadOnly'];

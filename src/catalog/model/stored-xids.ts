@@ -1,5 +1,13 @@
 import { forEachPaced } from '../../runtime/pace.ts';
-import { CURRENT_ID_FUNCTIONS, findXidUse, ID_COLUMN, ignoresEpoch, SNAPSHOT_FUNCTIONS, tokensOf, type StoredXids } from '../../sql/stored-xids.ts';
+import {
+  CURRENT_ID_FUNCTIONS,
+  findXidUse,
+  ID_COLUMN,
+  ignoresEpoch,
+  SNAPSHOT_FUNCTIONS,
+  tokensOf,
+  type StoredXids,
+} from '../../sql/stored-xids.ts';
 import type { Expression } from './expression.ts';
 import type { Definitions } from './objects.ts';
 import type { ColumnDefinition, RelationDefinition } from './relations.ts';

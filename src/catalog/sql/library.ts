@@ -121,6 +121,7 @@ const FILES: readonly string[] = [
   'jobs/job-guard.sql',
   'jobs/vacuum.sql',
   'jobs/server-settings.sql',
+  'jobs/cron.sql',
   'notifications/notify.sql',
   'notifications/listen.sql',
   'base/perform.sql',

@@ -319,6 +319,16 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     through: z.array(text).nullable(),
   },
   digests: { id: count, buckets: z.array(z.tuple([text, text])).nullable(), error: text.optional() },
+  'want-logins': { id: count, role: text, database: text },
+  logins: {
+    id: count,
+    list: z
+      .object({
+        port: count,
+        backends: z.array(z.object({ pid: number, start: number, isRole: flag, isDatabase: flag })),
+      })
+      .optional(),
+  },
   cancel: { id: count, pid: number, key: bytes },
   'cancel-answer': { id: count, isFound: flag },
   'want-activity': {

@@ -29,6 +29,7 @@ export class ServedClients {
     this.#ports = ports;
     this.#places = places;
     this.calls = {
+      ...ports.logins!,
       findDatabase: (name) => ports.databases.find(name),
       checkAccess: (caller) => ports.accessCheck.check(caller),
       isServerReadOnly: () => ports.accessCheck.isServerReadOnly(),
