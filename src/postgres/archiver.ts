@@ -10,9 +10,6 @@ export interface ArchiverState {
   readonly stalledSeconds: number;
 }
 
-/** pg_stat_archiver counts no failure if the command is empty, hangs, is not found, or is killed. */
-const STALL_SECONDS = 120;
-
 const STATE = `
 SELECT r.waiting, CASE WHEN a.last_failed_time > coalesce(a.last_archived_time, '-infinity')
     THEN a.last_failed_wal END AS "failedFile",
@@ -26,6 +23,3 @@ WHERE current_setting('archive_mode') <> 'off'`;
 export async function readArchiver(client: Pick<ControlClient, 'ask'>): Promise<ArchiverState | undefined> {
   return (await client.ask<ArchiverState>(STATE)).rows.at(0);
 }
-
-export const isArchiveFailing = ({ waiting, failedFile, stalledSeconds }: ArchiverState): boolean =>
-  waiting > 0 && (failedFile !== null || stalledSeconds >= STALL_SECONDS);

@@ -1,8 +1,14 @@
-import { isArchiveFailing } from '../../postgres/archiver.ts';
+import type { ArchiverState } from '../../postgres/archiver.ts';
 import { plural } from '../../runtime/plural.ts';
 import type { ClusterStatus } from '../status.ts';
 import { finding, type Finding } from './finding.ts';
 import { fresh } from './observations.ts';
+
+/** pg_stat_archiver counts no failure if the command is empty, hangs, is not found, or is killed. */
+const STALL_SECONDS = 120;
+
+const isArchiveFailing = ({ waiting, failedFile, stalledSeconds }: ArchiverState): boolean =>
+  waiting > 0 && (failedFile !== null || stalledSeconds >= STALL_SECONDS);
 
 export function diagnoseArchive({ node, observed }: ClusterStatus): Finding[] {
   const state = fresh(observed.archiver);

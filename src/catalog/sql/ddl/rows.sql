@@ -104,9 +104,9 @@ BEGIN
 END
 $function$;
 
--- Sends the tables of an extension that its script may have written. Every node runs a script itself, and would keep its
--- own times and random values. Call this after the script's end is marked, because replay skips a script's changes. A
--- table that can hold OIDs is omitted, because each node needs its own.
+-- Sends the tables of an extension that its script may have written. Every node runs a script itself, and would keep
+-- its own times and random values. Call this after the script's end is marked, because replay skips a script's changes.
+-- A table that can hold OIDs is omitted, because each node needs its own.
 CREATE OR REPLACE FUNCTION multimaster.send_script_rows() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

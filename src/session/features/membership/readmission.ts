@@ -5,7 +5,6 @@ import type { ReadWait } from '../../../ports/reads.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { isTaking, type StatementKind } from '../../../sql/kinds.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
-import type { NextRequest } from '../../query/look-ahead.ts';
 import { waitFor } from '../../wait.ts';
 import { LOCKS_LOST } from '../advisory-locks/session-locks.ts';
 
@@ -29,7 +28,10 @@ export const needsReadmission = ({ readmissionTimeout, commits, database, gate }
  * Whether a request counts as a write on a node outside the cluster. If the session cannot read there either, it fails
  * before it reaches a statement that is known to write, so every request that may lead to a write counts.
  */
-export function countsAsWrite(context: ReadmissionContext, { statements, showsData }: NextRequest): boolean {
+export function countsAsWrite(
+  context: ReadmissionContext,
+  { statements, showsData }: { readonly statements: readonly StatementKind[]; readonly showsData: boolean },
+): boolean {
   const { commits, membership, reads, link, transaction } = context;
   if (statements.some(needsMembership)) return true;
   const canRead = commits.readRefusal() === undefined && !(showsData && reads.level === 'strict');
