@@ -151,8 +151,6 @@ type Handling =
    */
   | {
       readonly type: 'local';
-      /** PostgreSQL commits after this statement, even in a pipeline. */
-      readonly commits?: true;
       readonly forgets: Forgets;
       readonly sets?: 'other' | 'reads' | 'checks';
       readonly holdsCursor?: true;
@@ -204,7 +202,6 @@ export const COPY_IN: StatementKind = { type: 'write', certain: true, copyIn: tr
 export const DDL: StatementKind = { type: 'ddl' };
 export const asJob = (job: JobStatement): StatementKind => ({ type: 'job', job });
 export const LOCAL: StatementKind = { type: 'local', forgets: { what: 'nothing' } };
-export const LOCAL_COMMIT: StatementKind = { type: 'local', forgets: { what: 'nothing' }, commits: true };
 
 export function unsupported(reason: string, hint: string): Extract<StatementKind, { type: 'unsupported' }> {
   return { type: 'unsupported', reason, hint };

@@ -96,7 +96,7 @@ describe('the values of a sequence', { timeout: 400_000 }, () => {
     await cluster.dev('partition', '3', '1,2');
     const code = client.query(INSERT).then(
       () => 'committed',
-      (error) => error.code,
+      (error: unknown) => (error as pg.DatabaseError).code,
     );
     await take(1);
     await cluster.dev('heal');

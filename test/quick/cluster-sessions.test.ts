@@ -43,7 +43,9 @@ it.each(['cleo', 'dave', 'watcher', 'postgres'])(
   async (user) => {
     const target = await on(1);
     for (const text of ['BEGIN', `SELECT 'sécret'`]) await target.rows(text);
-    const sql = `SELECT to_jsonb(a) - '{datid,usesysid,backend_xid,backend_xmin,query_id}'::text[],
+    // The server shows the address of the proxy's connection instead of the client's (client-addresses.test.ts).
+    const sql = `SELECT to_jsonb(a) - '{datid,usesysid,backend_xid,backend_xmin,query_id}'::text[]
+    - '{client_addr,client_port}'::text[],
     datid = (SELECT oid FROM pg_database WHERE datname = a.datname), usesysid = 'cleo'::regrole
     FROM pg_stat_activity a WHERE pid = $1`;
     const node = c.cluster.node(1);

@@ -370,6 +370,8 @@ export class NodeCore {
       case 'outcome-is':
       case 'want-table-users':
       case 'table-users':
+      case 'want-logins':
+      case 'logins':
       case 'schema-statement':
       case 'schema-end':
       case 'turns':

@@ -102,7 +102,7 @@ export class BatchExecutor {
     if (makesSerializable(prepared) || serializesOf(kind) === 'reader') this.#context.transaction.isSerializable = true;
     if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
-    this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
+    this.#followsLocal = kind.type === 'local' && kind.forgets.what !== 'everything';
     recordSnapshotImport(this.#context, kind);
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
     if (prepared.setsReads) this.#context.reads.expectChange();

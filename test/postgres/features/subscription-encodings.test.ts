@@ -35,8 +35,8 @@ it.each([
   await one.query(table);
   const conninfo = `host=127.0.0.1 port=${server.port} user=postgres dbname=${database}`;
   await one.query(`CREATE SUBSCRIPTION ${database} CONNECTION '${conninfo}' PUBLICATION p`);
-  const bytes = async () =>
-    (await two.query({ text: `SELECT encode(convert_to(v, '${to}'), 'hex') FROM t`, rowMode: 'array' })).rows.flat();
+  const text = `SELECT encode(convert_to(v, '${to}'), 'hex') FROM t`;
+  const bytes = async () => (await two.query<string[]>({ text, rowMode: 'array' })).rows.flat();
   await expect.poll(bytes).toEqual([stored]);
   await insert(2);
   await expect.poll(bytes).toEqual([stored, stored]);
