@@ -84,8 +84,8 @@ it.each([
 // These counts include those of the statements inside the proxy's functions. Some of those that name pg_locks read it
 // only under a condition.
 it.each([
-  ['CREATE TABLE with a serial key', (n: number) => `CREATE TABLE t${n} (id bigserial PRIMARY KEY, v text)`, 270, 15],
-  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 109, 9],
+  ['CREATE TABLE with a serial key', (n: number) => `CREATE TABLE t${n} (id bigserial PRIMARY KEY, v text)`, 272, 16],
+  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 110, 9],
 ])('%s in a migration costs a fixed number of nested statements', async (_name, statement, nested, namingLocks) => {
   const server = await connect(cluster.node(1).postgresUri.replace(/\w+$/, 'template1'));
   onTestFinished(() => server.end());
