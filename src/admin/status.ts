@@ -49,7 +49,7 @@ export interface ClusterStatus extends Build {
   readonly voiceless: string | null;
   /** The other voters that report having no voting right. */
   readonly voicelessPeers: readonly number[];
-  /** The nodes, including this one, that do not vote until the others have confirmed their copied `data_dir`. */
+  /** The nodes, including this one, that do not vote until the others have confirmed their `data_dir`. */
   readonly unconfirmedCopies?: readonly number[];
   /**
    * The data nodes that run an older proxy, through which a role can escalate its privileges. Witnesses

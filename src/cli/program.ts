@@ -35,6 +35,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
     repair: async () => (await import('./repair.ts')).repairCommand(),
     reclone: async () => (await import('./reclone.ts')).recloneCommand(),
     adopt: async () => (await import('./adopt.ts')).adoptCommand(),
+    'confirm-log': async () => (await import('./confirm-log.ts')).confirmLogCommand(),
     'force-quorum': async () => (await import('./force-quorum.ts')).forceQuorumCommand(),
     restore: async () => (await import('./restore.ts')).restoreCommand(),
   },

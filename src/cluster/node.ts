@@ -7,7 +7,6 @@ import type { Message } from '../consensus/core/messages.ts';
 import type { Founders, VoterState } from '../consensus/core/voting-right.ts';
 import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { Leadership } from '../consensus/core/types.ts';
-import { commandText } from '../runtime/command-text.ts';
 import { HybridClock } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
@@ -105,7 +104,7 @@ export class ClusterNode implements LocalNode {
   /** Lets callers wait for a state of NodeCore. The conditions are checked after it has handled events. */
   readonly conditions = new Conditions();
   readonly heartbeatTimes = new HeartbeatTimes();
-  /** Whether this node waits for the other voters to confirm its copied `data_dir`. */
+  /** Whether this node waits for the other voters to confirm its `data_dir`. */
   isUnconfirmedCopy = false;
   readonly #options: ClusterNodeOptions;
   readonly #lastHeartbeats = new Map<NodeId, Heartbeat>();
@@ -365,7 +364,7 @@ export class ClusterNode implements LocalNode {
     return [...this.#lastHeartbeats].filter(([, { votes }]) => !votes).map(([node]) => node);
   }
 
-  /** The nodes, including this one, that do not vote until their copied `data_dir` is confirmed. */
+  /** The nodes, including this one, that do not vote until their `data_dir` is confirmed. */
   get unconfirmedCopies(): readonly NodeId[] {
     const peers = [...this.#lastHeartbeats].filter(([, { isCopy }]) => isCopy === true).map(([node]) => node);
     return this.isUnconfirmedCopy ? [this.#options.settings.self, ...peers] : peers;
@@ -379,8 +378,8 @@ export class ClusterNode implements LocalNode {
     const copy = this.unconfirmedCopies.at(0);
     if (copy !== undefined)
       return (
-        `data_dir of node ${copy} is a copy that the other voters must confirm: start them all, or run ` +
-        `"${commandText('force-quorum')}" if one is lost`
+        `the other voters must confirm data_dir of node ${copy}: start them all, or see ` +
+        'docs/how-to/lost-majority.md if one is lost'
       );
     const others = this.withoutVotingRight;
     if (others.length === 0) return undefined;

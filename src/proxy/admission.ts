@@ -20,7 +20,7 @@ export interface AdmissionParts {
   readonly lineage: LineageCheck;
   /** The reason why the decision log on disk must not be used, if any. */
   readonly logRefusal: Refusal | undefined;
-  /** Returns why the log cannot be used yet, if `data_dir` is a copy. */
+  /** Returns why the log cannot be used yet, if `data_dir` may have been rolled back. */
   readonly copyRefusal: () => Refusal | undefined;
   /** Returns the index of the last log entry on disk. */
   readonly lastIndex: () => LogIndex;

@@ -16,7 +16,7 @@ import type { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
-import { CopyCheck } from './copy-check.ts';
+import { LogConfirmation } from './log-confirmation.ts';
 import {
   createDeparture,
   createLinks,
@@ -54,12 +54,11 @@ export class Voter {
   readonly #config: Config;
   readonly #log: Logger;
   readonly #options: VoterOptions;
+  readonly #confirmation: LogConfirmation;
   #nodes!: NodeList;
   #departure!: Departure;
   #isStarted = false;
   #isStartDue = false;
-  /** Defined while the log of a copied `data_dir` is unconfirmed. */
-  #copyCheck: CopyCheck | undefined;
 
   constructor(config: Config, log: Logger, options: VoterOptions) {
     const { restored, store, state, metrics } = options;
@@ -75,7 +74,7 @@ export class Voter {
       secrets: this.secrets,
       raft,
       ownLog: state.name,
-      onLogConfirmed: (peer, last) => this.#copyCheck?.onConfirmed(peer, last),
+      onLogConfirmed: (peer, last) => this.#confirmation.onConfirmed(peer, last),
     });
     this.links.metLogs = () => namesToPresent({ ...state, counts: this.#hasVotingRight }, this.peerLogs.records);
     this.referee = createReferee(config, log, metrics, this.secrets.keyring, raft);
@@ -90,7 +89,7 @@ export class Voter {
     });
     const snapshot = restored.snapshot === null ? undefined : decodeSnapshot(restored.snapshot.state);
     this.compaction = new LogCompaction(snapshot, this.raft, options.compactEvery);
-    if (options.isCopy) this.#copyCheck = new CopyCheck({ ...options, raft: this.raft, referee: this.referee, log });
+    this.#confirmation = new LogConfirmation({ ...options, raft: this.raft, referee: this.referee, log });
   }
 
   /** Creates `nodes` and `departure`. They depend on the ClusterNode, which depends on the other parts. */
@@ -113,29 +112,23 @@ export class Voter {
     return this.#departure;
   }
 
-  /** Why this node has not started to vote, if that is because its `data_dir` is a copy. */
+  /** Why this node has not started to vote, if that is because its `data_dir` may have been rolled back. */
   get copyRefusal(): Refusal | undefined {
-    return this.#copyCheck?.refusal;
+    return this.#confirmation.refusal;
   }
 
   start(): void {
     if (this.#isStarted) return;
-    const { node, state, persistConfirmation } = this.#options;
+    const { node, state } = this.#options;
     const refusal = this.copyRefusal;
     node().isUnconfirmedCopy = refusal !== undefined;
     if (refusal !== undefined) {
       if (!this.#isStartDue) this.#log.warn(`this node's vote does not count yet: ${refusal.reason}`);
       this.#isStartDue = true;
-      void this.#copyCheck?.askReferee();
+      void this.#confirmation.askReferee();
       return;
     }
-    if (this.#copyCheck !== undefined) {
-      this.#copyCheck = undefined;
-      this.#log.info('data_dir is a copy, and no voter knows a later state of it');
-      persistConfirmation().catch((error: unknown) => {
-        this.#log.error({ err: error }, 'could not record that the copy of data_dir is confirmed');
-      });
-    }
+    this.#confirmation.accept();
     this.#isStarted = true;
     this.raft.start();
     this.#setObservers();
@@ -145,7 +138,8 @@ export class Voter {
 
   /** Starts to vote, or changes the voters, if that is due. Called periodically. */
   poll(): void {
-    if (this.#isStartDue) this.start();
+    if (this.#isStarted) this.#confirmation.recordPosition();
+    else if (this.#isStartDue) this.start();
     this.#nodes.poll();
     const { disagreement } = this.#nodes;
     if (disagreement !== undefined) this.#options.failed(new Error(disagreement));
@@ -171,5 +165,6 @@ export class Voter {
     this.#isStartDue = false;
     await this.referee?.stop();
     await this.raft.stop();
+    if (this.#isStarted) this.#confirmation.recordPosition();
   }
 }

@@ -126,9 +126,9 @@ export function diagnoseAbsence(status: ClusterStatus, peers: readonly Peer[]): 
       finding(
         'awaiting-voters',
         copies,
-        `${subject(copies, 'has', 'have')} a copied data_dir and cannot vote yet`,
-        'Start all voters, so that they can confirm that no commit is missing. If one is lost, continue with ' +
-          '"pgmm force-quorum"; see docs/how-to/lost-majority.md.',
+        `${subject(copies, 'has', 'have')} an unconfirmed data_dir and cannot vote yet`,
+        'Start all voters, so that they can confirm that no commit is missing. If one is lost, run "pgmm confirm-log" ' +
+          'after a mere restart, or "pgmm force-quorum" after a restore; see docs/how-to/lost-majority.md.',
         silent.map(start),
       ),
     ];

@@ -61,7 +61,7 @@ function refusedLogin(status: ClusterStatus, { message }: Failure): Finding {
 
 /** Whether the server only waits for other nodes, to send a copy or the decision log, or to confirm its data. */
 const isWaiting = ({ code }: Failure): boolean =>
-  ['awaits-copy', 'awaits-peers', 'log-behind', 'copied'].includes(code);
+  ['awaits-copy', 'awaits-peers', 'log-behind', 'copied', 'rebooted'].includes(code);
 
 function unusableServer(status: ClusterStatus, { code, message }: Failure): Finding {
   const { node } = status;

@@ -122,7 +122,7 @@ const megabytes = (bytes: number): string => (bytes / 1e6).toFixed(0);
 function describeVotes({ voiceless, voicelessPeers, unconfirmedCopies = [] }: ClusterStatus): string[] {
   return [
     ...(voiceless === null ? [] : [`this node's vote does not count: ${voiceless}`]),
-    ...unconfirmedCopies.map((node) => `the vote of node ${node} does not count: its data_dir is an unconfirmed copy`),
+    ...unconfirmedCopies.map((node) => `the vote of node ${node} does not count: its data_dir is not confirmed yet`),
     ...voicelessPeers
       .filter((node) => !unconfirmedCopies.includes(node))
       .map((node) => `the vote of node ${node} does not count: it has a new decision log, and must be admitted`),

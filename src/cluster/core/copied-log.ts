@@ -1,10 +1,28 @@
 /**
- * Decides when a node may vote although its `data_dir` is a copy, which may lack entries that it has acknowledged.
+ * Decides when a node may vote although its `data_dir` may lack entries that it has acknowledged.
  * Only the voters with which it decided those entries can know (docs/internals/recovery.md).
  */
 import { majority } from '../../consensus/core/quorum.ts';
 import { REFEREE } from '../../consensus/core/referee.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+
+/** A machine that was restored from a snapshot looks like one that has only been rebooted. */
+export type Doubt = 'copied' | 'rebooted';
+
+interface LogFacts {
+  /** Whether identity.json is a copy. */
+  readonly isCopy: boolean;
+  /** Whether the log has its voting right. */
+  readonly votes: boolean;
+  readonly last: LogIndex;
+  /** An index that the log has reached since the machine started. Undefined if it has not been used in that time. */
+  readonly position: LogIndex | undefined;
+}
+
+export function doubtAbout({ isCopy, votes, last, position }: LogFacts): Doubt | undefined {
+  if (isCopy || (position !== undefined && position > last)) return 'copied';
+  return votes && position === undefined ? 'rebooted' : undefined;
+}
 
 /** A peer whose record of this node's log does not go beyond that log. */
 export interface Confirmation {
@@ -15,6 +33,7 @@ export interface Confirmation {
 }
 
 export interface CopyFacts {
+  readonly doubt: Doubt;
   readonly self: NodeId;
   readonly voters: readonly NodeId[];
   readonly last: LogIndex;
@@ -24,11 +43,15 @@ export interface CopyFacts {
 }
 
 /** Returns the voters whose confirmation is missing. The node may vote if there are none. */
-export function missingConfirmations({ self, voters, last, confirmations, refereeIndex }: CopyFacts): NodeId[] {
+export function missingConfirmations(facts: CopyFacts): NodeId[] {
+  const { doubt, self, voters, last, confirmations, refereeIndex } = facts;
   const peers = [...confirmations.values()];
   const reached = Math.max(last, ...peers.map((peer) => peer.last));
   const hasRefereeConfirmed = refereeIndex !== undefined && refereeIndex <= reached;
+  const voting = peers.filter(({ votes }) => votes).length;
+  // One voter that was not restored suffices. Otherwise no node could be rebooted while another one is down.
+  if (doubt === 'rebooted' && (voting > 0 || hasRefereeConfirmed)) return [];
   // Every majority then includes one of these peers. They need not be in `voters`, which may be outdated.
-  if (peers.filter(({ votes }) => votes).length > voters.length - majority(voters.length)) return [];
+  if (voting > voters.length - majority(voters.length)) return [];
   return voters.filter((id) => id !== self && !(id === REFEREE ? hasRefereeConfirmed : confirmations.has(id)));
 }

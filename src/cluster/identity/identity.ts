@@ -73,6 +73,7 @@ export interface Refusal {
     | 'went-back'
     | 'log-behind'
     | 'copied'
+    | 'rebooted'
     | 'unrelated'
     | 'founders-differ';
   readonly reason: string;

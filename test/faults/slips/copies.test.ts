@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect } from 'vitest';
 import { askStatus } from '../../../src/cli/status/ask.ts';
 import { IdentityFile } from '../../../src/cluster/identity/identity.ts';
+import { VolatilePosition } from '../../../src/cluster/identity/volatile-position.ts';
 import { copyDirectory } from '../../support/data-copy.ts';
 import type { Machine } from '../../support/machine.ts';
 import { DIRECT, SHOP, swap, testSlips, type Scene } from './scene.ts';
@@ -28,7 +29,12 @@ const isChecked = (machine: Machine): Promise<unknown> =>
   hasRow(machine, 'the proxy checks its server', `SELECT FROM pg_stat_activity WHERE application_name = 'pgmm health'`);
 
 /** Puts old copies of some directories in place on nodes 2 and 3 at once. The newer ones are kept as `new`. */
-async function rollBackTwo(s: Scene, paths?: (machine: Machine) => string[], meanwhile?: () => unknown): Promise<void> {
+async function rollBackTwo(
+  s: Scene,
+  paths?: (machine: Machine) => string[],
+  meanwhile?: () => unknown,
+  afterwards?: (machine: Machine) => unknown,
+): Promise<void> {
   const both = [s.two, s.three];
   await s.whileOff(both, () => s.snapshot(both, 'old'));
   await s.advance();
@@ -36,6 +42,7 @@ async function rollBackTwo(s: Scene, paths?: (machine: Machine) => string[], mea
     await meanwhile?.();
     await s.snapshot(both, 'new');
     await s.restore(both, 'old', paths);
+    for (const machine of both) await afterwards?.(machine);
   });
 }
 
@@ -46,6 +53,17 @@ async function move(s: Scene, machines: readonly Machine[]): Promise<void> {
   await s.restore(machines, 'moved');
 }
 
+const loseMemory = ({ dataDir }: Machine): void =>
+  rmSync(new VolatilePosition(new IdentityFile(dataDir).current!.log).path);
+
+/** The snapshot of a disk has the original files, and its machine must be started. */
+async function asSnapshot(machine: Machine): Promise<void> {
+  const file = new IdentityFile(machine.dataDir);
+  await file.save({ ...file.current!, isCopy: undefined });
+  loseMemory(machine);
+}
+
+const REBOOTED = 'the machine has restarted, and node 1 must confirm';
 const AWAITS_ONE = 'data_dir is a copy, and node 1 must confirm';
 
 testSlips({
@@ -113,7 +131,7 @@ testSlips({
     await s.expectRefused(s.three, AWAITS_ONE);
     await expect
       .poll(() => s.insert(s.two).catch((error: unknown) => error), { timeout: 30_000 })
-      .toMatchObject({ code: '57P03', detail: expect.stringMatching(/node 3 is a copy.*force-quorum/) as string });
+      .toMatchObject({ code: '57P03', detail: expect.stringMatching(/must confirm data_dir of node 3/) as string });
     await s.whileOff([s.three], () => s.restore([s.three], 'new'));
     await s.boot([s.one]);
   },
@@ -147,15 +165,10 @@ testSlips({
   },
 
   'the disks of two machines are rolled back while the third is off': async (s) => {
-    await rollBackTwo(s, undefined, () => s.powerOff([s.one]));
-    // The snapshot of a disk has the original files, so nothing can tell the two of the rollback yet.
-    await s.whileOff([s.two, s.three], async () => {
-      for (const { dataDir } of [s.two, s.three]) {
-        const file = new IdentityFile(dataDir);
-        await file.save({ ...file.current!, isCopy: undefined });
-      }
-    });
-    // Their log grows beyond its former end.
+    await rollBackTwo(s, undefined, () => s.powerOff([s.one]), asSnapshot);
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, REBOOTED);
+    // The operator confirms the log by mistake, and it grows beyond its former end.
+    await s.two.pgmm('confirm-log');
     await s.one.startPostgres();
     const { decided } = new IdentityFile(s.one.dataDir).current!;
     let id = 0;
@@ -170,6 +183,41 @@ testSlips({
     expect(await s.two.values('SELECT id FROM t WHERE id < 0', DIRECT)).toContain(id);
     await s.expectRows(s.one);
     await s.reset();
+  },
+
+  'two directories are renamed back after their copies have run': async (s) => {
+    const both = [s.two, s.three];
+    const swapAll = (): void =>
+      both
+        .flatMap(({ dataDir, postgresData }) => [dataDir, postgresData])
+        .forEach((path) => swap(path, `${path}.moved`));
+    await s.whileOff(both, () => s.snapshot(both, 'moved').then(swapAll));
+    await s.advance();
+    await s.powerOff([s.one]);
+    await s.whileOff(both, swapAll);
+    for (const machine of both) await s.expectRefused(machine, AWAITS_ONE);
+    await s.whileOff(both, swapAll);
+    await s.write(s.two);
+    await s.boot([s.one]);
+  },
+
+  'the power of all machines fails, and later that of one while another is off': async (s) => {
+    await s.whileOff(s.all, () => s.all.forEach(loseMemory));
+    await s.expectEqualMembers();
+    await s.powerOff([s.one]);
+    await s.whileOff([s.two], () => loseMemory(s.two));
+    await s.write(s.two);
+    await s.boot([s.one]);
+  },
+
+  'the power of all machines fails, and one of them returns late': async (s) => {
+    await s.powerOff([s.one]);
+    await s.whileOff([s.two, s.three], () => [s.two, s.three].forEach(loseMemory));
+    for (const machine of [s.two, s.three]) await s.expectRefused(machine, REBOOTED);
+    expect(JSON.stringify((await askStatus(s.two.admin)).findings)).toContain('confirm-log');
+    expect(await s.three.pgmm('confirm-log')).toContain('votes again');
+    await s.write(s.two);
+    await s.boot([s.one]);
   },
 
   'the record of commits is deleted from a server': async (s) => {
