@@ -96,7 +96,7 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
     taintedRelations: tainted.relation,
     hiddenAdvisory: await findHiddenAdvisory(calls, users),
     migrating: calls.migrating,
-    storedXids: await findStoredXids(definitions),
+    storedXids: await findStoredXids(client, definitions),
     defersTriggers:
       (await DEFERS_TEMPORARY.run(client, deferring)).length > 0 ? 'makes temporary' : deferring.length > 0,
   };

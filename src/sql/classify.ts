@@ -49,7 +49,7 @@ import { mayEndTransactions } from './text/procedure-text.ts';
 import { hasComputedBound, asNestedStatement } from './schema/partition-bounds.ts';
 import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
-import { withDeclaredIdentities } from './dumped-identities.ts';
+import { withDeclaredValues } from './dumped-catalogs.ts';
 import { foreseeLocks } from './schema/table-locks.ts';
 import { copyOfPossibleTemporary, temporarySchemaCheck } from './temporary/other-sessions.ts';
 import { temporaryFunction } from './temporary/temporary-functions.ts';
@@ -173,8 +173,7 @@ function withTables(kind: StatementKind, foresee: () => StatementKind['tables'])
 const textOf = ({ start, end }: RawStatement, sql: Buffer, charset: Charset): string =>
   sql.toString(charset === 'utf8' ? 'utf8' : 'latin1', start, end);
 
-const rewriteSelect = (query: string): Rewrite | undefined =>
-  withDeclaredIdentities(query) ?? withClusterFunctions(query);
+const rewriteSelect = (query: string): Rewrite | undefined => withDeclaredValues(query) ?? withClusterFunctions(query);
 
 function classifyStatement(
   statement: RawStatement,

@@ -1,7 +1,7 @@
 import type { Lsn } from '../runtime/ids.ts';
 import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory-locks/advisory.ts';
-import { IDENTITY_COLUMNS } from './dumped-identities.ts';
+import { DUMPED_COLUMNS } from './dumped-catalogs.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
@@ -127,12 +127,14 @@ function hashSequences(names: SequenceNames = ''): ReadonlySet<number> {
 export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
-  const { idTables, defaultTables, functions, views } = names.storedXids ?? NO_STORED_XIDS;
-  const xidUses = [SNAPSHOT_FUNCTIONS, CURRENT_ID_FUNCTIONS, idTables, defaultTables, functions, views].flat();
+  const { idTables, defaultTables, functions, views, onInsert, onUpdate, onDelete } =
+    names.storedXids ?? NO_STORED_XIDS;
+  const xidObjects = [idTables, defaultTables, functions, views, onInsert, onUpdate, onDelete];
+  const xidUses = [SNAPSHOT_FUNCTIONS, CURRENT_ID_FUNCTIONS, ...xidObjects].flat();
   const positions = ['pg_sequences', 'is_called', ...(isIncomplete(names) ? ['last_value'] : [])];
   return {
     watched: new Set(
-      [...positions, ...xidUses, ...ROW_VERSION_COLUMNS, ...IDENTITY_COLUMNS, 'pg_settings'].map(hashName),
+      [...positions, ...xidUses, ...ROW_VERSION_COLUMNS, ...DUMPED_COLUMNS, 'pg_settings'].map(hashName),
     ),
     sequences: hashSequences(names.sequenceNames),
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),

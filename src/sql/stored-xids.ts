@@ -17,6 +17,10 @@ export interface StoredXids {
   /** The functions and views that store snapshots or compare IDs, also through others. */
   readonly functions: readonly string[];
   readonly views: readonly string[];
+  /** The relations in which a change of each kind can fire one of those functions as a trigger. */
+  readonly onInsert: readonly string[];
+  readonly onUpdate: readonly string[];
+  readonly onDelete: readonly string[];
 }
 
 export const NO_STORED_XIDS: StoredXids = {
@@ -27,6 +31,9 @@ export const NO_STORED_XIDS: StoredXids = {
   defaultTables: [],
   functions: [],
   views: [],
+  onInsert: [],
+  onUpdate: [],
+  onDelete: [],
 };
 
 /** The values of the setting `session.stored_transaction_ids`. */
@@ -98,6 +105,24 @@ function findIdComparison(tokens: readonly string[], known: StoredXids): string 
   return tokens.some(isOrdered) ? known.idTables.find(isNamed) : undefined;
 }
 
+/** Returns the relation whose trigger a statement or a function's body can fire. */
+function findTrigger(tokens: readonly string[], { onInsert, onUpdate, onDelete }: StoredXids): string | undefined {
+  if (onInsert.length + onUpdate.length + onDelete.length === 0) return undefined;
+  const words = tokens.filter((token) => token !== 'only');
+  const has = (word: string): boolean => words.includes(word);
+  const targets = (word: string): string[] => relationsAfter(words, [word]).map(([, name]) => name);
+  // ON CONFLICT and MERGE can update or delete the rows of the relation after INTO.
+  const into = targets('into');
+  const deleted = words.flatMap((word, at) =>
+    word === 'delete' ? relationsAfter(words.slice(at + 1, at + 5), ['from']).map(([, name]) => name) : [],
+  );
+  return (
+    [...(has('insert') ? into : []), ...(has('from') ? targets('copy') : [])].find((name) => onInsert.includes(name)) ??
+    [...(has('update') ? into : []), ...targets('update')].find((name) => onUpdate.includes(name)) ??
+    [...(has('delete') ? into : []), ...deleted].find((name) => onDelete.includes(name))
+  );
+}
+
 /** Returns the object through which a statement or a function's body is affected, such as `table "outbox"`. */
 export function findXidUse(tokens: readonly string[], known: StoredXids): string | undefined {
   const calls = new Set(tokens.filter((_, at) => tokens[at + 1] === '('));
@@ -115,7 +140,9 @@ export function findXidUse(tokens: readonly string[], known: StoredXids): string
       table ??= read.find(([first, name]) => /^(?!pg_)[^(]/.test(first) && !calls.has(name))?.[1];
   }
   table ??= findIdComparison(tokens, known);
-  return table && `table "${table}"`;
+  if (table !== undefined) return `table "${table}"`;
+  const firing = findTrigger(tokens, known);
+  return firing && `a trigger of relation "${firing}"`;
 }
 
 /** Lists the objects that an operator must know of. */

@@ -113,6 +113,44 @@ describe('stored transaction IDs', () => {
   });
 });
 
+describe('a trigger that compares transaction IDs', () => {
+  beforeAll(async () => {
+    await c.on(
+      1,
+      `CREATE TABLE owner (id int PRIMARY KEY); CREATE TABLE outer_table (id int);
+      CREATE TABLE versioned (id int PRIMARY KEY, owner int REFERENCES owner ON DELETE SET NULL) PARTITION BY LIST (id);
+      CREATE TABLE part PARTITION OF versioned DEFAULT; CREATE VIEW shown AS TABLE versioned;
+      CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN IF old.xmin::text = txid_current()::text THEN RETURN NULL; END IF; RETURN new; END';
+      CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE versioned SET id = id; RETURN new; END'`,
+    );
+    await c.on(
+      1,
+      `CREATE TRIGGER keep BEFORE UPDATE ON part FOR EACH ROW EXECUTE FUNCTION keep();
+      CREATE TRIGGER pass AFTER INSERT ON outer_table EXECUTE FUNCTION pass()`,
+    );
+  });
+
+  it.each([
+    ['UPDATE ONLY part SET id = 1', 'part'],
+    ['UPDATE versioned SET id = 1', 'versioned'],
+    ['UPDATE shown SET id = 1', 'shown'],
+    ['INSERT INTO part VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 2', 'part'],
+    ['MERGE INTO part USING owner ON true WHEN MATCHED THEN UPDATE SET id = 2', 'part'],
+    ['DELETE FROM owner', 'owner'],
+    ['INSERT INTO outer_table VALUES (1)', 'outer_table'],
+    ['COPY outer_table FROM STDIN', 'outer_table'],
+  ])('refuses %s', async (sql, relation) => {
+    await expect.poll(async () => (await c.refusal(2, sql))?.message).toContain(`a trigger of relation "${relation}"`);
+  });
+
+  it('refuses no other statement, and none once it is dropped', async () => {
+    await c.on(2, 'INSERT INTO part VALUES (7)', 'SELECT FROM part FOR UPDATE', 'UPDATE owner SET id = 1');
+    await c.on(2, 'DROP TRIGGER keep ON part');
+    await expect.poll(() => c.refusal(2, 'INSERT INTO outer_table VALUES (1)')).toBeUndefined();
+  });
+});
+
 describe("the manual's recipes deliver every row once", () => {
   const page = readFileSync('docs/how-to/outbox.md', 'utf8');
   const [outbox, take, log, append, read] = Array.from(page.matchAll(/```sql\n(.*?)```/gs), ([, sql]) => sql);

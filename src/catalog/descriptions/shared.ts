@@ -1,5 +1,5 @@
 // The catalogs that all databases of a server share.
-import { ownLimit } from '../../postgres/lifted-limit.ts';
+import { ownLimit } from '../../sql/lifted-limit.ts';
 import {
   added,
   compared,

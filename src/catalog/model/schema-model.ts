@@ -15,6 +15,7 @@ import { RELATIONS, type RelationDefinition } from './relations.ts';
 import { SessionDependenceCache } from './session-dependence.ts';
 import { SequenceNameList } from './sequence-names.ts';
 import { SchemaEffectsCache } from './session-effects.ts';
+import { findStoredXids } from './stored-xids.ts';
 
 const CONSTRAINED_DOMAINS = `ARRAY(
   SELECT contypid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contypid >= ${FIRST_USER_OID})`;
@@ -151,11 +152,15 @@ export class SchemaModel {
     await this.#implicitCalls.refreshAll(calls);
     await this.#relations.refresh(new Set(oids.flatMap((oid) => [oid, this.#tablesOfKeys.get(oid) ?? oid])));
     await this.#loadMissingTypes();
+    const wasAnalyzed = this.#analyzed !== undefined;
     this.#analyzed ??= await analyzeSafety(client, this.#definitions);
     this.#analyzed = await withImplicitLocks(client, this.#definitions, this.#analyzed);
+    // Any table can get a trigger that calls such a function.
+    const mayFire = wasAnalyzed && (this.#analyzed.storedXids?.functions.length ?? 0) > 0;
     if (this.#safety?.hiddenAdvisory !== this.#analyzed.hiddenAdvisory)
       this.#safety = {
         ...this.#analyzed,
+        ...(mayFire && { storedXids: await findStoredXids(client, this.#definitions) }),
         dependsOnSession: await this.#dependence.read(client),
         sessionEffects: await this.#effects.read(this.#definitions),
         sequenceNames: this.#sequenceNames.read(this.#definitions),

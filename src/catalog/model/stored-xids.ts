@@ -1,3 +1,4 @@
+import type { ClientBase } from 'pg';
 import { forEachPaced } from '../../runtime/pace.ts';
 import {
   CURRENT_ID_FUNCTIONS,
@@ -10,6 +11,7 @@ import {
 } from '../../sql/stored-xids.ts';
 import type { Expression } from './expression.ts';
 import type { Definitions } from './objects.ts';
+import { OidQuery } from './query.ts';
 import type { ColumnDefinition, RelationDefinition } from './relations.ts';
 
 const [BIGINT, XID8] = [20, 5069];
@@ -31,8 +33,35 @@ export const XID_RELATIONS = `SELECT attrelid FROM pg_catalog.pg_attribute
 WHERE atttypid IN (${[XID8, ...SNAPSHOT_TYPES].join()}) OR atttypid = ${BIGINT} AND attname ~ '${ID_COLUMN.source}'
 UNION SELECT adrelid FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ':funcid (${CURRENT_ID.join('|')}) '`;
 
-/** Finds the tables that store transaction IDs or snapshots, and the functions and views that rely on them. */
-export async function findStoredXids({ relations, functions, builtIns }: Definitions): Promise<StoredXids> {
+/** The bits of pg_trigger.tgtype. */
+const EVENTS = { onInsert: 4, onDelete: 8, onUpdate: 16 } as const;
+const CHANGE = EVENTS.onDelete | EVENTS.onUpdate;
+
+/** Finds the relations whose changes fire the given functions, also through partitions, foreign keys and views. */
+const FIRING = new OidQuery<{ name: string; events: number }>(
+  'firing relations',
+  `WITH RECURSIVE firing (relation, events) AS (
+    SELECT t.tgrelid, t.tgtype::int FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_trigger t ON t.oid = d.objid
+    WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.refobjid = ANY ($1)
+      AND d.classid = 'pg_catalog.pg_trigger'::pg_catalog.regclass AND t.tgenabled IN ('O', 'A')
+    UNION
+    SELECT n.* FROM firing f, LATERAL (
+      SELECT inhparent, f.events FROM pg_catalog.pg_inherits WHERE inhrelid = f.relation
+      UNION ALL
+      SELECT confrelid, CASE WHEN confdeltype IN ('a', 'r') THEN 0 ELSE ${EVENTS.onDelete} END
+        | CASE WHEN confupdtype IN ('a', 'r') THEN 0 ELSE ${EVENTS.onUpdate} END
+      FROM pg_catalog.pg_constraint WHERE conrelid = f.relation AND contype = 'f' AND f.events & ${CHANGE} <> 0
+      UNION ALL
+      SELECT r.ev_class, f.events FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_rewrite r ON r.oid = d.objid
+      WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = f.relation
+        AND d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass) n)
+  SELECT c.relname AS name, pg_catalog.bit_or(f.events) AS events
+  FROM firing f JOIN pg_catalog.pg_class c ON c.oid = f.relation GROUP BY 1`,
+);
+
+/** Finds the tables that store transaction IDs or snapshots, and the functions, views and triggers that use them. */
+export async function findStoredXids(client: ClientBase, definitions: Definitions): Promise<StoredXids> {
+  const { relations, functions, builtIns } = definitions;
   const found: Record<keyof StoredXids, string[]> = {
     idTables: [],
     idColumns: [],
@@ -41,6 +70,9 @@ export async function findStoredXids({ relations, functions, builtIns }: Definit
     defaultTables: [],
     functions: [],
     views: [],
+    onInsert: [],
+    onUpdate: [],
+    onDelete: [],
   };
   const asTokens = (query: Expression | undefined): string[] => [
     ...(query?.functions ?? []).flatMap((oid) => [
@@ -74,6 +106,13 @@ export async function findStoredXids({ relations, functions, builtIns }: Definit
       list.push(name);
       next.push(name);
     });
+    const oids = [...functions].flatMap(([oid, { name }]) => (next.includes(name) ? [oid] : []));
+    for (const { name, events } of await FIRING.run(client, oids))
+      for (const key of Object.keys(EVENTS) as (keyof typeof EVENTS)[])
+        if ((events & EVENTS[key]) !== 0 && !found[key].includes(name)) {
+          found[key].push(name);
+          next.push(name);
+        }
     added = next;
   }
   for (const list of Object.values(found)) list.sort();

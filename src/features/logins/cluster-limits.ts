@@ -12,7 +12,7 @@ type Standing = 'admitted' | 'contested' | 'refused';
 
 /**
  * As in PostgreSQL, a client is counted before it counts, so no two can take the last place. Of several that exceed the
- * limit together, the younger ones give way. Clocks affect only that choice.
+ * limit together, the younger ones are refused. Clocks affect only that choice.
  */
 function standingOf(start: number, counted: readonly ListedBackend[], limit: number): Standing {
   if (counted.length <= limit) return 'admitted';

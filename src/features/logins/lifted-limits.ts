@@ -1,4 +1,4 @@
-import { LIFT_LIMIT, RESTORE_LIMITS } from '../../postgres/lifted-limit.ts';
+import { LIFT_LIMIT, RESTORE_LIMITS } from '../../sql/lifted-limit.ts';
 import { FailureLog } from '../../runtime/failure-log.ts';
 import type { Logger } from '../../runtime/log.ts';
 
@@ -9,7 +9,7 @@ const TICKET_TIME = 60_000;
 
 type Run = (sql: string, values: unknown[]) => Promise<unknown>;
 
-/** Lifts the server's own limit of a database while clients log in to it; see postgres/lifted-limit.ts. */
+/** Lifts the server's own limit of a database while clients log in to it; see sql/lifted-limit.ts. */
 export class LiftedLimits {
   readonly #run: Run;
   readonly #failures: FailureLog;

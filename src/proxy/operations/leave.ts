@@ -5,7 +5,7 @@ import { uninstallCatalog } from '../../catalog/install.ts';
 import { LockBudget } from '../../catalog/lock-budget.ts';
 import { EVENT_TRIGGERS } from '../../catalog/sql/triggers/event-triggers.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
-import { RESTORE_LIMITS } from '../../postgres/lifted-limit.ts';
+import { RESTORE_LIMITS } from '../../sql/lifted-limit.ts';
 import type { Config } from '../../config/schema.ts';
 import { markDeparted } from '../../replication/databases/departed-databases.ts';
 import { findDatabases, pickDatabases } from '../../replication/databases/known-databases.ts';

@@ -1,7 +1,7 @@
 import { basename } from 'node:path';
 import type { NamedStatement } from '../../postgres/connection.ts';
 import type { ConnectionLimits } from '../../ports/logins.ts';
-import { ownLimit } from '../../postgres/lifted-limit.ts';
+import { ownLimit } from '../../sql/lifted-limit.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readBoolean } from '../../sql/transactions.ts';
 import { AuthFiles, type Field } from './auth-file.ts';

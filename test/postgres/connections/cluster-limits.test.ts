@@ -1,13 +1,16 @@
+import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { checkPostgres } from '../../../src/cli/check.ts';
 import { PlaygroundDirectory } from '../../../src/cli/dev/directory.ts';
 import { loadConfig } from '../../../src/config/load.ts';
-import { LIFT_LIMIT } from '../../../src/postgres/lifted-limit.ts';
+import { LIFT_LIMIT } from '../../../src/sql/lifted-limit.ts';
 import { openClient } from '../../support/clients.ts';
 import { useCluster } from '../../support/fixture.ts';
+import { testedBin } from '../../support/postgres.ts';
 import { queryOnce } from '../../support/query-once.ts';
 import { isReady } from '../../support/ready.ts';
 import { addressOf, startRouter } from '../../support/router/router.ts';
@@ -77,6 +80,11 @@ describe('CONNECTION LIMIT of a database', () => {
     await (await c.direct(3)).query(LIFT_LIMIT, ['small', 32]);
     expect(await direct(3, LIMIT)).not.toEqual([{ datconnlimit: 4 }]);
     await c.expectSame();
+    for (const sql of [LIMIT, 'SELECT d."datconnlimit" FROM pg_catalog.pg_database d WHERE d.datconnlimit = 4'])
+      expect((await c.on(3, sql)).rows).toEqual([{ datconnlimit: 4 }]);
+    const dump = ['--create', '--schema-only', c.cluster.node(3).uri.replace(/[^/]+$/, 'small')];
+    const { stdout } = await promisify(execFile)(join(testedBin, 'pg_dump'), dump);
+    expect(stdout).toContain('CONNECTION LIMIT = 4;');
     await restartProxy(3);
     await expect.poll(() => direct(3, LIMIT)).toEqual([{ datconnlimit: 4 }]);
   });

@@ -123,7 +123,7 @@ BEGIN
 END
 $function$;
 
--- Returns the replica identity that a table would have without the proxy, for sql/dumped-identities.ts.
+-- Returns the replica identity that a table would have without the proxy, for sql/dumped-catalogs.ts.
 CREATE OR REPLACE FUNCTION multimaster.declared_identity(relation oid, current "char") RETURNS "char"
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 #variable_conflict use_variable
