@@ -1,4 +1,5 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
+import { FailureLog } from '../../runtime/failure-log.ts';
 import type { Logger } from '../../runtime/log.ts';
 
 interface Options {
@@ -15,11 +16,13 @@ interface Options {
  */
 export class ActivityViews {
   readonly #options: Options;
+  readonly #failures: FailureLog;
   /** For each database that was opened, whether its view is yet to be extended. */
   readonly #isDue = new Map<string, boolean>();
 
   constructor(options: Options) {
     this.#options = options;
+    this.#failures = new FailureLog(options.log, 'could not add columns to multimaster.activity; retrying');
   }
 
   add(database: string): void {
@@ -27,7 +30,7 @@ export class ActivityViews {
   }
 
   async poll(): Promise<void> {
-    const { control, mayExtend, log } = this.#options;
+    const { control, mayExtend } = this.#options;
     if (!mayExtend()) return;
     for (const [database, isDue] of this.#isDue) {
       const client = isDue ? control(database) : undefined;
@@ -35,7 +38,7 @@ export class ActivityViews {
       this.#isDue.set(database, false);
       await client.ask('SELECT multimaster.extend_activity()').catch((error: unknown) => {
         this.#isDue.set(database, true);
-        log.debug({ err: error, database }, 'could not add columns to multimaster.activity yet');
+        this.#failures.add(error, { database });
       });
     }
   }

@@ -11,7 +11,7 @@ import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { SettingChange } from '../../sql/jobs/jobs.ts';
 import type { Needs } from './obstacles.ts';
-import { SettingsFile } from './settings-file.ts';
+import { SettingsFile, undoCheck } from './settings-file.ts';
 
 export const SETTINGS_SERVICE = 'server settings';
 
@@ -132,11 +132,13 @@ export class LocalSettings implements CommandService {
       if (request.operation === 'store') return await this.#storeUpTo(request.input);
       return await this.#withFile(async (file, client) => {
         const recorded = (await client.ask<{ name: string }>(RECORDED_NAMES)).rows.map(({ name }) => name);
-        if (request.operation === 'check') return await check(file, request.input, recorded);
+        if (request.operation === 'check') return await check(file, request.input, recorded, this.#options.self);
         const { removed, kept } = await file.planReset();
         return { removed: [...removed, ...recorded], kept };
       });
     } catch (error) {
+      // A check that has lost its connection may have left its value.
+      this.#dueAt = 0;
       return { error: toReport(asPgError(error)) };
     }
   }
@@ -147,7 +149,17 @@ export class LocalSettings implements CommandService {
 
   #withFile<Result>(task: (file: SettingsFile, client: ControlClient) => Promise<Result>): Promise<Result> {
     const { withServer, needs } = this.#options;
-    return withServer(async (client) => await task(await SettingsFile.open(client, needs()), client));
+    return withServer(async (client) => {
+      await this.#undoCheck(client);
+      return await task(await SettingsFile.open(client, needs()), client);
+    });
+  }
+
+  /** A server that has restarted during a check may be running with the value that was only to be validated. */
+  async #undoCheck(client: ControlClient): Promise<void> {
+    if (!(await undoCheck(client, this.#options.self))) return;
+    await client.ask('SELECT pg_reload_conf()');
+    this.#options.onChanged();
   }
 
   async #storeUpTo(index: number): Promise<SettingsAnswer> {
@@ -172,6 +184,7 @@ export class LocalSettings implements CommandService {
   /** Returns true if no change is left. */
   async #store(client: ControlClient): Promise<boolean> {
     const { self, needs, onChanged, log } = this.#options;
+    await this.#undoCheck(client);
     const { rows } = await client.ask<Recorded>(UNSTORED, [self]);
     const refused = new Map<string, string>();
     if (rows.length > 0) {
@@ -195,9 +208,14 @@ export class LocalSettings implements CommandService {
   }
 }
 
-async function check(file: SettingsFile, change: SettingChange, recorded: readonly string[]): Promise<SettingsAnswer> {
+async function check(
+  file: SettingsFile,
+  change: SettingChange,
+  recorded: readonly string[],
+  self: NodeId,
+): Promise<SettingsAnswer> {
   try {
-    await file.check(change);
+    await file.check(change, self);
   } catch (error) {
     // After an upgrade of PostgreSQL, a recorded setting may no longer exist. RESET must still remove it.
     const isObsolete = asPgError(error).sqlstate === '42704' && recorded.includes(change.name);

@@ -7,11 +7,21 @@ const FACTS = `SELECT pg_read_file('/proc/meminfo', 0, 65536, true) AS memory,
   (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR') AS libdir, current_setting('dynamic_library_path') AS path`;
 
 /**
- * Whether a file is a module of PostgreSQL, all of which export this symbol; null if there is no such file. Loading the
+ * Whether a file is a module for this major version of PostgreSQL; null if there is no such file. The magic block of a
+ * module has the version, FUNC_MAX_ARGS, INDEX_MAX_KEYS and NAMEDATALEN, in the byte order of its machine. Loading the
  * file would tell more, but would run its code in a way that it may not expect.
  */
-const IS_MODULE = `SELECT CASE WHEN NOT isdir THEN position('Pg_magic_func'::bytea IN pg_read_binary_file($1)) > 0 END
-  AS "isModule" FROM pg_stat_file($1, true)`;
+const IS_MODULE = `WITH magic (numbers) AS (
+  SELECT ARRAY[current_setting('server_version_num')::int / 10000 * 100, current_setting('max_function_args')::int,
+    current_setting('max_index_keys')::int, current_setting('max_identifier_length')::int + 1]
+), blocks (big, little) AS (
+  SELECT string_agg(int4send(n), '' ORDER BY i), string_agg(int4send(n % 256 << 24 | (n / 256 << 16)), '' ORDER BY i)
+  FROM magic, unnest(numbers) WITH ORDINALITY u (n, i)
+)
+SELECT CASE WHEN NOT isdir THEN (
+  SELECT position('Pg_magic_func'::bytea IN f) > 0 AND position(big IN f) + position(little IN f) > 0
+  FROM pg_read_binary_file($1) f) END AS "isModule"
+FROM pg_stat_file($1, true), blocks`;
 
 const SUFFIXES = ['', '.so', '.dylib', '.dll'];
 

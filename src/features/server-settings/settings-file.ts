@@ -1,6 +1,7 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { belongsToMachine, isCustom, readServerSettings, type ServerSettings } from '../../postgres/server-settings.ts';
 import { PgError } from '../../runtime/errors.ts';
+import type { NodeId } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { SettingChange } from '../../sql/jobs/jobs.ts';
 import { readMachine } from './machine.ts';
@@ -18,6 +19,32 @@ const IN_USE = `SELECT (SELECT count(*) FROM pg_replication_slots)::int AS slots
 /** Returns the text that ALTER SYSTEM writes to the file, apart from quotes that make no difference. */
 const flatten = (name: string, values: readonly string[]): string =>
   values.map((value) => (QUOTED_LIST.test(name) && !/^\w+$/.test(value) ? quote(value) : value)).join(', ');
+
+/** The row of multimaster.stored_setting that has the former value while another is being validated. */
+const UNDO = `' undo'`;
+const RECORD_UNDO = `INSERT INTO multimaster.stored_setting VALUES (${UNDO}, $1, $2)
+ON CONFLICT (name) DO UPDATE SET change = excluded.change, node = excluded.node`;
+const READ_UNDO = `SELECT change FROM multimaster.stored_setting WHERE name = ${UNDO} AND node = $1`;
+const FORGET_UNDO = `DELETE FROM multimaster.stored_setting WHERE name = ${UNDO}`;
+
+async function alterSystem(client: ControlClient, { name, values }: SettingChange): Promise<void> {
+  // Before PostgreSQL 17, ALTER SYSTEM accepts a custom setting only if the session has a value for it.
+  if (isCustom(name))
+    await client.ask(`SELECT set_config($1, '', true) WHERE current_setting($1, true) IS NULL`, [name]);
+  const target = name.split('.').map(quote).join('.');
+  await client.ask(
+    values === null ? `ALTER SYSTEM RESET ${target}` : `ALTER SYSTEM SET ${target} = ${values.map(literal).join()}`,
+  );
+}
+
+/** Restores the value that `SettingsFile.check` has replaced, also after a crash. Returns whether there was one. */
+export async function undoCheck(client: ControlClient, self: NodeId): Promise<boolean> {
+  const row = (await client.ask<{ change: string }>(READ_UNDO, [self])).rows.at(0);
+  if (row === undefined) return false;
+  await alterSystem(client, JSON.parse(row.change) as SettingChange);
+  await client.ask(FORGET_UNDO);
+  return true;
+}
 
 /** The local server's postgresql.auto.conf, for one task on one connection. */
 export class SettingsFile {
@@ -46,21 +73,30 @@ export class SettingsFile {
   }
 
   /** Throws if `store` would, and leaves the file's values as they were. */
-  async check(change: SettingChange): Promise<void> {
+  async check(change: SettingChange, self: NodeId): Promise<void> {
     const { name, values } = change;
     await this.#refuseObstacles(change);
     const former = this.#stored.get(name);
     const isCertain = QUOTED_LIST.test(name) ? this.#settings.known.has(name) : values === null && former !== undefined;
     if (isCertain) return;
     // PostgreSQL can validate most values only by storing them.
-    await this.#alter(change);
-    if (values !== null) await this.#alter({ name, values: former === undefined ? null : [former] });
+    if (values === null) return alterSystem(this.#client, change);
+    const undo: SettingChange = { name, values: former === undefined ? null : [former] };
+    await this.#client.ask(RECORD_UNDO, [JSON.stringify(undo), self]);
+    try {
+      await alterSystem(this.#client, change);
+    } catch (error) {
+      // After a lost connection this fails too, and the record stays.
+      await this.#client.ask(FORGET_UNDO);
+      throw error;
+    }
+    await undoCheck(this.#client, self);
   }
 
   async store(change: SettingChange): Promise<void> {
     if (change.values === null && this.#settings.isComplete && !this.#stored.has(change.name)) return;
     await this.#refuseObstacles(change);
-    await this.#alter(change);
+    await alterSystem(this.#client, change);
     this.#stored = this.#after(this.#stored, change);
   }
 
@@ -116,15 +152,5 @@ export class SettingsFile {
         ? `cannot reset parameter "${name}"`
         : `invalid value for parameter "${name}": "${values.join(', ')}"`;
     throw new PgError('22023', message, obstacle);
-  }
-
-  async #alter({ name, values }: SettingChange): Promise<void> {
-    // Before PostgreSQL 17, ALTER SYSTEM accepts a custom setting only if the session has a value for it.
-    if (isCustom(name))
-      await this.#client.ask(`SELECT set_config($1, '', true) WHERE current_setting($1, true) IS NULL`, [name]);
-    const target = name.split('.').map(quote).join('.');
-    await this.#client.ask(
-      values === null ? `ALTER SYSTEM RESET ${target}` : `ALTER SYSTEM SET ${target} = ${values.map(literal).join()}`,
-    );
   }
 }

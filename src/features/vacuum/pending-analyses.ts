@@ -1,5 +1,6 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { asPgError } from '../../postgres/errors.ts';
+import { FailureLog } from '../../runtime/failure-log.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { WorkSession } from '../jobs/work-session.ts';
@@ -45,6 +46,7 @@ interface Options extends VacuumSessionOptions {
  */
 export class PendingAnalyses {
   readonly #options: Options;
+  readonly #failures: FailureLog;
   readonly #lifecycle = new Lifecycle();
   /** The databases that may have such tables. */
   readonly #due = new Set<string>();
@@ -53,6 +55,7 @@ export class PendingAnalyses {
 
   constructor(options: Options) {
     this.#options = options;
+    this.#failures = new FailureLog(options.log, 'could not analyze the tables that another node has analyzed');
   }
 
   /** Called when a database is opened, and after a commit that may have added tables. */
@@ -92,7 +95,7 @@ export class PendingAnalyses {
       const current: Current = { database, isLeft: false };
       this.#current = current;
       const isDone = await this.#analyzeAll(current).catch((error: unknown) => {
-        this.#options.log.debug({ err: error, database }, 'could not analyze tables yet');
+        if (!current.isLeft) this.#failures.add(error, { database });
         return false;
       });
       if (isDone || current.isLeft) continue;

@@ -5,12 +5,25 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { checkPostgres } from '../../../src/cli/check.ts';
 import { PlaygroundDirectory } from '../../../src/cli/dev/directory.ts';
 import { loadConfig } from '../../../src/config/load.ts';
+import { SettingsFile } from '../../../src/features/server-settings/settings-file.ts';
+import type { ControlClient } from '../../../src/postgres/control-client.ts';
+import type { NodeId } from '../../../src/runtime/ids.ts';
+import { openClient } from '../../support/clients.ts';
 import { WITH_WORKERS } from '../../support/cluster.ts';
 import { findingCodes, waitForFinding } from '../../support/findings.ts';
 import { useCluster } from '../../support/fixture.ts';
+import { installedBin, testedBin } from '../../support/postgres.ts';
 import { queryOnce } from '../../support/query-once.ts';
 
 const NODES = [1, 2, 3];
+const NO_NEEDS = {
+  preparedTransactions: 0,
+  walSenders: 0,
+  replicationSlots: 0,
+  replicationOrigins: 0,
+  connections: 0,
+  retainedWal: 0,
+};
 const SOON = { timeout: 60_000, interval: 200 };
 
 const c = useCluster({ asSuperuser: true, ...WITH_WORKERS });
@@ -108,6 +121,15 @@ describe('ALTER SYSTEM through a proxy', () => {
     expect([error?.message, error?.detail, error?.hint].join(' ')).toContain(text);
     expect(files()).toEqual(before);
   });
+
+  it.runIf(installedBin !== undefined && installedBin !== testedBin)(
+    'refuses a library of another version',
+    async () => {
+      const library = join(installedBin!, '../lib/pg_stat_statements');
+      const error = await c.refusal(2, `ALTER SYSTEM SET shared_preload_libraries = '${library}'`);
+      expect(error?.detail).toContain('has no library');
+    },
+  );
 
   it('is refused in a transaction block and in a function', async () => {
     const sql = 'ALTER SYSTEM SET work_mem = 100';
@@ -266,4 +288,18 @@ it('changes nothing without a majority, where pg_reload_conf() warns and reloads
   await expect.poll(() => shown('work_mem'), SOON).toEqual(['8MB', '9MB', '9MB']);
   await expect(client.query('ALTER SYSTEM SET jit = off')).rejects.toMatchObject({ code: '57P03' });
   expect(stored('jit')).toEqual(onAll(undefined));
+});
+
+it('a proxy restores the former value after a crash during the validation of a new one', async () => {
+  const server = await openClient({ connectionString: c.cluster.node(3).postgresUri });
+  const crashing = {
+    ask: (sql: string, values?: unknown[]) =>
+      /^(?:ALTER SYSTEM RESET|DELETE)/.test(sql) ? Promise.reject(new Error('crash')) : server.query(sql, values),
+  } as ControlClient;
+  const file = await SettingsFile.open(crashing, NO_NEEDS);
+  await c.cluster.dev('kill', '3', 'proxy');
+  await expect(file.check({ name: 'temp_buffers', values: ['9MB'] }, 3 as NodeId)).rejects.toThrow('crash');
+  expect(stored('temp_buffers')).toEqual([undefined, undefined, `'9MB'`]);
+  await c.cluster.dev('start', '3', 'proxy');
+  await expect.poll(() => stored('temp_buffers'), SOON).toEqual(onAll(undefined));
 });
