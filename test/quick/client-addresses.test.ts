@@ -36,3 +36,25 @@ it('is not among what another role gets from the function behind the view', asyn
     WHERE s ->> 'client_addr' <> ''`;
   expect(await curious.rows(sql)).toEqual([[curious.pid]]);
 });
+
+it('is what inet_client_addr() and inet_client_port() return, whatever the client sets', async () => {
+  const socket = new Socket();
+  const { hostname: host, port } = new URL(c.cluster.node(1).uri);
+  const [{ database }, options] = [c.cluster, '-c multimaster.client_address=192.0.2.1,1'];
+  const client = await openClient({
+    host,
+    port: Number(port),
+    database,
+    options,
+    user: 'located',
+    stream: () => socket,
+  });
+  await c.run(`CREATE TABLE visit (address inet DEFAULT inet_client_addr(), port int DEFAULT inet_client_port());
+    GRANT INSERT ON visit TO located`);
+  await client.query(`SET multimaster.client_address = '192.0.2.2,2'`);
+  await client.query('INSERT INTO visit DEFAULT VALUES');
+  expect((await c.on(2, 'TABLE visit')).rows).toEqual([{ address: host, port: socket.localPort }]);
+  const direct = await c.direct(1);
+  const sql = `SELECT inet_client_port() = client_port AS same FROM pg_stat_activity WHERE pid = pg_backend_pid()`;
+  expect((await direct.query(sql)).rows).toEqual([{ same: true }]);
+});

@@ -10,6 +10,8 @@ export const PROXY_MARK = ';/*pgmm*/';
 export const ON_BEHALF_MARK = ';/*pgmm for client*/';
 /** The parameter that makes statement_timestamp() return now(). */
 export const SINGLE_REQUEST = 'multimaster.single_request';
+/** The startup parameter with the address and the port of a session's client, separated by a comma. */
+export const CLIENT_ADDRESS = 'multimaster.client_address';
 /** Declares that the transaction begins and ends in one Query. */
 export const IN_SINGLE_REQUEST = `SET LOCAL ${SINGLE_REQUEST} = on`;
 

@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
+import { CLIENT_ADDRESS } from '../../catalog/sql/constants.ts';
 import type { WalAudit } from '../../config/wal-audit.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -281,6 +282,10 @@ export class Reception {
     if ((plan.readOnly ?? readOnly) === undefined) this.#readOnlyWatch.add(session.engine);
     const parameters = new Map(plan.parameters);
     if (this.#classifier(plan.database).followsLocks) parameters.set(REPORT_LOCKS, 'on');
+    // PostgreSQL applies the parameters in their order, so this one must come last.
+    const shown = shownAddress(address, socket);
+    parameters.delete(CLIENT_ADDRESS);
+    parameters.set(CLIENT_ADDRESS, shown.address === null ? ',' : `${shown.address},${shown.port ?? ''}`);
     session.start(startupMessage(packet.version, parameters), rest);
   }
 

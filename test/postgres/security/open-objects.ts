@@ -26,6 +26,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
   ...group(
     'Applications call it, directly or through a documented function or view.',
     'answers()',
+    'client_address(integer)',
     'current_gid()',
     'in_doubt()',
     'outcome(text)',

@@ -1,6 +1,7 @@
 -- statement_timestamp() and current_query() describe the server's latest message. The proxy adds messages of its own
 -- before and after the client's, so both functions get a body that describes the client's request instead
 -- (session/query/client-request.ts). The proxy's own SQL needs the originals: a client can set the parameter below.
+-- inet_client_addr() and inet_client_port() likewise describe the client instead of the proxy.
 
 -- @install
 
@@ -18,7 +19,36 @@ RETURN CASE WHEN starts_with(current_query_here(), '{{ON_BEHALF_MARK}}')
     nullif(split_part(current_query_here(), ' ', -2), '--')::name)
   ELSE current_query_here() END;
 
+{{keep_original(inet_client_addr, (), inet STABLE PARALLEL RESTRICTED)}}
+
+{{keep_original(inet_client_port, (), integer STABLE PARALLEL RESTRICTED)}}
+
+-- set_config() with null returns the value from the proxy's startup packet, whatever the client has set since.
+CREATE OR REPLACE FUNCTION multimaster.client_address(part integer) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  given text := set_config('{{CLIENT_ADDRESS}}', NULL, true);
+BEGIN
+  IF given <> '' THEN RETURN nullif(split_part(given, ',', part), ''); END IF;
+  RETURN CASE part WHEN 1 THEN inet_client_addr_here()::text ELSE inet_client_port_here()::text END;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.inet_client_addr() RETURNS inet STABLE COST 1
+RETURN multimaster.client_address(1)::inet;
+
+CREATE OR REPLACE FUNCTION pg_catalog.inet_client_port() RETURNS integer STABLE COST 1
+RETURN multimaster.client_address(2)::integer;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.client_address(integer) TO PUBLIC;
+
 -- @uninstall
+
+{{restore_original(inet_client_addr, (), inet STABLE PARALLEL RESTRICTED)}}
+
+{{restore_original(inet_client_port, (), integer STABLE PARALLEL RESTRICTED)}}
 
 {{restore_original(statement_timestamp, (), timestamptz STABLE STRICT PARALLEL SAFE)}}
 
