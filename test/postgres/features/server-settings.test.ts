@@ -1,4 +1,4 @@
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -262,7 +262,8 @@ it('reaches a node that was away, which keeps its own values and refuses what it
   await c.on(1, 'ALTER SYSTEM SET default_statistics_target = 200');
   await direct(3, 'ALTER SYSTEM SET default_statistics_target = 300');
   await c.cluster.dev('kill', '3', 'proxy');
-  for (const node of [1, 2]) writeFileSync(pathOn(node, 'module'), 'Pg_magic_func');
+  const module = await direct(1, `SELECT setting || '/plpgsql.so' FROM pg_config WHERE name = 'PKGLIBDIR'`);
+  for (const node of [1, 2]) copyFileSync(module as string, pathOn(node, 'module'));
   await c.on(1, `ALTER SYSTEM SET work_mem = '9MB'`);
   await c.on(2, 'SELECT pg_reload_conf()');
   await c.on(1, `ALTER SYSTEM SET shared_preload_libraries = './module'`);
@@ -272,22 +273,9 @@ it('reaches a node that was away, which keeps its own values and refuses what it
   expect(await shown('default_statistics_target')).toEqual(['200', '200', '300']);
   expect(await waitForFinding(c.cluster, 1, 'setting-refused')).toMatchObject({ nodes: [3] });
   expect(stored('shared_preload_libraries')[2]).toBeUndefined();
-  writeFileSync(pathOn(3, 'module'), 'Pg_magic_func');
+  copyFileSync(module as string, pathOn(3, 'module'));
   await expect.poll(() => stored('shared_preload_libraries'), SOON).toEqual(onAll(`'"./module"'`));
   await c.on(1, 'ALTER SYSTEM RESET shared_preload_libraries');
-});
-
-it('changes nothing without a majority, where pg_reload_conf() warns and reloads one node', async () => {
-  const client = await c.connect(1);
-  const notices = noticesOf(client);
-  for (const node of ['2', '3']) await c.cluster.dev('kill', node, 'proxy');
-  await expect.poll(() => findingCodes(c.cluster, 1), SOON).toContain('majority-lost');
-  await direct(1, `ALTER SYSTEM SET work_mem = '8MB'`);
-  await client.query('SELECT pg_reload_conf()');
-  expect(notices.join()).toContain('could not reload the configuration of all nodes');
-  await expect.poll(() => shown('work_mem'), SOON).toEqual(['8MB', '9MB', '9MB']);
-  await expect(client.query('ALTER SYSTEM SET jit = off')).rejects.toMatchObject({ code: '57P03' });
-  expect(stored('jit')).toEqual(onAll(undefined));
 });
 
 it('a proxy restores the former value after a crash during the validation of a new one', async () => {
@@ -302,4 +290,17 @@ it('a proxy restores the former value after a crash during the validation of a n
   expect(stored('temp_buffers')).toEqual([undefined, undefined, `'9MB'`]);
   await c.cluster.dev('start', '3', 'proxy');
   await expect.poll(() => stored('temp_buffers'), SOON).toEqual(onAll(undefined));
+});
+
+it('changes nothing without a majority, where pg_reload_conf() warns and reloads one node', async () => {
+  const client = await c.connect(1);
+  const notices = noticesOf(client);
+  for (const node of ['2', '3']) await c.cluster.dev('kill', node, 'proxy');
+  await expect.poll(() => findingCodes(c.cluster, 1), SOON).toContain('majority-lost');
+  await direct(1, `ALTER SYSTEM SET work_mem = '8MB'`);
+  await client.query('SELECT pg_reload_conf()');
+  expect(notices.join()).toContain('could not reload the configuration of all nodes');
+  await expect.poll(() => shown('work_mem'), SOON).toEqual(['8MB', '9MB', '9MB']);
+  await expect(client.query('ALTER SYSTEM SET jit = off')).rejects.toMatchObject({ code: '57P03' });
+  expect(stored('jit')).toEqual(onAll(undefined));
 });
