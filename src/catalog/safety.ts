@@ -40,6 +40,7 @@ export interface FunctionSafety {
   /** The session state that expressions such as checks and generated columns may read when a row is written. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers: DefersTriggers;
+  readonly hasEventTriggers?: boolean;
   readonly sequenceNames?: SequenceNames | undefined;
   readonly storedXids?: StoredXids;
   readonly sessionEffects?: SchemaEffects;
@@ -96,6 +97,10 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
     taintedRelations: tainted.relation,
     hiddenAdvisory: await findHiddenAdvisory(calls, users),
     migrating: calls.migrating,
+    hasEventTriggers: definitions.implicitCalls.eventTriggers.some((oid) => {
+      const called = definitions.functions.get(oid);
+      return called !== undefined && isUserDefined(called);
+    }),
     storedXids: await findStoredXids(client, definitions),
     defersTriggers:
       (await DEFERS_TEMPORARY.run(client, deferring)).length > 0 ? 'makes temporary' : deferring.length > 0,

@@ -304,7 +304,8 @@ export class Context implements ContextParts {
    */
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     this.transaction.searchPath.willRun();
-    if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
+    if (isSet) this.transaction.schema.pathMayChange();
+    else this.transaction.willRun(this.classifier.sideEffects, words);
     if (!isSet && this.membership.isOutside) this.transaction.mark('ran outside');
     this.#recordLocks(mayLock);
   }

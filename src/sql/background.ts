@@ -19,17 +19,16 @@ export interface ReleaseMessage {
 
 export interface Request {
   readonly type: 'request';
-  readonly id: number;
   readonly classifier: number;
   readonly text: Uint8Array;
   readonly reading: LexicalSettings;
 }
 
 export type Answer =
-  | { readonly id: number; readonly type: 'some'; readonly statements: readonly Statement[] }
-  | { readonly id: number; readonly type: 'all' }
-  | { readonly id: number; readonly type: 'syntax-error' }
-  | { readonly id: number; readonly type: 'failed'; readonly reason: string };
+  | { readonly type: 'some'; readonly statements: readonly Statement[] }
+  | { readonly type: 'all' }
+  | { readonly type: 'syntax-error' }
+  | { readonly type: 'failed'; readonly reason: string };
 
 /** The classified statements of a text, or undefined for a syntax error. */
 export type BackgroundResult = readonly Statement[] | undefined;
@@ -37,10 +36,25 @@ export type BackgroundResult = readonly Statement[] | undefined;
 /** The background thread could not classify a text. */
 class ClassificationFailure extends Error {}
 
-interface Waiting {
+interface Text {
+  readonly classifier: number;
+  readonly names: { readonly safety: SafetyNames; readonly followsLocks: boolean };
+  readonly text: Uint8Array;
+  readonly reading: LexicalSettings;
+}
+
+interface Task extends Text {
   readonly statements: Statement[];
   readonly resolve: (classified: BackgroundResult) => void;
   readonly reject: (error: ClassificationFailure) => void;
+}
+
+interface Thread {
+  readonly worker: Worker;
+  /** The names that the thread has for each classifier. */
+  readonly known: Map<number, SafetyNames>;
+  task?: Task | undefined;
+  idle?: NodeJS.Timeout;
 }
 
 /**
@@ -49,7 +63,12 @@ interface Waiting {
  */
 const STACK_SIZE_MB = 64;
 
-/** The idle time in milliseconds after which the thread is terminated to free its memory. */
+/** Further texts wait until one of these threads is free. */
+const MAX_THREADS = 8;
+/** The milliseconds for which a text waits for a busy thread. Starting another takes about as long. */
+const PATIENCE = 200;
+
+/** The idle time in milliseconds after which a thread is terminated to free its memory. */
 const IDLE_TIMEOUT_MS = 30_000;
 
 function startWorker(): Worker {
@@ -65,79 +84,96 @@ function startWorker(): Worker {
 }
 
 /**
- * Classifies SQL texts in a background thread, if they would block the main thread for too long or overflow its stack.
- * The thread starts with the first such text. If the thread fails or exits, all pending requests are rejected.
+ * Classifies SQL texts in background threads, if they would block the main thread for too long or overflow its stack.
+ * A thread handles one text at a time, because the parser can be stopped only together with its thread.
  */
-export class BackgroundThread {
-  #worker: Worker | undefined;
-  #known = new Map<number, SafetyNames>();
-  readonly #waiting = new Map<number, Waiting>();
-  #id = 0;
-  #idle: NodeJS.Timeout | undefined;
+export class BackgroundThreads {
+  readonly #threads = new Set<Thread>();
+  readonly #queue = new Set<Task>();
+  #growth: NodeJS.Timeout | undefined;
 
-  classify(
-    classifier: number,
-    names: { readonly safety: SafetyNames; readonly followsLocks: boolean },
-    text: Uint8Array,
-    reading: LexicalSettings,
-  ): Promise<BackgroundResult> {
-    const worker = (this.#worker ??= this.#start());
-    clearTimeout(this.#idle);
-    if (this.#known.get(classifier) !== names.safety) {
-      this.#known.set(classifier, names.safety);
-      worker.postMessage({ type: 'names', classifier, ...names } satisfies NamesMessage);
-    }
-    const id = ++this.#id;
-    worker.postMessage({ type: 'request', id, classifier, text: shared(text), reading } satisfies Request);
-    return new Promise((resolve, reject) => this.#waiting.set(id, { statements: [], resolve, reject }));
+  classify(text: Text, signal?: AbortSignal): Promise<BackgroundResult> {
+    return new Promise((resolve, reject) => {
+      const task: Task = { ...text, text: shared(text.text), statements: [], resolve, reject };
+      signal?.addEventListener('abort', () => this.#abandon(task));
+      this.#queue.add(task);
+      this.#dispatch();
+    });
   }
 
   release(classifier: number): void {
-    if (this.#known.delete(classifier))
-      this.#worker?.postMessage({ type: 'release', classifier } satisfies ReleaseMessage);
+    for (const { known, worker } of this.#threads)
+      if (known.delete(classifier)) worker.postMessage({ type: 'release', classifier } satisfies ReleaseMessage);
   }
 
-  #start(): Worker {
+  #abandon(task: Task): void {
+    const reason = 'the text is no longer needed';
+    if (this.#queue.delete(task)) task.reject(new ClassificationFailure(reason));
+    for (const thread of this.#threads) if (thread.task === task) this.#end(thread, reason);
+  }
+
+  #dispatch(): void {
+    for (const task of this.#queue) {
+      if (this.#threads.size === 0) this.#start();
+      const free = [...this.#threads].find((thread) => thread.task === undefined);
+      if (free === undefined) break;
+      this.#queue.delete(task);
+      this.#run(free, task);
+      clearTimeout(this.#growth);
+      this.#growth = undefined;
+    }
+    if (this.#queue.size === 0 || this.#threads.size === MAX_THREADS) return;
+    this.#growth ??= setTimeout(() => {
+      this.#growth = undefined;
+      if (this.#queue.size > 0) this.#start();
+      this.#dispatch();
+    }, PATIENCE).unref();
+  }
+
+  #run(thread: Thread, task: Task): void {
+    const { worker, known } = thread;
+    const { classifier, names, text, reading } = task;
+    clearTimeout(thread.idle);
+    thread.task = task;
+    if (known.get(classifier) !== names.safety) {
+      known.set(classifier, names.safety);
+      worker.postMessage({ type: 'names', classifier, ...names } satisfies NamesMessage);
+    }
+    worker.postMessage({ type: 'request', classifier, text, reading } satisfies Request);
+  }
+
+  #start(): void {
     const worker = startWorker();
+    const thread: Thread = { worker, known: new Map() };
+    this.#threads.add(thread);
     // An idle thread must not keep the process alive.
     worker.unref();
-    worker.on('message', (answer: Answer) => this.#onAnswer(answer));
-    worker.on('error', (error) => this.#onWorkerLost(worker, error instanceof Error ? error.message : String(error)));
-    worker.on('exit', () => this.#onWorkerLost(worker, 'the thread that parses long queries has exited'));
-    return worker;
+    worker.on('message', (answer: Answer) => this.#onAnswer(thread, answer));
+    worker.on('error', (error) => this.#end(thread, error instanceof Error ? error.message : String(error)));
+    worker.on('exit', () => this.#end(thread, 'the thread that parses long queries has exited'));
   }
 
-  #onAnswer(answer: Answer): void {
-    const waiting = this.#waiting.get(answer.id);
-    if (waiting === undefined) return;
+  #onAnswer(thread: Thread, answer: Answer): void {
+    const { task } = thread;
+    if (task === undefined) return;
     if (answer.type === 'some') {
-      waiting.statements.push(...answer.statements);
+      task.statements.push(...answer.statements);
       return;
     }
-    this.#waiting.delete(answer.id);
-    if (answer.type === 'failed') waiting.reject(new ClassificationFailure(answer.reason));
-    else waiting.resolve(answer.type === 'all' ? waiting.statements : undefined);
-    if (this.#waiting.size === 0) this.#idle = setTimeout(() => this.#end(), IDLE_TIMEOUT_MS).unref();
+    thread.task = undefined;
+    if (answer.type === 'failed') task.reject(new ClassificationFailure(answer.reason));
+    else task.resolve(answer.type === 'all' ? task.statements : undefined);
+    thread.idle = setTimeout(() => this.#end(thread, 'the thread was idle'), IDLE_TIMEOUT_MS).unref();
+    this.#dispatch();
   }
 
-  #end(): void {
-    const worker = this.#worker;
-    if (worker === undefined) return;
-    this.#forget();
-    void worker.terminate();
-  }
-
-  #onWorkerLost(worker: Worker, reason: string): void {
-    if (worker !== this.#worker) return;
-    this.#forget();
-    const waiting = [...this.#waiting.values()];
-    this.#waiting.clear();
-    for (const { reject } of waiting) reject(new ClassificationFailure(reason));
-  }
-
-  #forget(): void {
-    this.#worker = undefined;
-    this.#known = new Map();
+  #end(thread: Thread, reason: string): void {
+    if (!this.#threads.delete(thread)) return;
+    clearTimeout(thread.idle);
+    thread.task?.reject(new ClassificationFailure(reason));
+    thread.task = undefined;
+    void thread.worker.terminate();
+    this.#dispatch();
   }
 }
 

@@ -39,13 +39,12 @@ async function handleMessage(message: NamesMessage | ReleaseMessage | Request): 
   await loadParser();
   const result = classifyRequest(message);
   const answer = (one: Answer): void => parentPort?.postMessage(one);
-  const { id } = message;
-  if (typeof result === 'string') answer({ id, type: 'failed', reason: result });
-  else if (result === undefined) answer({ id, type: 'syntax-error' });
+  if (typeof result === 'string') answer({ type: 'failed', reason: result });
+  else if (result === undefined) answer({ type: 'syntax-error' });
   else {
     for (let at = 0; at < result.length; at += STATEMENTS_PER_REPLY)
-      answer({ id, type: 'some', statements: result.slice(at, at + STATEMENTS_PER_REPLY) });
-    answer({ id, type: 'all' });
+      answer({ type: 'some', statements: result.slice(at, at + STATEMENTS_PER_REPLY) });
+    answer({ type: 'all' });
   }
 }
 

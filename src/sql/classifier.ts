@@ -1,7 +1,7 @@
 import type { LRUCache } from 'lru-cache';
 import type { Lsn } from '../runtime/ids.ts';
 import { lruCache } from '../runtime/lru.ts';
-import { BackgroundThread } from './background.ts';
+import { BackgroundThreads } from './background.ts';
 import type { BackgroundResult } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory-locks/advisory.ts';
 import { classify } from './classify.ts';
@@ -44,7 +44,7 @@ const STANDARD: LexicalSettings = { encoding: 'UTF8', standardStrings: true };
 
 const NO_NAMES: ReadonlySet<number> = new Set();
 
-const THREAD = new BackgroundThread();
+const THREADS = new BackgroundThreads();
 let count = 0;
 
 /**
@@ -100,6 +100,11 @@ export class Classifier {
   /** Whether a function of the database may derive advisory lock keys from OIDs. */
   get hidesLocksByOid(): boolean {
     return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;
+  }
+
+  /** True until the catalogs show otherwise. */
+  get hasEventTriggers(): boolean {
+    return this.#safety().hasEventTriggers ?? true;
   }
 
   get sequenceNames(): SequenceNames | undefined {
@@ -201,18 +206,18 @@ export class Classifier {
     return result;
   }
 
-  /** Frees the background thread's copy of this database's catalog data. The classifier remains usable. */
+  /** Frees the background threads' copies of this database's catalog data. The classifier remains usable. */
   release(): void {
-    THREAD.release(this.#number);
+    THREADS.release(this.#number);
   }
 
   /**
    * Classifies a text of any size in the background thread. Resolves to undefined for a syntax error, and rejects with
-   * ClassificationFailure if the thread fails.
+   * ClassificationFailure if the thread fails. `signal` stops the work.
    */
-  classifyLater(text: Uint8Array, reading: LexicalSettings): Promise<BackgroundResult> {
+  classifyLater(text: Uint8Array, reading: LexicalSettings, signal?: AbortSignal): Promise<BackgroundResult> {
     const names = { safety: this.#safety(), followsLocks: this.#followLocks };
-    return THREAD.classify(this.#number, names, text, reading);
+    return THREADS.classify({ classifier: this.#number, names, text, reading }, signal);
   }
 
   #parse(text: Uint8Array, charset: Charset): Classified {

@@ -7,6 +7,7 @@ import { POSSIBLE_WRITE, WRITE, isPlainWrite } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { examine } from './lexer.ts';
 import type { NameHashes } from './names.ts';
+import { refuseIfTooLarge } from './schema/size-limit.ts';
 import { mayBeAccepted } from './text/parser.ts';
 import { charsetOf, lenient, readable } from './text/reading.ts';
 import type { LexicalSettings } from './text/reading.ts';
@@ -36,6 +37,7 @@ export function classifyLong(text: Uint8Array, reading: LexicalSettings, names: 
 }
 
 const FIRST_WORD = /^(?:insert|update|delete|merge)\b/i;
+const SCHEMA_WORD = /^(?:create|alter|drop|comment|grant|revoke)\b/i;
 const READ_SETTING = 'multimaster.read_';
 
 class LongText {
@@ -56,6 +58,11 @@ class LongText {
     let end = 0;
     for (const piece of split(this.#text, 0, this.#text.length)) {
       end = piece.end;
+      const refused = SCHEMA_WORD.test(this.#firstWord(piece)) ? this.#refusal(piece) : undefined;
+      if (refused !== undefined) {
+        this.#add(refused);
+        continue;
+      }
       const quick = this.#classifyByLexer(piece);
       if (quick !== undefined) {
         this.#unparsed.push(piece);
@@ -73,11 +80,20 @@ class LongText {
     return hasEnd ? this.#checkSyntax() : undefined;
   }
 
+  #firstWord({ start }: Piece): string {
+    return this.#text.toString('latin1', start, start + 8);
+  }
+
+  #refusal({ start, end }: Piece): Statement | undefined {
+    const kind = refuseIfTooLarge(this.#text, start, end);
+    return kind && { kind, locks: false, query: false, setsReads: false, start, end };
+  }
+
   /** Classifies a statement with the lexer. Returns undefined if the parser is needed. */
   #classifyByLexer({ start, end }: Piece): Statement | undefined {
     const verdict = examine(this.#text, start, end, this.#names.hashes);
     if (verdict === 'parse') return undefined;
-    const writes = FIRST_WORD.test(this.#text.toString('latin1', start, start + 8));
+    const writes = FIRST_WORD.test(this.#firstWord({ start, end }));
     return {
       // Treat even a SELECT as a possible write. A statement classified as a read runs read-only, and must be run again
       // if it tries to write. That is impossible here, because the proxy does not keep such a long text.
@@ -94,7 +110,11 @@ class LongText {
     const text = this.#text.subarray(start, end);
     const { hidden } = this.#names;
     const statements = classify(text, hidden, this.#charset) ?? classify(lenient(text), hidden, this.#charset);
-    return statements?.map((one) => ({ ...one, start: start + one.start, end: start + one.end }));
+    return statements?.map((one) => {
+      const placed = { ...one, start: start + one.start, end: start + one.end };
+      // SELECT INTO and EXPLAIN ANALYZE can be schema statements too.
+      return (one.kind.type === 'ddl' || 'temporary' in one.kind ? this.#refusal(placed) : undefined) ?? placed;
+    });
   }
 
   #readRest(start: number): boolean {

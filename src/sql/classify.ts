@@ -21,6 +21,7 @@ import type { CopyStmt, DeclareCursorStmt, ExplainStmt, VariableShowStmt } from 
 import { classifyLocks } from './advisory-locks/advisory.ts';
 import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
+import { creationOf } from './schema/creations.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './schema/ddl.ts';
 import { withEnabledSubscriptions } from './jobs/enabled-subscriptions.ts';
 import type { Rewrite, StatementKind } from './kinds.ts';
@@ -144,8 +145,9 @@ export function classify(
   const bytes = typeof sql === 'string' ? Buffer.from(sql) : Buffer.from(sql.buffer, sql.byteOffset, sql.length);
   const namesReads = READ_SETTINGS.test(bytes.toString('latin1'));
   return parseBytes(bytes, charset)?.map((statement) => ({
-    kind: withTables(withProtocolName(classifyStatement(statement, bytes, charset, hidden), charset), () =>
-      foreseeLocks(statement, () => textOf(statement, bytes, charset), routines),
+    kind: withTables(
+      withProtocolName(withCreation(classifyStatement(statement, bytes, charset, hidden), statement), charset),
+      () => foreseeLocks(statement, () => textOf(statement, bytes, charset), routines),
     ),
     locks: takesLocks(statement),
     query: QUERIES.has(statement.name),
@@ -162,6 +164,11 @@ const toProtocolName = (name: string, charset: Charset): string => Buffer.from(n
 function withProtocolName(kind: StatementKind, charset: Charset): StatementKind {
   if (kind.type !== 'local' || kind.forgets.what !== 'statement') return kind;
   return { ...kind, forgets: { what: 'statement', name: toProtocolName(kind.forgets.name, charset) } };
+}
+
+function withCreation(kind: StatementKind, statement: RawStatement): StatementKind {
+  const creation = kind.type === 'ddl' ? creationOf(statement) : undefined;
+  return creation === undefined ? kind : { ...kind, creation };
 }
 
 function withTables(kind: StatementKind, foresee: () => StatementKind['tables']): StatementKind {

@@ -1,4 +1,5 @@
 import type { JobStatement } from './jobs/jobs.ts';
+import type { Creation } from './schema/creations.ts';
 import type { ForeseenLocks } from './schema/lock-modes.ts';
 
 /** One call of an advisory lock function. */
@@ -65,6 +66,7 @@ export type StatementKind = Handling & {
   readonly tables?: ForeseenLocks;
   /** Set if the statement fills a new table or a materialized view from a query, which determines its scopes. */
   readonly fills?: true;
+  readonly creation?: Creation;
 };
 
 type Handling =

@@ -39,6 +39,8 @@ export interface SafetyNames {
   /** The session state that CHECK constraints, generated columns, indexes and domains read. Undefined if none. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers?: DefersTriggers;
+  /** Whether the database has event triggers other than the proxy's. */
+  readonly hasEventTriggers?: boolean;
   /** Undefined until all relations have been read. */
   readonly sequenceNames?: SequenceNames | undefined;
   readonly storedXids?: StoredXids;

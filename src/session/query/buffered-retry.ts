@@ -62,6 +62,7 @@ class BufferedStatement implements Retryable {
   /** True once an attempt has lost a conflict. Further attempts then take the write lease. */
   #hasLost = false;
   #hasDeadlocked = false;
+  #exclusions = 0;
 
   constructor(context: Context, run: (isRetry: boolean) => Coroutine, rules: RetryRules) {
     this.#context = context;
@@ -86,7 +87,11 @@ class BufferedStatement implements Retryable {
     // Do not retry if the reply reports a changed setting. PREPARE TRANSACTION has made the change permanent, so the
     // retry would start with different settings.
     if (reports || sqlstate === '') return false;
-    if (this.#failedOutsideCluster(sqlstate)) return this.#conflictRetries-- > 0;
+    if (this.#failedOutsideCluster(sqlstate)) {
+      // If the node is excluded during two attempts, the statement's own work is probably the cause.
+      if (membership.beganAsMember && ++this.#exclusions > 1) return false;
+      return this.#conflictRetries-- > 0;
+    }
     if (this.#rules.isPipeline) return false;
     if (yield* this.#takeRetry(sqlstate)) return true;
     if (sqlstate !== '23505' || optimisticStatement === undefined) return false;

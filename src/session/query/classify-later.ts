@@ -24,14 +24,16 @@ export function* classifyLater(
   const { encoding, standardStrings } = context.link;
   const here = context.classifier.classify(readable(text, context.link), context.link);
   if (here.type === 'statements') return yield* afterCatalogs(context, state, here.statements, text);
+  const work = new AbortController();
   const parsing = watch(
     context,
-    context.classifier.classifyLater(text, { encoding, standardStrings }).then(
+    context.classifier.classifyLater(text, { encoding, standardStrings }, work.signal).then(
       (statements) => ({ statements }),
       (error: unknown) => ({ error }),
     ),
   );
-  const cancelled = yield* waitFor(context, 'parser thread', parsing);
+  const cancelled = yield* waitFor(context, 'parser thread', { isOver: parsing.isOver, onClose: () => work.abort() });
+  work.abort();
   if (cancelled !== undefined) return { type: 'refused', error: cancelled };
   const found = parsing.value();
   if ('error' in found) {

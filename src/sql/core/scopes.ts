@@ -55,7 +55,7 @@ export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExac
 
 // The next three scopes lock an imaginary table without a name, so they overlap only each other and the whole database.
 
-/** A statement that fills a new table or a materialized view from a query. Only one node at a time runs these. */
+/** A statement that creates an object, or fills a materialized view. Only one node at a time runs these. */
 export const FILL: Scope = { table: '', mode: 'no key update', equalities: [], isExact: false, isWeak: true };
 /** REFRESH MATERIALIZED VIEW without CONCURRENTLY, which also blocks the readers of the view. */
 export const VIEW_REPLACE: Scope = { ...FILL, mode: 'update' };

@@ -17,6 +17,11 @@ export type RawStatement = StatementNode & {
 
 const grammar = new Grammar();
 
+/** A dozen functions examine a schema statement in turn, so the tree of a long one is kept for some milliseconds. */
+const [LONG_TEXT, LONG_TEXT_KEPT] = [16 * 1024, 5000];
+let lastLong: { readonly text: string; readonly statements: RawStatement[] | undefined } | undefined;
+let expiry: NodeJS.Timeout | undefined;
+
 /** Loads the WebAssembly parser. Must complete before the first call of `parse` or `scan`. */
 export function loadParser(): Promise<void> {
   return grammar.load();
@@ -28,6 +33,14 @@ export function loadParser(): Promise<void> {
  * for example by a stack overflow.
  */
 export function parse(text: string): RawStatement[] | undefined {
+  if (text.length < LONG_TEXT) return parseString(text);
+  if (lastLong?.text !== text) lastLong = { text, statements: parseString(text) };
+  clearTimeout(expiry);
+  expiry = setTimeout(() => (lastLong = undefined), LONG_TEXT_KEPT).unref();
+  return lastLong.statements;
+}
+
+function parseString(text: string): RawStatement[] | undefined {
   const bytes = Buffer.from(text, 'utf8');
   const statements = parseBytes(bytes, 'utf8') ?? parseBytes(lenient(bytes), 'utf8');
   if (statements === undefined || bytes.length === text.length) return statements;

@@ -133,6 +133,45 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect(await (await fetch(c.cluster.node(3).metrics)).text()).toContain(`reason="${reason}",shape="${shape}"} 1`);
   });
 
+  const TENANT = [
+    'CREATE SCHEMA tenant',
+    'SET LOCAL search_path = tenant',
+    `CREATE TYPE state AS ENUM ('new')`,
+    'CREATE TABLE item (id serial PRIMARY KEY, parent int REFERENCES item, state state)',
+    'CREATE INDEX ON item (parent)',
+    'CREATE TABLE tenant.token (item int) PARTITION BY LIST (item)',
+    'CREATE TABLE rest PARTITION OF tenant.token DEFAULT',
+    'ALTER TABLE tenant.token ADD FOREIGN KEY (item) REFERENCES item',
+    'CREATE VIEW items AS TABLE item',
+    `COMMENT ON TABLE item IS 'new'`,
+  ];
+
+  it.each(['simple', 'extended'])('lets other nodes write while a transaction creates objects (%s)', async (mode) => {
+    const early = await begun(2, increment(2));
+    const tenant = await begun(3, ...TENANT.map((text, at) => (mode === 'simple' ? text : { text, name: `s${at}` })));
+    const writers = [early, await begun(1, increment(1), 'INSERT INTO audit DEFAULT VALUES')];
+    for (const node of NODES) expect((await c.on(node, LONG)).rowCount).toBe(0);
+    await commitAll([tenant, ...writers]);
+    await c.on(1, 'INSERT INTO tenant.item DEFAULT VALUES', 'DROP SCHEMA tenant CASCADE');
+  });
+
+  it.each([
+    ['CREATE TABLE receipt (token text REFERENCES token)'],
+    ['CREATE TABLE IF NOT EXISTS token ()', 'CREATE INDEX ON token (id)'],
+    [
+      'CREATE SCHEMA own',
+      'SET search_path = own',
+      'CREATE TABLE token ()',
+      'RESET search_path',
+      'ALTER TABLE token ADD n int',
+    ],
+  ])('makes a statement about an older table wait for its writers, after %s', async (...statements) => {
+    const writer = await begun(1, insert('a'));
+    const migration = await begun(2, ...statements.slice(0, -1), 'SET LOCAL lock_timeout = 300');
+    expect(await endOf(migration.query(statements.at(-1)!))).toBe('55P03');
+    await writer.query('COMMIT');
+  });
+
   it('does not count the filling of a new table as a request for the database', async () => {
     await begun(3, 'CREATE TABLE filled AS SELECT 1 AS a', 'ROLLBACK');
     const metrics = await (await fetch(c.cluster.node(3).metrics)).text();

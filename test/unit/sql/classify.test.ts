@@ -207,7 +207,7 @@ const INSTEAD = [
 describe('the classification of a statement', () => {
   it.each(REPLAYED)('replayed: %s', (sql) => {
     const fills = /(?:table t|materialized view v) as |^refresh |^select /.test(sql) || undefined;
-    expect(kindOf(sql)).toEqual({ type: 'ddl', fills });
+    expect({ ...kindOf(sql), creation: undefined }).toEqual({ type: 'ddl', fills });
   });
 
   it.each(REFUSED)('refused: %s', (sql) => {

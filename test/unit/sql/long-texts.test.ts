@@ -82,6 +82,30 @@ describe('a text that the server reads in another way', () => {
   });
 });
 
+describe('a schema statement', () => {
+  const rows = (count: number): string => `(VALUES (0)${',(1)'.repeat(count)}) v`;
+  const kindsOf = (sql: string) =>
+    classifyLong(Buffer.from(sql), UTF8, { hashes: hashNames(NAMES), hidden: undefined })?.map(({ kind }) => kind);
+
+  it.each([
+    ['CREATE TABLE AS', () => `CREATE TABLE t AS SELECT * FROM ${rows(400_000)}`, '250000 tokens'],
+    ['SELECT INTO', () => `SELECT * INTO t FROM ${rows(63_000)}`, '250000 tokens'],
+    ['COMMENT', () => `COMMENT ON TABLE t IS '${'x'.repeat(2 ** 24)}'`, '16 MB'],
+  ])('is refused beyond its limit: %s', (_, sql, limit) => {
+    expect(kindsOf(`BEGIN; ${sql()}; COMMIT`)).toMatchObject([
+      { type: 'begin' },
+      { sqlstate: '54000', reason: `schema statement exceeds the limit of ${limit}` },
+      { type: 'commit' },
+    ]);
+  });
+
+  it('can have a long body, and the limit does not apply to rows', () => {
+    const body = `CREATE FUNCTION f() RETURNS SETOF int LANGUAGE sql AS 'SELECT * FROM ${rows(100_000)}'`;
+    expect(kindsOf(body)).toMatchObject([{ type: 'ddl' }]);
+    expect(kindsOf(`INSERT INTO t SELECT * FROM ${rows(100_000)}`)).toMatchObject([{ type: 'write' }]);
+  });
+});
+
 describe('the thread for long texts', () => {
   const classifier = new Classifier(() => NAMES);
   const classifyTextLater = async (sql: string): Promise<readonly string[] | undefined> =>
@@ -96,6 +120,19 @@ describe('the thread for long texts', () => {
     expect(await classifyTextLater(`SET a.b = 1; SELECT ${terms(50_000, "'a'", '||')}`)).toEqual(['local', 'write']);
     expect(await classifyTextLater(`SELECT ${'('.repeat(20_000)}1${')'.repeat(20_000)}; COMMIT`)).toBeUndefined();
     expect(await classifyTextLater('ROLLBACK')).toEqual(['rollback']);
+  });
+
+  // PostgreSQL's lexer takes quadratic time for this comment: about an hour.
+  const endless = Buffer.from(`SET a.b = 1 ${'/*'.repeat(600_000)}${'*/'.repeat(600_000)}`);
+
+  it('serves others beside a text that takes long, and stops for clients that have left', async () => {
+    for (let round = 0; round < 9; round++) {
+      const client = new AbortController();
+      const parsing = classifier.classifyLater(endless, UTF8, client.signal);
+      if (round % 8 === 0) expect(await classifyTextLater('ROLLBACK')).toEqual(['rollback']);
+      client.abort();
+      await expect(parsing).rejects.toThrow('no longer needed');
+    }
   });
 
   it('handles many statements, and a statement of many rows', async () => {

@@ -1,6 +1,6 @@
 import type { Claims, LeaseRequest } from '../../../ports/lease.ts';
 import { PgError } from '../../../runtime/errors.ts';
-import { TABLE_USE, WHOLE_DATABASE, type Scope } from '../../../sql/core/scopes.ts';
+import { FILL, TABLE_USE, WHOLE_DATABASE, type Scope } from '../../../sql/core/scopes.ts';
 import { isAsciiSafe } from '../../../sql/text/encodings.ts';
 import { locksTables } from '../../../sql/kinds.ts';
 import { withoutExecute } from '../../../sql/scopes/execute.ts';
@@ -12,6 +12,7 @@ import { readsBeforeMigration } from '../../query/route.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { mayHaveBecomeWrite, scopeOfRead } from './read-scopes.ts';
 import { awaitRemovals } from './removed-keys.ts';
+import { concernsOnlyNew } from '../schema/new-objects.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from '../temporary/temporary-names.ts';
 import { reportIfWide } from './wide-scopes.ts';
 import { isInUsableBlock, waitFor, type TimeSpent } from '../../wait.ts';
@@ -60,6 +61,7 @@ function scopesOf(context: LeaseContext, claims: Claims, demand: Demand): readon
       return undefined;
     if (locksOnlyTemporary(context, kind)) return [TABLE_USE];
   }
+  if (concernsOnlyNew(context, kind)) return [FILL];
   if (kind.fills !== true && (kind.tables !== undefined || locksTables(kind))) return [WHOLE_DATABASE];
   if (kind.type === 'read' && !locks && (source === undefined || !mayHaveBecomeWrite(context, claims, source.text)))
     return readsBeforeMigration(context, kind) ? [scopeOfRead(context, claims, demand)] : [];

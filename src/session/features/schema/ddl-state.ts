@@ -1,3 +1,4 @@
+import { isQualified } from '../../../sql/schema/creations.ts';
 import { renamesWithoutLock } from '../../../sql/schema/renames.ts';
 
 const EXPLAIN = /^explain\b/i;
@@ -13,6 +14,8 @@ export class SchemaChanges {
   hasStoppedWaiting = false;
   #changedAt: number | undefined;
   #count = 0;
+  /** The tables that the transaction has created, by the names that its statements have given them. */
+  #newTables: Set<string> | undefined;
   #changesDefinitions = false;
   #renames = false;
   #isLastExplained = false;
@@ -70,6 +73,19 @@ export class SchemaChanges {
     this.#isLastExplained = EXPLAIN.test(statement);
     this.#changedAt ??= performance.now();
     return ++this.#count;
+  }
+
+  tableCreated(key: string): void {
+    (this.#newTables ??= new Set()).add(key);
+  }
+
+  isNew(key: string): boolean {
+    return this.#newTables?.has(key) === true;
+  }
+
+  /** After a change of search_path, an unqualified name may mean an older table. */
+  pathMayChange(): void {
+    for (const key of this.#newTables ?? []) if (!isQualified(key)) this.#newTables?.delete(key);
   }
 
   sharedObjectsSent(sharedRows: string | undefined): void {

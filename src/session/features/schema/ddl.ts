@@ -21,6 +21,7 @@ import { errorResponse } from '../../../wire/backend-messages.ts';
 import { SelectList } from '../../backend/select-list.ts';
 import type { ClientText } from '../../backend/statements.ts';
 import { failureOf } from '../../commit/rollback.ts';
+import { recordNewTable } from './new-objects.ts';
 import { awaitSchemaChanges, type SchemaWaitContext } from './schema-waits.ts';
 import { recordSentRoles, sendSharedObjects } from './shared-objects.ts';
 import {
@@ -299,6 +300,7 @@ function* endDdl(context: DdlContext, style: Style): Coroutine<Buffer | undefine
   const ended = END.read(query.rows.at(0));
   context.transaction.schema.sharedObjectsSent(ended.sharedRows ?? undefined);
   let failed = settled?.failed ?? verifiers?.failed ?? query.failed;
+  if (running !== undefined) recordNewTable(context, running.statement);
   const changedRoles = running !== undefined && running.roleRows !== ended.roleRows;
   if (changedRoles)
     failed ??= yield* (replaysRoleChanges(running.statement) ? recordSentRoles : sendSharedObjects)(context, style);

@@ -13,6 +13,7 @@ import { leaseFor } from '../lease/lease.ts';
 import { locksOnlyTemporary } from '../temporary/temporary-names.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../../wait.ts';
 import type { LeaseContext } from '../lease/scopes.ts';
+import { concernsOnlyNew } from './new-objects.ts';
 
 type MigrationContext = LeaseContext & ContextWith<'takeConflictPriority'>;
 
@@ -32,6 +33,7 @@ export const isMigration = (context: MigrationContext, kind: StatementKind): boo
   kind.tables !== undefined &&
   context.transaction.lease.hasPriority &&
   !context.transaction.lease.needsOneTerm &&
+  !concernsOnlyNew(context, kind) &&
   !locksOnlyTemporary(context, kind);
 
 /**

@@ -12,6 +12,7 @@ import { expandExecute } from '../lease/scopes.ts';
 import { readSearchPath } from '../lease/search-path.ts';
 import { needsReadmission, refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 import { ANY_SEQUENCE, NO_SEQUENCE } from './sequence-state.ts';
+import { concernsOnlyNew } from '../schema/new-objects.ts';
 
 type TurnContext = ContextWith<'sequenceFailures' | 'usesLease'> & ReadmissionContext;
 
@@ -50,6 +51,7 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
   const { transaction, classifier, commits, database, hooks, link } = context;
   const { sequenceTurn, searchPath } = transaction;
   const { kind } = demand;
+  if (concernsOnlyNew(context, kind) && kind.creation?.mayEvaluate !== true) return NO_SEQUENCE;
   if (kind.type === 'ddl' && kind.fills !== true) return ANY_SEQUENCE;
   const source = sourceOf(context, demand);
   if (source === undefined) {

@@ -8,7 +8,7 @@ import { createdRelation } from '../../../sql/temporary/temporary-tables.ts';
 import type { BaseContext } from '../../context.ts';
 
 /** Returns undefined for a statement that is too long or too deeply nested to parse in the session's thread. */
-function parseIfSmall(sql: string): RawStatement | undefined {
+export function parseIfSmall(sql: string): RawStatement | undefined {
   try {
     return sql.length > MAX_PARSED ? undefined : parse(sql)?.at(0);
   } catch (error) {
