@@ -10,7 +10,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { HistorySlot } from '../history/history-slot.ts';
 import type { Unready } from './slot-readiness.ts';
-import { findSlot, isUsable, checkLiveSlot, SlotCreator, type SlotWaits } from './slots.ts';
+import { copySlotForNewDatabase, findSlot, isUsable, checkLiveSlot, SlotCreator, type SlotWaits } from './slots.ts';
 
 export interface SlotUser {
   /**
@@ -120,12 +120,14 @@ export class DatabaseSlots {
   }
 
   /**
-   * Creates a slot for a new database, which has no old slot to drop. PostgreSQL first waits for all write transactions
-   * on the server. The wait blocks the control connection, which nothing else needs yet. Each time the connection's
-   * lock_timeout expires, the loop checks that the database is still wanted, and tries again.
+   * Creates a slot for a new database, which has no old slot to drop. If no slot can be copied, PostgreSQL first waits
+   * for all write transactions on the server. The wait blocks the control connection, which nothing else needs yet.
+   * Each time the connection's lock_timeout expires, the loop checks that the database is still wanted.
    */
   async #createNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;
+    // A copy lacks `two_phase` until the decoder asks for it, which precedes the first write.
+    if (await copySlotForNewDatabase(control, name)) return;
     for (let isWaiting = false; ; isWaiting = true) {
       try {
         await control.ask("SELECT pg_catalog.pg_create_logical_replication_slot($1, 'pgoutput', false, $2)", [

@@ -3,6 +3,7 @@ import { parseLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
+import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
 import { APPLICATION_NAME, takeOver } from '../commit/origins.ts';
 
 /** A logical slot as pg_replication_slots shows it. */
@@ -29,6 +30,32 @@ export async function findSlot(control: ControlClient, name: string): Promise<Fo
 /** Whether the slot can be read: it exists, is not invalidated, and its creation has finished. */
 export const isUsable = (slot: FoundSlot | undefined): slot is FoundSlot & { readonly isLost: false } =>
   slot !== undefined && !slot.isLost && slot.confirmed !== ZERO_LSN;
+
+const NEWEST_LIVE_SLOT = `SELECT slot_name AS source FROM pg_catalog.pg_replication_slots
+WHERE pg_catalog.starts_with(slot_name, 'pgmm_live_') AND wal_status IN ('reserved', 'extended')
+  AND confirmed_flush_lsn IS NOT NULL
+ORDER BY restart_lsn DESC LIMIT 1`;
+
+/**
+ * Creates a slot for a database that has no transaction in progress, without waiting for those of other databases. A
+ * copy of another database's slot needs no such wait, and belongs to the database of the connection. Returns false if
+ * there is no slot to copy.
+ */
+export async function copySlotForNewDatabase(control: ControlClient, name: string): Promise<boolean> {
+  const source = (await control.ask<{ source: string }>(NEWEST_LIVE_SLOT)).rows.at(0)?.source;
+  if (source === undefined) return false;
+  // An advance is durable only after a checkpoint, and a copy at once. So a temporary slot skips the earlier WAL, which
+  // includes the installation of the proxy's objects.
+  const draft = name.replace('pgmm_', 'pgmm_draft_');
+  await control.ask('SELECT pg_catalog.pg_copy_logical_replication_slot($1, $2, true)', [source, draft]);
+  await control.ask(FLUSH_WAL);
+  await control.ask('SELECT pg_catalog.pg_replication_slot_advance($1, pg_catalog.pg_current_wal_flush_lsn())', [
+    draft,
+  ]);
+  await control.ask('SELECT pg_catalog.pg_copy_logical_replication_slot($1, $2, false)', [draft, name]);
+  await control.ask('SELECT pg_catalog.pg_drop_replication_slot($1)', [draft]);
+  return true;
+}
 
 /** WAL that was lost before it could be checked for writes that bypassed the proxy. */
 export interface UnseenWal {

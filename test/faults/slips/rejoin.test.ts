@@ -6,6 +6,13 @@ import { installedBin } from '../../support/postgres.ts';
 const DATABASES = `SELECT regexp_replace(datname, '_old_.*', '_old') FROM pg_database
   WHERE NOT datistemplate ORDER BY 1`;
 
+const ROOM = {
+  max_connections: '200',
+  max_prepared_transactions: '200',
+  max_wal_senders: '30',
+  max_replication_slots: '30',
+};
+
 /** A logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
 it.skipIf(installedBin === undefined)(
   'a machine that joins again after leaving puts aside the databases that the cluster has dropped or renamed',
@@ -15,7 +22,7 @@ it.skipIf(installedBin === undefined)(
     onTestFinished(async () => {
       await Promise.all(all.map((machine) => machine.remove()));
     });
-    await Promise.all(all.map((machine) => machine.install(installedBin)));
+    await Promise.all(all.map((machine) => machine.install(installedBin, ROOM)));
     await one.values('CREATE DATABASE app', { direct: true });
     await one.pgmm('init', ...one.options);
     await startAll([one]);

@@ -1,14 +1,13 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import pg from 'pg';
 import { describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../../src/admin/status.ts';
 import { cancelOnServer } from '../../../src/session/backend/cancel.ts';
 import { useCluster } from '../../support/fixture.ts';
+import { findingCodes } from '../../support/findings.ts';
+import { isReady } from '../../support/ready.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { openClient } from '../../support/clients.ts';
 
-/** A long timeout, because slot creation interrupts its wait to report it only every five seconds. */
 const PATIENCE = { timeoutMs: 60_000 };
 
 describe('databases', () => {
@@ -166,31 +165,25 @@ describe('databases', () => {
     await cluster.on(3, 'DROP DATABASE race');
   });
 
-  it('wait for transactions that write, and leave nothing when they are cancelled', async () => {
-    await cluster.on(1, 'CREATE TABLE written (id int PRIMARY KEY)');
-    const [writer, creator] = [1, 1].map((node) => new pg.Client(cluster.cluster.node(node).uri));
-    await Promise.all([writer.connect(), creator.connect()]);
-    const isWaiting = (times: number) => () => {
-      const log = readFileSync(join(cluster.cluster.dir, 'node1', 'proxy.log'), 'utf8');
-      return log.split('a new database waits for running write transactions to end').length > times;
-    };
+  it('leave nothing when their creation is cancelled', async () => {
+    const creator = new pg.Client(cluster.cluster.node(1).uri);
+    const blocker = new pg.Client(cluster.cluster.node(2).postgresUri);
+    await Promise.all([creator.connect(), blocker.connect()]);
     const origins = `SELECT count(*)::int FROM pg_replication_origin o WHERE roname LIKE 'pgmm\\_database\\_%'
       AND NOT EXISTS (SELECT FROM pg_database d WHERE starts_with(o.roname, 'pgmm_database_' || d.oid || '_'))`;
     try {
-      await writer.query('BEGIN; INSERT INTO written VALUES (1)');
+      await blocker.query('BEGIN; LOCK pg_database IN SHARE MODE');
       const cancelled = creator.query('CREATE DATABASE patient').catch((error: unknown) => error);
-      await waitFor('the slots to be waited for', isWaiting(1), PATIENCE);
+      const waits = `SELECT FROM pg_locks WHERE relation = 'pg_database'::regclass AND NOT granted`;
+      await waitFor('node 2 waits', async () => (await blocker.query(waits)).rowCount, PATIENCE);
       await cancel(creator);
       expect(await cancelled).toMatchObject({ code: '57014' });
-      expect(await cluster.rows(origins)).toEqual([['0']]);
-
-      const created = creator.query('CREATE DATABASE patient');
-      await waitFor('the slots to be waited for again', isWaiting(2), PATIENCE);
-      await writer.query('COMMIT');
-      await created;
+      await blocker.query('ROLLBACK');
+      await expect.poll(() => cluster.rows(origins)).toEqual([['0']]);
+      await creator.query('CREATE DATABASE patient');
       await within(2, 'patient', 'CREATE TABLE t (id int PRIMARY KEY)');
     } finally {
-      await Promise.all([writer.end(), creator.end()]);
+      await Promise.all([creator.end(), blocker.end()]);
     }
   });
 
@@ -220,10 +213,31 @@ describe('databases', () => {
     await cluster.on(2, 'ALTER DATABASE model RENAME TO pattern');
     await within(2, 'pattern', 'INSERT INTO t (x) VALUES (6)');
     await cluster.cluster.dev('start', '3');
-    const isReady = async () => (await fetch(new URL('/readyz', cluster.cluster.node(3).metrics))).ok;
-    await waitFor('the node is back', isReady, { timeoutMs: 60_000 });
+    await waitFor('the node is back', () => isReady(cluster.cluster, 3), { timeoutMs: 60_000 });
     expect(await within(3, 'old', 'SELECT name FROM t')).toEqual([['new']]);
     expect(await within(3, 'pattern', 'SELECT sum(x)::int FROM t')).toEqual([[14]]);
     await cluster.expectSame();
+  });
+
+  it('do not wait for transactions in other databases, and survive a crash before a checkpoint', async () => {
+    await cluster.on(1, 'CREATE TABLE written (id int PRIMARY KEY)');
+    const writer = new pg.Client(cluster.cluster.node(1).uri);
+    await writer.connect();
+    try {
+      await writer.query('BEGIN; INSERT INTO written VALUES (1)');
+      await cluster.on(1, `BEGIN; INSERT INTO written VALUES (2); PREPARE TRANSACTION 'open'`);
+      await cluster.on(2, 'CREATE DATABASE early');
+      await cluster.cluster.dev('kill', '3', 'postgres');
+      await cluster.cluster.dev('start', '3', 'postgres');
+      await within(1, 'early', 'CREATE TABLE t (id int PRIMARY KEY)', 'INSERT INTO t VALUES (1)');
+      await writer.query('COMMIT');
+      await cluster.on(1, `COMMIT PREPARED 'open'`);
+      await waitFor('the node is back', () => isReady(cluster.cluster, 3), PATIENCE);
+      expect(await within(3, 'early', 'INSERT INTO t VALUES (2)', 'SELECT sum(id)::int FROM t')).toEqual([[3]]);
+      expect(await findingCodes(cluster.cluster, 3)).not.toContain('bypassed');
+      await cluster.expectSame();
+    } finally {
+      await writer.end();
+    }
   });
 });
