@@ -6,12 +6,12 @@ import { installedBin } from '../../support/postgres.ts';
 const DATABASES = `SELECT regexp_replace(datname, '_old_.*', '_old') FROM pg_database
   WHERE NOT datistemplate ORDER BY 1`;
 
-const ROOM = {
-  max_connections: '200',
-  max_prepared_transactions: '200',
-  max_wal_senders: '30',
-  max_replication_slots: '30',
-};
+/** Runs `pgmm init` or `pgmm join`, whose settings leave room for further databases. */
+async function setUp(machine: Machine, ...words: string[]): Promise<void> {
+  await machine.pgmm(...words, '--alter-system', ...machine.options);
+  await machine.stopPostgres();
+  await machine.startPostgres();
+}
 
 /** A logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
 it.skipIf(installedBin === undefined)(
@@ -22,15 +22,15 @@ it.skipIf(installedBin === undefined)(
     onTestFinished(async () => {
       await Promise.all(all.map((machine) => machine.remove()));
     });
-    await Promise.all(all.map((machine) => machine.install(installedBin, ROOM)));
+    await Promise.all(all.map((machine) => machine.install(installedBin)));
     await one.values('CREATE DATABASE app', { direct: true });
-    await one.pgmm('init', ...one.options);
+    await setUp(one, 'init');
     await startAll([one]);
     const app = { database: 'app' };
     for (const name of ['dropped', 'renamed']) await one.values(`CREATE DATABASE ${name}`, app);
     await one.values('CREATE TABLE t AS SELECT 7 AS n', { database: 'dropped' });
     await two.values('CREATE DATABASE local', { direct: true });
-    await two.pgmm('join', ...joinOptions(one), ...two.options);
+    await setUp(two, 'join', ...joinOptions(one));
     await startAll([two]);
 
     await two.stopProxy();
@@ -40,7 +40,7 @@ it.skipIf(installedBin === undefined)(
     await one.ready();
     await one.values('DROP DATABASE dropped', app);
     await one.values('ALTER DATABASE renamed RENAME TO other', app);
-    await two.pgmm('join', '--node', '3', ...joinOptions(one), ...two.options);
+    await setUp(two, 'join', '--node', '3', ...joinOptions(one));
     await startAll([two]);
 
     const direct = { direct: true };
