@@ -3,7 +3,7 @@ import { classifyStatements, classifyUnparsed } from './classify.ts';
 import type { Classified } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
 import { Analysis } from '../analysis.ts';
-import { recordClassification } from './effects.ts';
+import { recordClassification, searchLongText } from './effects.ts';
 import { watchedIn } from './node-state.ts';
 import { readable } from '../../sql/text/reading.ts';
 import type { Statement } from '../../sql/classify.ts';
@@ -32,7 +32,11 @@ export function* classifyLater(
       (error: unknown) => ({ error }),
     ),
   );
-  const cancelled = yield* waitFor(context, 'parser thread', { isOver: parsing.isOver, onClose: () => work.abort() });
+  const cancelled = yield* waitFor(context, 'parser thread', {
+    isOver: parsing.isOver,
+    meanwhile: searchLongText(context, text),
+    onClose: () => work.abort(),
+  });
   work.abort();
   if (cancelled !== undefined) return { type: 'refused', error: cancelled };
   const found = parsing.value();

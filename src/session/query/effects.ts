@@ -1,8 +1,10 @@
+import { setImmediate } from 'node:timers/promises';
 import { Needle } from '../../runtime/needle.ts';
 import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
-import type { Context, ContextWith } from '../context.ts';
+import type { BaseContext, Context, ContextWith, Coroutine } from '../context.ts';
+import { watch } from '../wait.ts';
 import type { Classification, Classified } from './classify.ts';
 import { mayEndReadOnly, recordAccessMode, recordModes } from '../features/lease/lease.ts';
 import { setsLocalTimeout } from '../features/lease/local-timeouts.ts';
@@ -11,19 +13,33 @@ import { noticeResponse } from '../../wire/backend-messages.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 const MAX_SET_BYTES = 4096;
+/** The bytes that are searched without a pause, and those that two such slices share. */
+const [SLICE, OVERLAP] = [2 * 1024 * 1024, 128 * 1024];
 
 /**
  * Records the properties of a Query's or Parse's text that matter to later statements or at commit, such as exported
  * snapshots, local timeouts and cursors WITH HOLD.
  */
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
-  if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
-    context.transaction.mark('unpreparable');
-  context.backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
+  if (end - start <= SLICE) search(context, bytes, start, end);
   if (context.link.status === 'T' && mayEndReadOnly(context))
     recordAccessMode(context, bytes.toString('latin1', start, Math.min(end, start + MAX_SET_BYTES)));
-  context.backend.attemptTraces.recordText(bytes, start, end);
   recordClassification(context, query);
+}
+
+/** Completes `recordText` for a long text, which always goes to the parser thread. Other sessions run meanwhile. */
+export function* searchLongText(context: BaseContext, text: Buffer): Coroutine {
+  for (let at = 0; text.length > SLICE && at < text.length; at += SLICE - OVERLAP) {
+    search(context, text, at, Math.min(text.length, at + SLICE));
+    const pause = watch(context, setImmediate());
+    while (!pause.isOver()) yield;
+  }
+}
+
+function search({ link, transaction, backend }: BaseContext, bytes: Buffer, start: number, end: number): void {
+  if (link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0) transaction.mark('unpreparable');
+  backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
+  backend.attemptTraces.recordText(bytes, start, end);
 }
 
 /** Records a text's cursors WITH HOLD, and sends its warning unless that repeats the session's last one. */
