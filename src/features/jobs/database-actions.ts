@@ -34,11 +34,18 @@ async function dropIfExists(session: WorkSession, database: string): Promise<voi
   await session.run(`DROP DATABASE IF EXISTS ${quote(database)} WITH (FORCE)`);
 }
 
+/**
+ * Has a row if the server reuses the IDs of frozen rows, or soon will. The proxy then reads catalogs from their files,
+ * so those of a new database must be written; see catalog/sql/base/own-rows.sql.
+ */
+const REUSES_XIDS = `SELECT WHERE pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) > '4200000000'`;
+
 async function createAndRegister(session: WorkSession, command: JobCommand, note: JobNote): Promise<void> {
   const { name, key } = sharedOf(command);
   // A database that existed before the job must stay. CREATE DATABASE then fails with PostgreSQL's own error.
   if (note['existed'] !== true) await dropIfExists(session, name);
   await session.runAsClient(command.statement, session.limits);
+  if ((await session.run(REUSES_XIDS)).length > 0) await session.run('CHECKPOINT');
   await session.server.addDatabase(name, key ?? name, () => session.isStopped);
 }
 

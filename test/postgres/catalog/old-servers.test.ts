@@ -5,6 +5,7 @@ import { inSingleUserMode } from '../../support/initdb.ts';
 import { age, canAge } from '../../support/lived-in/age.ts';
 import { testedBin } from '../../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../../support/programs.ts';
+import { queryOnce } from '../../support/query-once.ts';
 import { Fixture } from '../../support/fixture.ts';
 
 const bin = canAge(testedBin) ? testedBin : DEBIAN_BIN;
@@ -161,6 +162,14 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     await c.on(1, 'CREATE ROLE writer');
     await c.on(1, 'DO $$ BEGIN DROP ROLE writer; CREATE ROLE writer LOGIN; END $$');
     expect(await c.rows(`SELECT rolcanlogin FROM pg_roles WHERE rolname = 'writer'`)).toEqual([['t']]);
+  });
+
+  it('the frozen catalog rows of a new database are recognized', async () => {
+    await c.on(1, 'CREATE DATABASE fresh');
+    const uri = c.cluster.node(1).postgresUri.replace(/[^/]+$/, 'fresh');
+    const frozen = `SELECT multimaster.is_frozen_row(xmin, tableoid, ctid) AS "isFrozen" FROM pg_namespace
+      WHERE nspname = 'information_schema'`;
+    expect(await queryOnce(uri, frozen)).toEqual([{ isFrozen: true }]);
   });
 
   it("a new file may have the number of another relation's OID", async () => {
