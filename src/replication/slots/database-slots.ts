@@ -127,7 +127,7 @@ export class DatabaseSlots {
   async #createNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;
     // A copy lacks `two_phase` until the decoder asks for it, which precedes the first write.
-    if (await copySlotForNewDatabase(control, name)) return;
+    if (await copySlotForNewDatabase(control, name, log)) return;
     for (let isWaiting = false; ; isWaiting = true) {
       try {
         await control.ask("SELECT pg_catalog.pg_create_logical_replication_slot($1, 'pgoutput', false, $2)", [

@@ -31,6 +31,8 @@ export async function findSlot(control: ControlClient, name: string): Promise<Fo
 export const isUsable = (slot: FoundSlot | undefined): slot is FoundSlot & { readonly isLost: false } =>
   slot !== undefined && !slot.isLost && slot.confirmed !== ZERO_LSN;
 
+export const DRAFT_SLOT = 'pgmm_draft';
+
 const NEWEST_LIVE_SLOT = `SELECT slot_name AS source FROM pg_catalog.pg_replication_slots
 WHERE pg_catalog.starts_with(slot_name, 'pgmm_live_') AND wal_status IN ('reserved', 'extended')
   AND confirmed_flush_lsn IS NOT NULL
@@ -39,21 +41,26 @@ ORDER BY restart_lsn DESC LIMIT 1`;
 /**
  * Creates a slot for a database that has no transaction in progress, without waiting for those of other databases. A
  * copy of another database's slot needs no such wait, and belongs to the database of the connection. Returns false if
- * there is no slot to copy.
+ * no slot can be copied.
  */
-export async function copySlotForNewDatabase(control: ControlClient, name: string): Promise<boolean> {
+export async function copySlotForNewDatabase(control: ControlClient, name: string, log: Logger): Promise<boolean> {
   const source = (await control.ask<{ source: string }>(NEWEST_LIVE_SLOT)).rows.at(0)?.source;
   if (source === undefined) return false;
   // An advance is durable only after a checkpoint, and a copy at once. So a temporary slot skips the earlier WAL, which
   // includes the installation of the proxy's objects.
-  const draft = name.replace('pgmm_', 'pgmm_draft_');
-  await control.ask('SELECT pg_catalog.pg_copy_logical_replication_slot($1, $2, true)', [source, draft]);
+  try {
+    await control.ask('SELECT pg_catalog.pg_copy_logical_replication_slot($1, $2, true)', [source, DRAFT_SLOT]);
+  } catch (error) {
+    // The source may have been dropped or invalidated meanwhile.
+    log.info({ err: error, slot: source }, 'could not copy a replication slot for a new database');
+    return false;
+  }
   await control.ask(FLUSH_WAL);
   await control.ask('SELECT pg_catalog.pg_replication_slot_advance($1, pg_catalog.pg_current_wal_flush_lsn())', [
-    draft,
+    DRAFT_SLOT,
   ]);
-  await control.ask('SELECT pg_catalog.pg_copy_logical_replication_slot($1, $2, false)', [draft, name]);
-  await control.ask('SELECT pg_catalog.pg_drop_replication_slot($1)', [draft]);
+  await control.ask('SELECT pg_catalog.pg_copy_logical_replication_slot($1, $2, false)', [DRAFT_SLOT, name]);
+  await control.ask('SELECT pg_catalog.pg_drop_replication_slot($1)', [DRAFT_SLOT]);
   return true;
 }
 

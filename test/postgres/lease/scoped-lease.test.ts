@@ -120,7 +120,7 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     ['unknown_rows', `DELETE FROM token WHERE name > 'hidden'`, 'DELETE FROM token WHERE name > ?'],
     ['unknown_keys', `INSERT INTO token SELECT md5('hidden')`, 'INSERT INTO token SELECT md5(?)'],
     ['dynamic_sql', `DO $$BEGIN EXECUTE lower('DELETE FROM token hidden'); END$$`, 'DO ?'],
-    ['schema_change', `COMMENT ON TABLE token IS 'hidden'`, 'COMMENT ON'],
+    ['schema_change', `ALTER TABLE token ALTER name SET DEFAULT 'hidden'`, 'ALTER TABLE'],
   ])('names a statement with a wide scope because of %s', async (reason, sql, shown) => {
     await begun(3, sql, 'ROLLBACK');
     const log = (): string => c.cluster.log(3, 'proxy');

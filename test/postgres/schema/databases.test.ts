@@ -1,6 +1,9 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import pg from 'pg';
 import { describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../../src/admin/status.ts';
+import { DRAFT_SLOT } from '../../../src/replication/slots/slots.ts';
 import { cancelOnServer } from '../../../src/session/backend/cancel.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { findingCodes } from '../../support/findings.ts';
@@ -8,6 +11,7 @@ import { isReady } from '../../support/ready.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { openClient } from '../../support/clients.ts';
 
+/** A long timeout, because slot creation interrupts its wait to report it only every five seconds. */
 const PATIENCE = { timeoutMs: 60_000 };
 
 describe('databases', () => {
@@ -26,6 +30,12 @@ describe('databases', () => {
     } finally {
       await client.end();
     }
+  }
+
+  /** Makes a node create the slots of new databases, instead of copying them, until the test ends. */
+  async function preventCopies(node: number): Promise<void> {
+    const client = await openClient(cluster.cluster.node(node).postgresUri);
+    await client.query('SELECT pg_create_physical_replication_slot($1, false, true)', [DRAFT_SLOT]);
   }
 
   function cancel(client: pg.Client): Promise<void> {
@@ -64,6 +74,7 @@ describe('databases', () => {
   });
 
   it('keep no node from writing while they are created, though its connections to PostgreSQL are ended', async () => {
+    await preventCopies(2);
     const direct = await cluster.direct(2);
     const writer = await cluster.connect(2);
     const membership = async () => {
@@ -165,25 +176,32 @@ describe('databases', () => {
     await cluster.on(3, 'DROP DATABASE race');
   });
 
-  it('leave nothing when their creation is cancelled', async () => {
-    const creator = new pg.Client(cluster.cluster.node(1).uri);
-    const blocker = new pg.Client(cluster.cluster.node(2).postgresUri);
-    await Promise.all([creator.connect(), blocker.connect()]);
+  it('wait for writers if no slot can be copied, and leave nothing when they are cancelled', async () => {
+    await preventCopies(1);
+    await cluster.on(1, 'CREATE TABLE written (id int PRIMARY KEY)');
+    const [writer, creator] = [1, 1].map((node) => new pg.Client(cluster.cluster.node(node).uri));
+    await Promise.all([writer.connect(), creator.connect()]);
+    const isWaiting = (times: number) => () => {
+      const log = readFileSync(join(cluster.cluster.dir, 'node1', 'proxy.log'), 'utf8');
+      return log.split('a new database waits for running write transactions to end').length > times;
+    };
     const origins = `SELECT count(*)::int FROM pg_replication_origin o WHERE roname LIKE 'pgmm\\_database\\_%'
       AND NOT EXISTS (SELECT FROM pg_database d WHERE starts_with(o.roname, 'pgmm_database_' || d.oid || '_'))`;
     try {
-      await blocker.query('BEGIN; LOCK pg_database IN SHARE MODE');
+      await writer.query('BEGIN; INSERT INTO written VALUES (1)');
       const cancelled = creator.query('CREATE DATABASE patient').catch((error: unknown) => error);
-      const waits = `SELECT FROM pg_locks WHERE relation = 'pg_database'::regclass AND NOT granted`;
-      await waitFor('node 2 waits', async () => (await blocker.query(waits)).rowCount, PATIENCE);
+      await waitFor('the slots to be waited for', isWaiting(1), PATIENCE);
       await cancel(creator);
       expect(await cancelled).toMatchObject({ code: '57014' });
-      await blocker.query('ROLLBACK');
-      await expect.poll(() => cluster.rows(origins)).toEqual([['0']]);
-      await creator.query('CREATE DATABASE patient');
+      expect(await cluster.rows(origins)).toEqual([['0']]);
+
+      const created = creator.query('CREATE DATABASE patient');
+      await waitFor('the slots to be waited for again', isWaiting(2), PATIENCE);
+      await writer.query('COMMIT');
+      await created;
       await within(2, 'patient', 'CREATE TABLE t (id int PRIMARY KEY)');
     } finally {
-      await Promise.all([creator.end(), blocker.end()]);
+      await Promise.all([writer.end(), creator.end()]);
     }
   });
 
@@ -220,11 +238,10 @@ describe('databases', () => {
   });
 
   it('do not wait for transactions in other databases, and survive a crash before a checkpoint', async () => {
-    await cluster.on(1, 'CREATE TABLE written (id int PRIMARY KEY)');
     const writer = new pg.Client(cluster.cluster.node(1).uri);
     await writer.connect();
     try {
-      await writer.query('BEGIN; INSERT INTO written VALUES (1)');
+      await writer.query('BEGIN; INSERT INTO written VALUES (3)');
       await cluster.on(1, `BEGIN; INSERT INTO written VALUES (2); PREPARE TRANSACTION 'open'`);
       await cluster.on(2, 'CREATE DATABASE early');
       await cluster.cluster.dev('kill', '3', 'postgres');
