@@ -208,7 +208,12 @@ describe.each([
   if (changes.length === 0) return;
   describe('except for the schema model', () => {
     // The models lack the tables that were added directly. A job ends only after every node has loaded them.
-    beforeAll(() => throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']), 120_000);
+    beforeAll(async () => {
+      await throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']);
+      // Each node also reads the added sequences, in the background. A statement that may use any waits for that.
+      for (const node of NODES.toReversed())
+        await inNewSession(cluster.node(node).uri, ['ALTER TABLE emptied ALTER id SET STATISTICS -1']);
+    }, 120_000);
 
     it.each(changes)('%s', (name, ...statements) =>
       expectNoGrowth(name, statements, (scan) => isGuardSearch(scan) || isNeededByModel(scan, statements.join())),
