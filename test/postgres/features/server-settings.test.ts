@@ -1,14 +1,13 @@
 import { appendFileSync, copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { checkPostgres } from '../../../src/cli/check.ts';
 import { PlaygroundDirectory } from '../../../src/cli/dev/directory.ts';
 import { loadConfig } from '../../../src/config/load.ts';
 import { SettingsFile } from '../../../src/features/server-settings/settings-file.ts';
-import type { ControlClient } from '../../../src/postgres/control-client.ts';
+import { connect } from '../../../src/postgres/connect.ts';
 import type { NodeId } from '../../../src/runtime/ids.ts';
-import { openClient } from '../../support/clients.ts';
 import { WITH_WORKERS } from '../../support/cluster.ts';
 import { findingCodes, waitForFinding } from '../../support/findings.ts';
 import { useCluster } from '../../support/fixture.ts';
@@ -279,11 +278,15 @@ it('reaches a node that was away, which keeps its own values and refuses what it
 });
 
 it('a proxy restores the former value after a crash during the validation of a new one', async () => {
-  const server = await openClient({ connectionString: c.cluster.node(3).postgresUri });
-  const crashing = {
-    ask: (sql: string, values?: unknown[]) =>
-      /^(?:ALTER SYSTEM RESET|DELETE)/.test(sql) ? Promise.reject(new Error('crash')) : server.query(sql, values),
-  } as ControlClient;
+  const config = loadConfig(new PlaygroundDirectory(c.cluster.dir).node(3).config);
+  const crashing = await connect(config, 'postgres', 'test');
+  onTestFinished(() => crashing.end());
+  const ask = crashing.ask.bind(crashing);
+  vi.spyOn(crashing, 'ask').mockImplementation((sql, values) =>
+    typeof sql === 'string' && sql.startsWith('ALTER SYSTEM RESET')
+      ? Promise.reject(new Error('crash'))
+      : ask(sql, values),
+  );
   const file = await SettingsFile.open(crashing, NO_NEEDS);
   await c.cluster.dev('kill', '3', 'proxy');
   await expect(file.check({ name: 'temp_buffers', values: ['9MB'] }, 3 as NodeId)).rejects.toThrow('crash');
