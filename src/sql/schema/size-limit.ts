@@ -5,8 +5,8 @@ import { Words } from '../text/words.ts';
  * The limits of one schema statement. The proxies of all nodes parse it between their heartbeats, and the time for that
  * grows with its tokens. A function's body is one token.
  */
-export const MAX_SCHEMA_TOKENS = 250_000;
-export const MAX_SCHEMA_BYTES = 16 * 1024 * 1024;
+const MAX_SCHEMA_TOKENS = 250_000;
+const MAX_SCHEMA_BYTES = 16 * 1024 * 1024;
 
 const refusal = (limit: string): StatementKind => ({
   type: 'unsupported',
