@@ -134,6 +134,15 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await expectEqual(one, 'node 1, node 2, node 3');
   });
 
+  it('preloads pg_stat_statements on all nodes, and finds the slowest query', async () => {
+    const login = 'export PGHOST=127.0.0.1 PGUSER=dba PGPASSWORD=dba PGDATABASE=app\n';
+    await underLoad([one, two, three], () => two.run(login + block('how-to/settings', 'pgmm restart')));
+    await one.run(`${login}psql -p 6432 -c 'CREATE EXTENSION pg_stat_statements'`);
+    await three.run(`${login}psql -p 6432 -c 'SELECT count(*) FROM generate_series(1, 3e7::int)'`);
+    const slowest = block('reference/sql', 'FROM multimaster.statements', 'sql');
+    expect(await one.run(login + fed('psql -At -p 6432', slowest))).toMatch(/^SELECT count\(\*\) FROM generate_series/);
+  });
+
   it('checks the indexes of all nodes', async () => {
     await one.run(`PGPASSWORD=dba psql -h 127.0.0.1 -p 6432 -U dba app -c 'CREATE EXTENSION amcheck'`);
     const report = await one.run(block(REPAIR, '--indexes'));
@@ -186,6 +195,8 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     underLoad([two, three, four], async () => {
       await two.run(block(NODES, 'restart postgresql'));
     }));
+
+  it('restarts all nodes', () => underLoad([two, three, four], () => three.run(block(NODES, /^sudo pgmm restart/))));
 
   it('upgrades each proxy', () =>
     underLoad([two, three, four], async () => {
