@@ -22,7 +22,11 @@ function confirmLog({ dataDir, node }: Config): string {
   if (identity.isCopy === true)
     throw new Error(`data_dir is a copy: start all voters, or run "${commandText('force-quorum')}" if one is lost`);
   if (recorded !== undefined)
-    return `nothing to confirm: node ${node} has used its decision log since this machine started`;
-  position.write(identity.decided);
-  return `node ${node} votes again, and confirms the other nodes that have restarted`;
+    return (
+      `nothing to confirm: this machine has not restarted since node ${node} last voted; if it does not vote, ` +
+      `"${commandText('status')}" says why`
+    );
+  position.write(0);
+  position.close();
+  return `node ${node} votes again`;
 }

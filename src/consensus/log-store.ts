@@ -100,6 +100,11 @@ export class LogStore implements Storage {
     this.#lastIndex = restored.entries.at(-1)?.index ?? this.#snapshotIndex;
   }
 
+  /** A number that grows with every write, also with a vote or a truncation. */
+  get written(): number {
+    return this.#segments.at(-1)!.segment * 2 ** 32 + this.#offset;
+  }
+
   append(request: AppendRequest): Promise<void> {
     return this.#enqueue({ append: request });
   }

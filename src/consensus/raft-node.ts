@@ -6,6 +6,7 @@
  * The core itself buffers the messages that must wait for durability.
  */
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
+import type { LogPosition } from './core/log-position.ts';
 import type { Message } from './core/messages.ts';
 import { RaftCore } from './core/raft-core.ts';
 import type { Entry, Snapshot } from './core/entries.ts';
@@ -204,6 +205,18 @@ export class RaftNode {
   /** Returns the entries `from` to `to` inclusive from memory. Uncommitted entries among them may still be replaced. */
   entries(from: LogIndex, to: LogIndex): readonly Entry[] {
     return this.#core.entries(from, to);
+  }
+
+  get position(): LogPosition | undefined {
+    return this.#core.position;
+  }
+
+  get isBelowFloor(): boolean {
+    return this.#core.isBelowFloor;
+  }
+
+  setFloor(position: LogPosition | null): void {
+    this.#step({ type: 'floor', position });
   }
 
   get status(): RaftStatus {

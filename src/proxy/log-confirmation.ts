@@ -1,9 +1,12 @@
 import { doubtAbout, missingConfirmations, type Confirmation, type Doubt } from '../cluster/core/copied-log.ts';
 import type { Refusal } from '../cluster/identity/identity.ts';
+import type { PresentedLog } from '../cluster/identity/peer-logs.ts';
 import { VolatilePosition } from '../cluster/identity/volatile-position.ts';
 import type { ClusterNode } from '../cluster/node.ts';
+import { furthest } from '../consensus/core/log-position.ts';
 import { REFEREE } from '../consensus/core/referee.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
+import type { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { commandText } from '../runtime/command-text.ts';
@@ -12,6 +15,7 @@ import type { Logger } from '../runtime/log.ts';
 
 interface Parts {
   readonly raft: RaftNode;
+  readonly store: LogStore;
   readonly referee: Referee | undefined;
   readonly node: () => ClusterNode;
   readonly log: Logger;
@@ -25,12 +29,12 @@ interface Parts {
 export class LogConfirmation {
   readonly #parts: Parts;
   readonly #position: VolatilePosition;
-  /** For each peer that has confirmed, the end of its own log at that time. */
-  readonly #confirmed = new Map<NodeId, LogIndex>();
-  #isAccepted = false;
+  /** For each peer that has confirmed, its own log at that time. */
+  readonly #confirmed = new Map<NodeId, PresentedLog>();
+  /** Set when the node starts to vote. `doubt` remains until its log has reached those of the peers. */
+  #accepted: { doubt: Doubt | undefined } | undefined;
   #refereeIndex: LogIndex | undefined;
   #isAskingReferee = false;
-  #recorded: LogIndex | undefined;
   #hasPositionFailed = false;
 
   constructor(parts: Parts) {
@@ -38,31 +42,30 @@ export class LogConfirmation {
     this.#position = new VolatilePosition(parts.state.name);
   }
 
-  onConfirmed(peer: NodeId, last: LogIndex): void {
-    this.#confirmed.set(peer, last);
+  onConfirmed(peer: NodeId, log: PresentedLog): void {
+    this.#confirmed.set(peer, log);
   }
 
   /** Reads the position each time, because `pgmm confirm-log` writes it while the proxy runs. */
   get #doubt(): Doubt | undefined {
-    if (this.#isAccepted) return undefined;
-    const { raft, state, isCopy } = this.#parts;
+    const { store, state, isCopy } = this.#parts;
     const position = this.#usePosition(() => this.#position.read());
-    return doubtAbout({ isCopy, votes: state.counts, last: raft.status.durableIndex, position });
+    return doubtAbout({ isCopy, votes: state.counts, written: store.written, position });
   }
 
   /** Why the node must not vote yet. Undefined once it may. */
   get refusal(): Refusal | undefined {
-    const doubt = this.#doubt;
+    const doubt = this.#accepted === undefined ? this.#doubt : undefined;
     if (doubt === undefined) return undefined;
     const { raft, node } = this.#parts;
     const confirmations = new Map<NodeId, Confirmation>();
-    for (const [peer, last] of this.#confirmed) {
+    for (const [peer, { last }] of this.#confirmed) {
       const beat = node().lastHeartbeatOf(peer);
       confirmations.set(peer, { votes: beat?.votes === true, last: logIndex(Math.max(last, beat?.decided ?? 0)) });
     }
     const { id: self, durableIndex: last } = raft.status;
     const refereeIndex = this.#refereeIndex;
-    const missing = missingConfirmations({ doubt, self, voters: raft.voters, last, confirmations, refereeIndex });
+    const missing = missingConfirmations({ self, voters: raft.voters, last, confirmations, refereeIndex });
     if (missing.length === 0) return undefined;
     const whom = missing.map((id) => (id === REFEREE ? 'the referee' : `node ${id}`)).join(' and ');
     const reason =
@@ -74,28 +77,47 @@ export class LogConfirmation {
     return { code: doubt, reason };
   }
 
-  /** Called when the node starts to vote. */
+  /** Called when Raft has started. The peers' records of this log can be behind, but their own logs are not. */
   accept(): void {
-    const { log, isCopy, persistConfirmation } = this.#parts;
-    if (this.#doubt === 'copied') log.info('data_dir is a copy, and no voter knows a later state of it');
-    this.#isAccepted = true;
+    const { log, raft } = this.#parts;
+    const doubt = this.#doubt;
+    if (doubt === 'copied') log.info('data_dir is a copy, and no voter knows a later state of it');
+    this.#accepted = { doubt };
+    // The log can pass the recorded position before it reaches the floor, and the process can end in between.
+    if (doubt === 'copied') this.#usePosition(() => this.#position.write(Number.MAX_SAFE_INTEGER));
+    const positions = [...this.#confirmed.values()].flatMap(({ position }) => position ?? []);
+    if (doubt !== undefined && positions.length > 0) raft.setFloor(positions.reduce(furthest));
+    this.poll();
+  }
+
+  /** Called periodically after `accept`. */
+  poll(): void {
+    const { raft, node } = this.#parts;
+    if (this.#accepted?.doubt === 'rebooted' && this.#doubt === undefined) raft.setFloor(null);
+    // Creates the file again if someone has removed it.
+    this.#position.close();
     this.recordPosition();
+    node().isUnconfirmedCopy = raft.isBelowFloor;
+  }
+
+  /** Called after each flush of the log, before Raft acknowledges it. */
+  recordPosition(): void {
+    const { raft, store, log, isCopy, persistConfirmation } = this.#parts;
+    if (this.#accepted === undefined || raft.isBelowFloor) return;
+    this.#usePosition(() => this.#position.write(store.written));
+    if (this.#accepted.doubt === undefined) return;
+    this.#accepted.doubt = undefined;
     if (!isCopy) return;
     persistConfirmation().catch((error: unknown) => {
       log.error({ err: error }, 'could not record that the copy of data_dir is confirmed');
     });
   }
 
-  recordPosition(): void {
-    const { commitIndex, durableIndex } = this.#parts.raft.status;
-    const index = logIndex(Math.min(commitIndex, durableIndex));
-    // A node that has just started does not know yet which of its entries are decided.
-    const earlier = this.#recorded ?? this.#usePosition(() => this.#position.read()) ?? 0;
-    this.#recorded = earlier > index && earlier <= durableIndex ? logIndex(earlier) : index;
-    this.#usePosition(() => this.#position.write(this.#recorded!));
+  close(): void {
+    this.#position.close();
   }
 
-  /** A position that cannot be read or written is missing, which only makes the next start wait for a peer. */
+  /** A position that cannot be read or written is missing, which only makes the next start wait for the peers. */
   #usePosition<Result>(use: () => Result): Result | undefined {
     try {
       return use();

@@ -5,7 +5,7 @@ import { LINK_TLS, type LinkTlsOptions } from '../cluster/links/link-tls.ts';
 import { NodeList } from '../cluster/core/node-list.ts';
 import { PeerLinks } from '../cluster/links/peer-links.ts';
 import { recordStart } from '../cluster/identity/log-starts.ts';
-import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
+import type { PeerLogs, PresentedLog } from '../cluster/identity/peer-logs.ts';
 import { Keyring } from '../cluster/secrets/keyring.ts';
 import { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { initialVoters, VOTER_CODEC } from '../cluster/stored-voters.ts';
@@ -133,7 +133,7 @@ export interface LinkParts {
    * that the log was restored from an older copy.
    */
   readonly onLogRegressed: (had: LogIndex, reason: string) => void;
-  readonly onLogConfirmed: (peer: NodeId, last: LogIndex) => void;
+  readonly onLogConfirmed: (peer: NodeId, log: PresentedLog) => void;
 }
 
 /** Returns the TLS settings for the peer port. `report` is called if changed certificate files are unusable. */
@@ -168,7 +168,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     },
     log,
     peerLogs,
-    ownLog: () => ({ name: ownLog, last: raft().status.durableIndex, starts }),
+    ownLog: () => ({ name: ownLog, last: raft().status.durableIndex, starts, position: raft().position }),
     version: () => node().core.logState.version,
     onWentBack: onLogRegressed,
     onLogConfirmed: parts.onLogConfirmed,

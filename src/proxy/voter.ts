@@ -74,7 +74,7 @@ export class Voter {
       secrets: this.secrets,
       raft,
       ownLog: state.name,
-      onLogConfirmed: (peer, last) => this.#confirmation.onConfirmed(peer, last),
+      onLogConfirmed: (peer, presented) => this.#confirmation.onConfirmed(peer, presented),
     });
     this.links.metLogs = () => namesToPresent({ ...state, counts: this.#hasVotingRight }, this.peerLogs.records);
     this.referee = createReferee(config, log, metrics, this.secrets.keyring, raft);
@@ -85,7 +85,10 @@ export class Voter {
       storage: store,
       links: this.links,
       installed: (snapshot) => this.compaction.installed(snapshot),
-      durable: (seconds) => metrics.raftFsync.observe(seconds),
+      durable: (seconds) => {
+        this.#confirmation.recordPosition();
+        metrics.raftFsync.observe(seconds);
+      },
     });
     const snapshot = restored.snapshot === null ? undefined : decodeSnapshot(restored.snapshot.state);
     this.compaction = new LogCompaction(snapshot, this.raft, options.compactEvery);
@@ -128,9 +131,9 @@ export class Voter {
       void this.#confirmation.askReferee();
       return;
     }
-    this.#confirmation.accept();
     this.#isStarted = true;
     this.raft.start();
+    this.#confirmation.accept();
     this.#setObservers();
     node().startVoting(state);
     if (state.counts) this.referee?.start();
@@ -138,7 +141,7 @@ export class Voter {
 
   /** Starts to vote, or changes the voters, if that is due. Called periodically. */
   poll(): void {
-    if (this.#isStarted) this.#confirmation.recordPosition();
+    if (this.#isStarted) this.#confirmation.poll();
     else if (this.#isStartDue) this.start();
     this.#nodes.poll();
     const { disagreement } = this.#nodes;
@@ -165,6 +168,6 @@ export class Voter {
     this.#isStartDue = false;
     await this.referee?.stop();
     await this.raft.stop();
-    if (this.#isStarted) this.#confirmation.recordPosition();
+    this.#confirmation.close();
   }
 }

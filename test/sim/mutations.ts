@@ -756,8 +756,8 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'raft: votes for a shorter log',
     edits: [
-      [RAFT, 'if (!free || !this.#log.isUpToDate(message.lastIndex, message.lastTerm)) {', 'if (!free) {'],
-      [RAFT, '&& this.#log.isUpToDate(message.lastIndex, message.lastTerm);', ';'],
+      [RAFT, 'if (!free || !this.#mayLead(message)) {', 'if (!free) {'],
+      [RAFT, '&& this.#mayLead(message);', ';'],
     ],
   },
   {

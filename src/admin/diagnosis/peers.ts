@@ -128,7 +128,8 @@ export function diagnoseAbsence(status: ClusterStatus, peers: readonly Peer[]): 
         copies,
         `${subject(copies, 'has', 'have')} an unconfirmed data_dir and cannot vote yet`,
         'Start all voters, so that they can confirm that no commit is missing. If one is lost, run "pgmm confirm-log" ' +
-          'after a mere restart, or "pgmm force-quorum" after a restore; see docs/how-to/lost-majority.md.',
+          'on each machine that was only restarted, or "pgmm force-quorum" after a restore; see ' +
+          'docs/how-to/lost-majority.md.',
         silent.map(start),
       ),
     ];

@@ -14,13 +14,14 @@ interface LogFacts {
   readonly isCopy: boolean;
   /** Whether the log has its voting right. */
   readonly votes: boolean;
-  readonly last: LogIndex;
-  /** An index that the log has reached since the machine started. Undefined if it has not been used in that time. */
-  readonly position: LogIndex | undefined;
+  /** See LogStore. */
+  readonly written: number;
+  /** What `written` has reached since the machine started. Undefined if the log has not been used in that time. */
+  readonly position: number | undefined;
 }
 
-export function doubtAbout({ isCopy, votes, last, position }: LogFacts): Doubt | undefined {
-  if (isCopy || (position !== undefined && position > last)) return 'copied';
+export function doubtAbout({ isCopy, votes, written, position }: LogFacts): Doubt | undefined {
+  if (isCopy || (position !== undefined && position > written)) return 'copied';
   return votes && position === undefined ? 'rebooted' : undefined;
 }
 
@@ -33,7 +34,6 @@ export interface Confirmation {
 }
 
 export interface CopyFacts {
-  readonly doubt: Doubt;
   readonly self: NodeId;
   readonly voters: readonly NodeId[];
   readonly last: LogIndex;
@@ -44,13 +44,11 @@ export interface CopyFacts {
 
 /** Returns the voters whose confirmation is missing. The node may vote if there are none. */
 export function missingConfirmations(facts: CopyFacts): NodeId[] {
-  const { doubt, self, voters, last, confirmations, refereeIndex } = facts;
+  const { self, voters, last, confirmations, refereeIndex } = facts;
   const peers = [...confirmations.values()];
   const reached = Math.max(last, ...peers.map((peer) => peer.last));
   const hasRefereeConfirmed = refereeIndex !== undefined && refereeIndex <= reached;
   const voting = peers.filter(({ votes }) => votes).length;
-  // One voter that was not restored suffices. Otherwise no node could be rebooted while another one is down.
-  if (doubt === 'rebooted' && (voting > 0 || hasRefereeConfirmed)) return [];
   // Every majority then includes one of these peers. They need not be in `voters`, which may be outdated.
   if (voting > voters.length - majority(voters.length)) return [];
   return voters.filter((id) => id !== self && !(id === REFEREE ? hasRefereeConfirmed : confirmations.has(id)));

@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import type { LogPosition } from '../../consensus/core/log-position.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { count } from '../../runtime/state-file.ts';
 import { LOG_STARTS, lowestSince, type LogStarts } from './log-starts.ts';
@@ -11,6 +12,8 @@ export interface PresentedLog {
   readonly last: LogIndex;
   /** A proxy before SINCE_0_11 omits and ignores this. */
   readonly starts?: LogStarts;
+  /** Omitted by such a proxy too, and by a node that cannot be elected. */
+  readonly position?: LogPosition | undefined;
 }
 
 /** The last known state of a peer's decision log, as stored in identity.json. */

@@ -1,6 +1,5 @@
 import { closeSync, constants, fstatSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { logIndex, type LogIndex } from '../../runtime/ids.ts';
 
 /** Every value has this length, so that a write needs no truncation and no further space. */
 const DIGITS = 16;
@@ -11,6 +10,7 @@ const DIGITS = 16;
  */
 export class VolatilePosition {
   readonly path: string;
+  #descriptor: number | undefined;
 
   /** `log` is the log's random name. */
   constructor(log: string) {
@@ -18,29 +18,35 @@ export class VolatilePosition {
   }
 
   /** Returns undefined if the log has not been used since the machine started. */
-  read(): LogIndex | undefined {
+  read(): number | undefined {
     try {
-      const text = this.#withFile(constants.O_RDONLY, (descriptor) => readFileSync(descriptor, 'utf8'));
-      return text.length === DIGITS ? logIndex(Number(text)) : undefined;
+      this.close();
+      const text = readFileSync(this.#open(constants.O_RDONLY), 'utf8');
+      return text.length === DIGITS ? Number(text) : undefined;
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
       throw error;
+    } finally {
+      this.close();
     }
   }
 
-  write(index: LogIndex): void {
-    const text = String(index).padStart(DIGITS, '0');
-    this.#withFile(constants.O_WRONLY | constants.O_CREAT, (descriptor) => writeSync(descriptor, text, 0));
+  /** Leaves the file open, because it is written after each flush of the log. */
+  write(position: number): void {
+    const descriptor = this.#descriptor ?? this.#open(constants.O_WRONLY | constants.O_CREAT);
+    writeSync(descriptor, String(position).padStart(DIGITS, '0'), 0);
+  }
+
+  close(): void {
+    if (this.#descriptor !== undefined) closeSync(this.#descriptor);
+    this.#descriptor = undefined;
   }
 
   /** Every user can create files in the directory, so the file must be this user's own. */
-  #withFile<Result>(flags: number, use: (descriptor: number) => Result): Result {
-    const descriptor = openSync(this.path, flags | constants.O_NOFOLLOW | constants.O_NONBLOCK, 0o600);
-    try {
-      if (fstatSync(descriptor).uid !== process.geteuid?.()) throw new Error(`${this.path} belongs to another user`);
-      return use(descriptor);
-    } finally {
-      closeSync(descriptor);
-    }
+  #open(flags: number): number {
+    this.#descriptor = openSync(this.path, flags | constants.O_NOFOLLOW | constants.O_NONBLOCK, 0o600);
+    if (fstatSync(this.#descriptor).uid === process.geteuid?.()) return this.#descriptor;
+    this.close();
+    throw new Error(`${this.path} belongs to another user: remove it`);
   }
 }

@@ -139,8 +139,9 @@ function invalidField({
 }
 
 function isShownLog(log: unknown): log is PresentedLog {
-  const { name, last } = (log ?? {}) as Partial<Record<keyof PresentedLog, unknown>>;
-  return typeof name === 'string' && isCount(last);
+  const { name, last, position } = (log ?? {}) as Partial<PresentedLog>;
+  const counts = position ? [last, position.term, position.lastTerm, position.lastIndex] : [last];
+  return typeof name === 'string' && counts.every(isCount);
 }
 
 /**

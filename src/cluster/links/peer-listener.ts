@@ -33,7 +33,7 @@ export interface PeerListenerOptions {
   /** Called when a peer reports that this node's decision log has lost entries up to index `had`. */
   readonly onWentBack: (had: LogIndex, reason: string) => void;
   /** Called when a peer has connected that knows of no such loss. `last` is the end of the peer's own log. */
-  readonly onLogConfirmed?: (peer: NodeId, last: LogIndex) => void;
+  readonly onLogConfirmed?: (peer: NodeId, log: PresentedLog) => void;
 }
 
 type Options = PeerListenerOptions & {
@@ -145,7 +145,7 @@ export class PeerListener {
     // log, because from now on they arrive only on this connection.
     if (hello.kind === 'control' && peerLog !== undefined) {
       peerLogs.onHandshake(hello.node as NodeId, peerLog);
-      if (this.#ownRegression(hello) === undefined) this.#options.onLogConfirmed?.(hello.node as NodeId, peerLog.last);
+      if (this.#ownRegression(hello) === undefined) this.#options.onLogConfirmed?.(hello.node as NodeId, peerLog);
     }
     if (hello.kind === 'command') this.#commands.accept(socket, hello.node as NodeId);
     else this.#incoming.add(socket, hello, hello.kind);

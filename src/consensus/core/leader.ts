@@ -179,7 +179,9 @@ export class Leader {
       let sent = false;
       while (!progress.paused && progress.next <= this.#log.lastIndex && this.#append(to, progress, stored, true))
         sent = true;
-      if (!sent && progress.state === 'replicate') {
+      // The probe of a follower that may have lost entries begins behind the last entry, so it has none to carry.
+      if (!sent && progress.state === 'probe' && progress.needsEmptyAppend) this.#append(to, progress, stored, false);
+      else if (!sent && progress.state === 'replicate') {
         // A follower that has just gained its voting right must acknowledge its entries again before they count toward
         // a majority. An empty append prompts that, since there may be no new entries to send.
         const isBehind = progress.match < this.#log.lastIndex || progress.isUncounted;

@@ -83,11 +83,6 @@ export class RaftLog {
     return this.#entries.slice(start, end);
   }
 
-  /** Whether a log that ends at (index, term) is at least as up to date as this log (Raft thesis, section 3.6.1). */
-  isUpToDate(index: LogIndex, term: number): boolean {
-    return term > this.lastTerm || (term === this.lastTerm && index >= this.lastIndex);
-  }
-
   /**
    * Finds the last entry that could match another node's log, given that the other log has `term` at `index`. That is
    * the last entry at or before `index` whose term is at most `term`. If the search reaches a compacted entry, it

@@ -10,6 +10,7 @@ import { Follower } from './follower.ts';
 import { invariant } from './invariant.ts';
 import { Leader } from './leader.ts';
 import type { RaftLog } from './log.ts';
+import { reaches, type LogEnd, type LogPosition } from './log-position.ts';
 import type { Heartbeat, Learner, Message, PreVote, PreVoteReply, Vote } from './messages.ts';
 import type { Progress } from './progress.ts';
 import { majority, voteResult } from './quorum.ts';
@@ -56,6 +57,8 @@ export class RaftCore {
   #votes = new Map<NodeId, boolean>();
   /** Null if this voter has its voting right. Otherwise the random name that identifies its log to the leader. */
   #learner: string | null;
+  /** See the `floor` event. Null once this node's disk has reached it. */
+  #floor: LogPosition | null = null;
   /**
    * Ticks since the last message from a leader or the last granted vote. A leader uses this counter to time out a
    * leadership transfer.
@@ -129,6 +132,13 @@ export class RaftCore {
   get lastTerm(): number {
     return this.#log.lastTerm;
   }
+  /** Undefined if this node cannot be elected, so that no floor depends on it. */
+  get position(): LogPosition | undefined {
+    return this.#counts ? { term: this.#term, lastTerm: this.lastTerm, lastIndex: this.lastIndex } : undefined;
+  }
+  get isBelowFloor(): boolean {
+    return this.#floor !== null;
+  }
   get snapshot(): Snapshot | null {
     return this.#log.snapshot;
   }
@@ -179,6 +189,7 @@ export class RaftCore {
     this.#broken = true;
     this.#handle(event);
     this.#adoptVoters();
+    if (this.#floor !== null && this.#hasStored(this.#floor)) this.#floor = null;
     const effects = this.#finish();
     this.#broken = false;
     return effects;
@@ -217,6 +228,9 @@ export class RaftCore {
         return;
       case 'counts':
         this.#learner = null;
+        return;
+      case 'floor':
+        this.#setFloor(event.position);
         return;
       case 'observers':
         this.#reconfigure({ observers: event.observers });
@@ -337,7 +351,7 @@ export class RaftCore {
         this.#lead?.learnerReplied(from, message);
         return;
       case 'timeoutNow':
-        if (this.#counts && this.#role === 'follower' && from === this.#leader) this.#becomeCandidate(true);
+        if (this.#mayCampaign && this.#role === 'follower' && from === this.#leader) this.#becomeCandidate(true);
         return;
       case 'stale':
         return;
@@ -346,7 +360,7 @@ export class RaftCore {
 
   #preVote(from: NodeId, message: PreVote): void {
     if (this.#learner !== null || this.#hasActiveLeader()) return;
-    const granted = message.term > this.#term && this.#log.isUpToDate(message.lastIndex, message.lastTerm);
+    const granted = message.term > this.#term && this.#mayLead(message);
     this.#send(from, { type: 'preVoteReply', term: this.#term, forTerm: message.term, granted });
   }
 
@@ -357,7 +371,7 @@ export class RaftCore {
   #vote(from: NodeId, message: Vote): void {
     if (this.#learner !== null) return;
     const free = this.#votedFor === from || (this.#votedFor === null && this.#leader === null);
-    if (!free || !this.#log.isUpToDate(message.lastIndex, message.lastTerm)) {
+    if (!free || !this.#mayLead(message)) {
       this.#send(from, { type: 'voteReply', term: this.#term, granted: false });
       return;
     }
@@ -366,15 +380,21 @@ export class RaftCore {
     this.#sendAfterSync(from, { type: 'voteReply', term: this.#term, granted: true });
   }
 
+  /** Null unless this node may have lost entries. The leader forgets its acknowledgements when it sees a new name. */
+  get #logName(): string | null {
+    return this.#learner ?? (this.#floor === null ? null : `floor ${this.#config.seed}`);
+  }
+
   #toLeader(reply: Learner['reply']): Message {
-    return this.#learner === null ? reply : { type: 'learner', term: this.#term, memory: this.#learner, reply };
+    const memory = this.#logName;
+    return memory === null ? reply : { type: 'learner', term: this.#term, memory, reply };
   }
 
   #heartbeat(from: NodeId, message: Heartbeat): void {
     this.#follow(from);
-    // Without a voting right, ignore the heartbeat's commit index. This node may have lost its log. The leader may not
-    // know that, and could send an index that refers to the lost entries.
-    if (this.#learner === null) {
+    // If this node may have lost entries, ignore the heartbeat's commit index. The leader may not know of the loss, and
+    // could send an index that refers to those entries.
+    if (this.#logName === null) {
       if (message.commit > this.lastIndex) return this.#forceNewTerm(from);
       if (message.commit > this.commitIndex) this.#log.commitTo(message.commit);
     }
@@ -420,8 +440,31 @@ export class RaftCore {
     return this.#learner === null && this.#config.voters.includes(this.id);
   }
 
+  get #mayCampaign(): boolean {
+    return this.#counts && this.#mayLead(this.#log);
+  }
+
+  /** Whether a log with this end has every committed entry that this node has acknowledged. */
+  #mayLead(log: LogEnd): boolean {
+    return reaches(log, this.#log) && (this.#floor === null || reaches(log, this.#floor));
+  }
+
+  #setFloor(floor: LogPosition | null): void {
+    this.#floor = floor;
+    if (floor === null) return;
+    if (floor.term > this.#term) this.#becomeFollower(floor.term, null);
+    // This node may have voted in that term.
+    this.#votedFor ??= this.id;
+  }
+
+  #hasStored(floor: LogPosition): boolean {
+    const { durable: lastIndex, durableHardState: stored } = this.#replica;
+    const hasVote = stored.term > floor.term || (stored.term === floor.term && stored.votedFor !== null);
+    return hasVote && reaches({ lastIndex, lastTerm: this.#log.termAt(lastIndex) ?? 0 }, floor);
+  }
+
   #campaign(): void {
-    if (!this.#counts) return this.#resetTimer();
+    if (!this.#mayCampaign) return this.#resetTimer();
     this.#changeRole('preCandidate', null);
     const { lastIndex, lastTerm } = this;
     for (const to of this.#others()) this.#send(to, { type: 'preVote', term: this.#term + 1, lastIndex, lastTerm });
@@ -477,7 +520,7 @@ export class RaftCore {
     this.#following ??= new Follower({
       term: this.#term,
       replica: this.#replica,
-      isMajority: () => this.#counts && majority(this.#config.voters.length) <= 2,
+      isMajority: () => this.#counts && this.#floor === null && majority(this.#config.voters.length) <= 2,
       send: (reply) => this.#send(leader, this.#toLeader(reply)),
       sendAfterSync: (reply) => this.#sendAfterSync(leader, this.#toLeader(reply)),
     });

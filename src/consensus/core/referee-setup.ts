@@ -10,6 +10,7 @@
  * and changed addresses.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
+import { reaches } from './log-position.ts';
 
 /** What a node persists about the referee's state in Redis: its random id, and the highest term and position seen. */
 export interface RefereeRecord {
@@ -63,6 +64,5 @@ export function nextStep(isKeeper: boolean, record: RefereeRecord, found: FoundR
 
 /** Whether the referee's term or position has decreased, which means that an old copy of its store was restored. */
 export function hasRegressed(seen: RefereeRecord, found: RefereeRecord): boolean {
-  if (found.term < seen.term || found.lastTerm < seen.lastTerm) return true;
-  return found.lastTerm === seen.lastTerm && found.lastIndex < seen.lastIndex;
+  return found.term < seen.term || !reaches(found, seen);
 }

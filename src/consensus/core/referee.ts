@@ -12,13 +12,6 @@ import type { Message } from './messages.ts';
 /** The referee's voter ID, which is higher than any node's. The referee is never the leader. */
 export const REFEREE = 64 as NodeId;
 
-/** A voter's current term, and the position of the last entry in its log. */
-export interface LogPosition {
-  readonly term: number;
-  readonly lastTerm: number;
-  readonly lastIndex: LogIndex;
-}
-
 /** A request from a node's Raft core to the referee. */
 export type RefereeRequest =
   | { readonly op: 'preVote'; readonly term: number; readonly lastTerm: number; readonly lastIndex: LogIndex }

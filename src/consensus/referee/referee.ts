@@ -7,14 +7,8 @@ import {
   type RefereeRecord,
   type SetupStep,
 } from '../core/referee-setup.ts';
-import {
-  leadRequest,
-  repliesTo,
-  requestOf,
-  type DurableEntry,
-  type LogPosition,
-  type RefereeRequest,
-} from '../core/referee.ts';
+import { leadRequest, repliesTo, requestOf, type DurableEntry, type RefereeRequest } from '../core/referee.ts';
+import type { LogPosition } from '../core/log-position.ts';
 import { RefereePosition } from '../core/referee-position.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';

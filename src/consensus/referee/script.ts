@@ -1,5 +1,6 @@
 import type { FoundReferee } from '../core/referee-setup.ts';
-import type { LogPosition, RefereeAnswer, RefereeRequest } from '../core/referee.ts';
+import type { LogPosition } from '../core/log-position.ts';
+import type { RefereeAnswer, RefereeRequest } from '../core/referee.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /**

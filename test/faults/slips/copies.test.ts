@@ -168,7 +168,7 @@ testSlips({
     await rollBackTwo(s, undefined, () => s.powerOff([s.one]), asSnapshot);
     for (const machine of [s.two, s.three]) await s.expectRefused(machine, REBOOTED);
     // The operator confirms the log by mistake, and it grows beyond its former end.
-    await s.two.pgmm('confirm-log');
+    for (const machine of [s.two, s.three]) await machine.pgmm('confirm-log');
     await s.one.startPostgres();
     const { decided } = new IdentityFile(s.one.dataDir).current!;
     let id = 0;
@@ -206,7 +206,26 @@ testSlips({
     await s.expectEqualMembers();
     await s.powerOff([s.one]);
     await s.whileOff([s.two], () => loseMemory(s.two));
+    await s.expectRefused(s.two, REBOOTED);
+    await s.boot([s.one]);
     await s.write(s.two);
+  },
+
+  'one disk is rolled back, and its only partner has missed the commits': async (s) => {
+    await s.powerOff([s.three]);
+    await s.whileOff([s.two], () => s.snapshot([s.two], 'old'));
+    await s.write(s.two);
+    await s.powerOff([s.one]);
+    await s.whileOff([s.two], async () => {
+      await s.snapshot([s.two], 'new');
+      await s.restore([s.two], 'old');
+      await asSnapshot(s.two);
+    });
+    await s.boot([s.three]);
+    await expect.poll(async () => (await askStatus(s.three.admin)).unconfirmedCopies).toEqual([2]);
+    await s.expectRefused(s.two, REBOOTED);
+    await expect(s.insert(s.three)).rejects.toMatchObject({ code: '57P03' });
+    await s.whileOff([s.two], () => s.restore([s.two], 'new'));
     await s.boot([s.one]);
   },
 
@@ -216,7 +235,12 @@ testSlips({
     for (const machine of [s.two, s.three]) await s.expectRefused(machine, REBOOTED);
     expect(JSON.stringify((await askStatus(s.two.admin)).findings)).toContain('confirm-log');
     expect(await s.three.pgmm('confirm-log')).toContain('votes again');
+    // The command also works before the proxy starts.
+    await s.two.stopProxy();
+    expect(await s.two.pgmm('confirm-log')).toContain('votes again');
+    await s.two.startProxy();
     await s.write(s.two);
+    expect(await s.two.pgmm('confirm-log')).toContain('nothing to confirm');
     await s.boot([s.one]);
   },
 

@@ -20,10 +20,13 @@ describe(`a server's ${NAME}`, () => {
     await c.on(1, 'CREATE TABLE t (n int PRIMARY KEY)');
     const [open, chosen, inBlock] = [await c.connect(1), await c.connect(1), await c.connect(1)];
     const server = await c.direct(1);
+    // Each worker notices a reload by itself.
+    const follows = (client: pg.Client, value: string) =>
+      waitFor('the open session follows', async () => (await shown(client)) === value);
     const configure = async (value: string): Promise<void> => {
       await server.query(`ALTER SYSTEM SET ${NAME} = ${value}`);
       await server.query('SELECT pg_reload_conf()');
-      await waitFor('the open session follows', async () => (await shown(open)) === value);
+      await follows(open, value);
     };
     await chosen.query(`SET ${NAME} = off`);
     await inBlock.query('BEGIN');
@@ -31,15 +34,18 @@ describe(`a server's ${NAME}`, () => {
     const fresh = await c.connect(1);
     await inBlock.query('INSERT INTO t VALUES (1)');
     await inBlock.query('COMMIT');
+    await follows(inBlock, 'on');
     for (const client of [open, fresh, inBlock])
       await expect(client.query('INSERT INTO t VALUES (0)')).rejects.toMatchObject(READ_ONLY);
     await chosen.query('INSERT INTO t VALUES (2)');
     await chosen.query(`RESET ${NAME}`);
+    await follows(chosen, 'on');
     await expect(chosen.query('CREATE TABLE u ()')).rejects.toMatchObject(READ_ONLY);
     await open.query('BEGIN READ WRITE; INSERT INTO t VALUES (3); COMMIT');
     await c.on(2, 'INSERT INTO t VALUES (4)', 'ALTER TABLE t ADD m int');
     await c.on(2, 'CREATE INDEX CONCURRENTLY ON t (m)');
     await configure('off');
+    await follows(fresh, 'off');
     await fresh.query('INSERT INTO t VALUES (5)');
     expect(await c.rows('SELECT array_agg(n ORDER BY n) FROM t')).toEqual([['{1,2,3,4,5}']]);
   });

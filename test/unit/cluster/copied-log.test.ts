@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { doubtAbout, missingConfirmations, type Doubt } from '../../../src/cluster/core/copied-log.ts';
+import { doubtAbout, missingConfirmations } from '../../../src/cluster/core/copied-log.ts';
 import { IdentityFile, newIdentity } from '../../../src/cluster/identity/identity.ts';
 import { REFEREE } from '../../../src/consensus/core/referee.ts';
 import { logIndex, type NodeId } from '../../../src/runtime/ids.ts';
@@ -48,38 +48,24 @@ it.each([
   { isCopy: false, votes: true, position: 11, expected: 'copied' },
   { isCopy: false, votes: true, position: undefined, expected: 'rebooted' },
   { isCopy: false, votes: false, position: undefined, expected: undefined },
-])('a log of 10 entries is $expected at position $position (copy $isCopy, votes $votes)', (row) => {
-  const position = row.position === undefined ? undefined : logIndex(row.position);
-  expect(doubtAbout({ ...row, last: logIndex(10), position })).toBe(row.expected);
+])('a log that has written 10 is $expected at position $position (copy $isCopy, votes $votes)', (row) => {
+  expect(doubtAbout({ ...row, written: 10 })).toBe(row.expected);
 });
 
-const missingAfter =
-  (doubt: Doubt) =>
-  (voters: number[], voting: number[], waiting: number[], refereeIndex?: number): number[] => {
-    const confirmations = new Map(
-      [...voting, ...waiting].map((id) => [id as NodeId, { votes: voting.includes(id), last: logIndex(20) }]),
-    );
-    return missingConfirmations({
-      doubt,
-      self: 1 as NodeId,
-      voters: voters as NodeId[],
-      last: logIndex(10),
-      confirmations,
-      refereeIndex: refereeIndex === undefined ? undefined : logIndex(refereeIndex),
-    });
-  };
-
-it('a rebooted node waits for one node that votes, or for all others', () => {
-  const missing = missingAfter('rebooted');
-  expect(missing([1, 2, 3], [], [2])).toEqual([3]);
-  expect(missing([1, 2, 3], [2], [])).toEqual([]);
-  expect(missing([1, 2, 3], [], [2, 3])).toEqual([]);
-  expect([undefined, 11, 10].map((index) => missing([1, 2, REFEREE], [], [], index).length)).toEqual([2, 2, 0]);
-});
+function missing(voters: number[], voting: number[], waiting: number[], refereeIndex?: number): number[] {
+  const confirmations = new Map(
+    [...voting, ...waiting].map((id) => [id as NodeId, { votes: voting.includes(id), last: logIndex(20) }]),
+  );
+  return missingConfirmations({
+    self: 1 as NodeId,
+    voters: voters as NodeId[],
+    last: logIndex(10),
+    confirmations,
+    refereeIndex: refereeIndex === undefined ? undefined : logIndex(refereeIndex),
+  });
+}
 
 describe('node 1 with a copied log that ends at entry 10', () => {
-  const missing = missingAfter('copied');
-
   it.each([
     { voters: [1], voting: [], waiting: [], expected: [] },
     { voters: [1, 2, 3], voting: [2], waiting: [], expected: [3] },

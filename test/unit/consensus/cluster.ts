@@ -2,6 +2,8 @@
  * A cluster of cores with a network that loses, repeats, reorders and delays, and disks that lag behind and forget what
  * wasn't synced. Everything follows from one seed.
  */
+import { missingConfirmations } from '../../../src/cluster/core/copied-log.ts';
+import { furthest, type LogPosition } from '../../../src/consensus/core/log-position.ts';
 import {
   leadRequest,
   REFEREE,
@@ -49,9 +51,9 @@ class MemoryDisk {
     return this.durable.entries.at(-1) ?? this.durable.snapshot ?? { term: 0, index: logIndex(0) };
   }
 
-  empty(): void {
+  restore(contents: Restored): void {
     this.former.push(this.durable);
-    this.durable = EMPTY;
+    this.durable = contents;
   }
 
   has(index: LogIndex, term: number, disk = this.durable): boolean {
@@ -107,6 +109,8 @@ interface Node {
    * delivered index may have been lower.
    */
   readonly reads: Map<number, LogIndex>;
+  /** Whether the machine has restarted, and its log has not reached the floor since. */
+  isInDoubt?: boolean;
 }
 
 interface Packet extends Outgoing {
@@ -127,7 +131,14 @@ export interface Statistics {
   letIn: number;
 }
 
+/** The rules for a machine that may have been restored. A test replaces them with faulty ones. */
+export const RESTORE_RULES = {
+  missingConfirmations,
+  floorOf: (positions: readonly LogPosition[]): LogPosition => positions.reduce(furthest),
+};
+
 export class Cluster {
+  readonly #rules: typeof RESTORE_RULES | undefined;
   readonly #prng: Prng;
   readonly #seed: number;
   readonly #checker = new Checker();
@@ -143,7 +154,15 @@ export class Cluster {
   #next = 1;
   /** The kind of fault that this run injects more often than other runs do. */
   readonly #theme:
-    'none' | 'elections' | 'lonely leaders' | 'compactions' | 'crashes' | 'losses' | 'emptied disks' | 'lost referees';
+    | 'none'
+    | 'elections'
+    | 'lonely leaders'
+    | 'compactions'
+    | 'crashes'
+    | 'losses'
+    | 'emptied disks'
+    | 'lost referees'
+    | 'restored disks';
   readonly #batchBytes: number;
   readonly statistics: Statistics = {
     steps: 0,
@@ -159,26 +178,29 @@ export class Cluster {
   /** The name of a new voter state → the index of the entry that gives it the voting right. */
   readonly #letIn = new Map<string, LogIndex>();
 
-  constructor(seed: number, withReferee = false) {
+  constructor(seed: number, withReferee = false, rules?: typeof RESTORE_RULES) {
+    this.#rules = rules;
     this.#seed = seed;
     this.#prng = new Prng(seed);
-    this.#theme = this.#pick([
-      'none',
-      'elections',
-      'lonely leaders',
-      'lonely leaders',
-      'compactions',
-      'crashes',
-      'losses',
-      'emptied disks',
-      'emptied disks',
-      'emptied disks',
-      ...(withReferee ? (['lost referees', 'lost referees', 'lost referees'] as const) : []),
-    ]);
+    this.#theme = rules
+      ? 'restored disks'
+      : this.#pick([
+          'none',
+          'elections',
+          'lonely leaders',
+          'lonely leaders',
+          'compactions',
+          'crashes',
+          'losses',
+          'emptied disks',
+          'emptied disks',
+          'emptied disks',
+          ...(withReferee ? (['lost referees', 'lost referees', 'lost referees'] as const) : []),
+        ]);
     // One entry per append lets logs differ in more ways. A no-op has size zero, so the limit must be smaller than any
     // proposal.
     this.#batchBytes = this.#pick([1, 24]);
-    const size = withReferee ? 2 : [1, 2, 3, 3, 3, 4, 5, 5][this.#prng.below(8)];
+    const size = withReferee ? 2 : this.#pick(rules ? [3, 3, 5] : [1, 2, 3, 3, 3, 4, 5, 5]);
     this.#nodes = Array.from({ length: size }, (_, i) => ({
       id: nodeId(i + 1),
       disk: new MemoryDisk(),
@@ -251,6 +273,9 @@ export class Cluster {
       case 'emptied disks':
         this.#emptyDisk(node);
         return;
+      case 'restored disks':
+        this.#restoreDisk(node);
+        return;
       case 'none':
         return;
     }
@@ -310,7 +335,7 @@ export class Cluster {
     if (this.#prng.below(3) > 0) this.#elect(leader);
     this.#busy(leader, this.#prng.below(60));
     this.#crash(node);
-    node.disk.empty();
+    node.disk.restore(EMPTY);
     node.voterState = { name: `m${node.id}.${node.disk.former.length}`, counts: false };
     this.statistics.emptied++;
     this.#start(node);
@@ -326,6 +351,38 @@ export class Cluster {
     const candidate = this.#prng.below(4) > 0 ? others[others.length - 1] : node;
     this.#elect(candidate);
     this.#busy(candidate, this.#prng.below(60));
+  }
+
+  /** Lets a bare majority commit, and restores one of its disks. The nodes that know better are often off then. */
+  #restoreDisk(node: Node): void {
+    if (this.#nodes.some(({ isInDoubt }) => isInDoubt)) return;
+    const snapshot = node.disk.durable;
+    const others = this.#shuffled(this.#nodes.filter((one) => one !== node));
+    const few = others.slice(0, Math.floor(this.#nodes.length / 2));
+    const leader = this.#pick([node, ...few]);
+    this.#cut = this.#between([node, ...few]);
+    if (this.#prng.below(3) > 0) this.#elect(leader);
+    this.#busy(leader, this.#prng.below(120));
+    this.#crash(node);
+    node.disk.restore(snapshot);
+    node.isInDoubt = true;
+    // No message is in transit for as long as a machine needs to restart.
+    this.#network = [];
+    for (const one of few) if (this.#prng.below(2) === 0) this.#crash(one);
+    this.#start(node);
+    const candidate = this.#pick([node, others.at(-1)!]);
+    this.#cut = this.#between(this.#prng.below(3) > 0 ? few : []);
+    if (this.#prng.below(3) > 0) this.#elect(candidate);
+    this.#busy(candidate, this.#prng.below(80));
+  }
+
+  /** Every running peer confirms, as if its record of the node's log were too old to show the loss. */
+  #floorFor({ id, disk }: Node): LogPosition | undefined {
+    const peers = this.#nodes.flatMap(({ core }) => core ?? []);
+    const confirmations = new Map(peers.map((peer) => [peer.id, { votes: true, last: peer.durableIndex }]));
+    const facts = { self: id, voters: this.#voters, last: disk.last.index, confirmations };
+    if (this.#rules!.missingConfirmations(facts).length > 0) return undefined;
+    return this.#rules!.floorOf(peers.map((peer) => peer.position!));
   }
 
   /** All pairs of which one is in `side` and the other is not. */
@@ -388,7 +445,7 @@ export class Cluster {
   /** After all faults end, a leader must appear and a new proposal must be delivered on every node. */
   #heal(): void {
     this.#cut.clear();
-    for (const node of this.#nodes) this.#restart(node);
+    for (const node of [...this.#nodes, ...this.#nodes]) this.#restart(node);
     let payload: string | null = null;
     for (let round = 0; round < 400; round++) {
       for (const node of this.#nodes) this.#step(node, { type: 'tick' });
@@ -531,6 +588,8 @@ export class Cluster {
   }
 
   #start(node: Node): void {
+    const floor = node.isInDoubt === true ? this.#floorFor(node) : null;
+    if (floor === undefined) return;
     node.incarnation++;
     node.core = new RaftCore(
       {
@@ -549,6 +608,7 @@ export class Cluster {
       },
       node.disk.durable,
     );
+    if (floor !== null) this.#step(node, { type: 'floor', position: floor });
   }
 
   #partition(): void {
@@ -571,6 +631,7 @@ export class Cluster {
     const before = core.role;
     const effects = core.step(event);
     this.statistics.steps++;
+    node.isInDoubt = core.isBelowFloor;
     if (core.role === 'leader' && before !== 'leader') this.statistics.leaders++;
     if (effects.persist !== null) node.disk.waiting.push(effects.persist);
     if (effects.compact !== null) node.disk.waiting.push({ seq: null, compact: effects.compact });

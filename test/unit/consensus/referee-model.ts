@@ -1,7 +1,7 @@
 /**
  * An in-memory model of the referee's Lua script. test/faults/referee-redis.test.ts compares the model with the script.
  */
-import type { LogPosition } from '../../../src/consensus/core/referee.ts';
+import type { LogPosition } from '../../../src/consensus/core/log-position.ts';
 import type { RefereeCommand, ScriptAnswer, ScriptVerdict } from '../../../src/consensus/referee/script.ts';
 import type { LogIndex } from '../../../src/runtime/ids.ts';
 

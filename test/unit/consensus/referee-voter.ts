@@ -1,6 +1,7 @@
 /** The referee as a voter in the random runs: an in-memory store, and each node's record of that store. */
 import { nextStep, type RefereeRecord } from '../../../src/consensus/core/referee-setup.ts';
-import { repliesTo, type LogPosition, type RefereeRequest } from '../../../src/consensus/core/referee.ts';
+import type { LogPosition } from '../../../src/consensus/core/log-position.ts';
+import { repliesTo, type RefereeRequest } from '../../../src/consensus/core/referee.ts';
 import type { Message } from '../../../src/consensus/core/messages.ts';
 import type { LogIndex, NodeId } from '../../../src/runtime/ids.ts';
 import { SafetyViolation } from './checker.ts';

@@ -1,6 +1,7 @@
 /** Random runs. `SEEDS=20000 npx vitest run safety` runs more; `SEED=17` runs one again. */
 import { expect, test } from 'vitest';
-import { Cluster, type Statistics } from './cluster.ts';
+import { logIndex } from '../../../src/runtime/ids.ts';
+import { Cluster, RESTORE_RULES, type Statistics } from './cluster.ts';
 
 const only = process.env['SEED'];
 const first = only === undefined ? 1 : Number(only);
@@ -43,6 +44,30 @@ test(`${count} random runs of two nodes and a referee are safe, and make progres
   }
   if (process.env['SEEDS'] !== undefined) console.log(total);
   if (count >= 100) for (const value of Object.values(total)) expect(value).toBeGreaterThan(count / 4);
+});
+
+function runWithRestoredDisks(rules: typeof RESTORE_RULES): void {
+  for (let seed = first; seed < first + Math.ceil(count / 3); seed++) {
+    try {
+      new Cluster(seed, false, rules).run(STEPS);
+    } catch (error) {
+      throw new Error(`SEED=${seed}: ${String(error)}`, { cause: error });
+    }
+  }
+}
+
+test('runs in which disks are restored from snapshots are safe, and make progress', { timeout: 3_600_000 }, () => {
+  expect(() => runWithRestoredDisks(RESTORE_RULES)).not.toThrow();
+});
+
+test.each<[string, Partial<typeof RESTORE_RULES>]>([
+  [
+    'trusts one peer',
+    { missingConfirmations: ({ confirmations, voters }) => (confirmations.size > 0 ? [] : [...voters]) },
+  ],
+  ['has no floor', { floorOf: () => ({ term: 0, lastTerm: 0, lastIndex: logIndex(0) }) }],
+])('a restored node that %s is caught', (_, fault) => {
+  expect(() => runWithRestoredDisks({ ...RESTORE_RULES, ...fault })).toThrow(/^SEED=/);
 });
 
 test('a seed determines its run', () => {
