@@ -54,7 +54,7 @@ it('is what inet_client_addr() and inet_client_port() return, whatever the clien
   await client.query(`SET multimaster.client_address = '192.0.2.2,2'`);
   await client.query('INSERT INTO visit DEFAULT VALUES');
   expect((await c.on(2, 'TABLE visit')).rows).toEqual([{ address: host, port: socket.localPort }]);
-  const direct = await c.direct(1);
+  const direct = await openClient({ host, port: c.cluster.node(1).postgresPort, database, options, user: 'located' });
   const sql = `SELECT inet_client_port() = client_port AS same FROM pg_stat_activity WHERE pid = pg_backend_pid()`;
   expect((await direct.query(sql)).rows).toEqual([{ same: true }]);
 });

@@ -155,11 +155,8 @@ export class LocalSettings implements CommandService {
     });
   }
 
-  /** A server that has restarted during a check may be running with the value that was only to be validated. */
   async #undoCheck(client: ControlClient): Promise<void> {
-    if (!(await undoCheck(client, this.#options.self))) return;
-    await client.ask('SELECT pg_reload_conf()');
-    this.#options.onChanged();
+    if (await undoCheck(client, this.#options.self)) this.#options.onChanged();
   }
 
   async #storeUpTo(index: number): Promise<SettingsAnswer> {

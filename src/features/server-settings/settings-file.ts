@@ -22,10 +22,13 @@ const flatten = (name: string, values: readonly string[]): string =>
 
 /** The row of multimaster.stored_setting that has the former value while another is being validated. */
 const UNDO = `' undo'`;
-const RECORD_UNDO = `INSERT INTO multimaster.stored_setting VALUES (${UNDO}, $1, $2)
+const RECORD_UNDO = `INSERT INTO multimaster.stored_setting
+VALUES (${UNDO}, $1::jsonb || jsonb_build_object('at', clock_timestamp()), $2)
 ON CONFLICT (name) DO UPDATE SET change = excluded.change, node = excluded.node`;
 const READ_UNDO = `SELECT change FROM multimaster.stored_setting WHERE name = ${UNDO} AND node = $1`;
 const FORGET_UNDO = `DELETE FROM multimaster.stored_setting WHERE name = ${UNDO}`;
+/** A server that has read its files during a check may be running with the value that was only to be validated. */
+const RELOAD_IF_READ = `SELECT pg_reload_conf() WHERE pg_conf_load_time() >= ($1::jsonb ->> 'at')::timestamptz`;
 
 async function alterSystem(client: ControlClient, { name, values }: SettingChange): Promise<void> {
   // Before PostgreSQL 17, ALTER SYSTEM accepts a custom setting only if the session has a value for it.
@@ -42,6 +45,7 @@ export async function undoCheck(client: ControlClient, self: NodeId): Promise<bo
   const row = (await client.ask<{ change: string }>(READ_UNDO, [self])).rows.at(0);
   if (row === undefined) return false;
   await alterSystem(client, JSON.parse(row.change) as SettingChange);
+  await client.ask(RELOAD_IF_READ, [row.change]);
   await client.ask(FORGET_UNDO);
   return true;
 }

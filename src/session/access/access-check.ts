@@ -24,6 +24,7 @@ export interface AccessDecision {
   /** The value of default_transaction_read_only in the server's configuration. */
   readonly isServerReadOnly: boolean;
   readonly reserve?: Reserve;
+  readonly addressKey?: string;
   readonly limits?: ConnectionLimits | undefined;
   /** The connection limit for the client's role, from the matching rule of the `access` setting. */
   readonly maxConnections?: number | undefined;
@@ -128,13 +129,14 @@ export class HbaAccessCheck implements AccessCheck {
     const client = await origin(address, caller.encrypted);
     const { sessionHost = known.proxyAddress ?? undefined, encryptsSessions = false } = this.#options;
     const proxy = await origin(sessionHost, encryptsSessions);
-    const { applicant, readOnly, reserve, limits } = facts;
+    const { applicant, readOnly, reserve, limits, addressKey } = facts;
     return {
       verdict: checkClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
       readOnly,
       isServerReadOnly: await this.#readOnlyAt(connection, facts.loaded),
       reserve,
       limits,
+      addressKey,
     };
   }
 

@@ -22,12 +22,13 @@ interface Client {
   readonly who: Omit<LoggedIn, 'pid'>;
   readonly parameters: ReadonlyMap<string, string>;
   readonly limits: ConnectionLimits | undefined;
+  readonly onError: (error: unknown) => void;
 }
 
 /** Call this before the server gets the StartupMessage. The returned functions never reject. */
 export async function prepareLogin(logins: Logins | undefined, client: Client): Promise<LoginChecks> {
   if (logins === undefined) return {};
-  const { socket, who, parameters, limits } = client;
+  const { socket, who, parameters, limits, onError } = client;
   const loggedIn = (pid: number): LoggedIn => ({ user: who.user, database: who.database, pid });
   const isRouted = parameters.has(ROUTER_PARAMETER);
   const cron: LoginChecks['cron'] =
@@ -41,8 +42,7 @@ export async function prepareLogin(logins: Logins | undefined, client: Client): 
   const ticket = limits.database === undefined ? undefined : await logins.beginLogin(who.database);
   const endLogin = (): Promise<void> => (ticket === undefined ? Promise.resolve() : logins.endLogin(ticket));
   if (socket.destroyed) await endLogin();
-  // The call fails only in a worker whose core has exited.
-  else socket.once('close', () => void endLogin().catch(() => undefined));
+  else socket.once('close', () => void endLogin().catch(onError));
   const check = async (pid: number): Promise<PgError | undefined> => {
     await endLogin();
     return await logins.checkLimits(loggedIn(pid), limits, isRouted && parameters.has(MOVING_PARAMETER));

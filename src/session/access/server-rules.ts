@@ -102,6 +102,8 @@ export interface ClientFacts {
   readonly readOnly: boolean | undefined;
   readonly reserve: Reserve;
   readonly limits: ConnectionLimits | undefined;
+  /** The key with which the proxy signs the client's address; see catalog/sql/base/client-request.sql. */
+  readonly addressKey: string;
 }
 
 const [USER, DATABASE] = ['$1::pg_catalog.text', '$2::pg_catalog.text'];
@@ -142,11 +144,13 @@ const FACTS: NamedStatement = {
       pg_catalog.current_setting('superuser_reserved_connections'),
       pg_catalog.current_setting('reserved_connections', true),
       (SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name),
-      pg_catalog.pg_has_role((${ROLE}), pg_catalog.to_regrole('pg_use_reserved_connections'), 'USAGE')`,
+      pg_catalog.pg_has_role((${ROLE}), pg_catalog.to_regrole('pg_use_reserved_connections'), 'USAGE'),
+      (SELECT pg_catalog.encode(pg_catalog.sha256(secret || 'client addresses' || secret), 'hex')
+        FROM pg_catalog.pg_read_binary_file('pgmm_secret', 0, 36, true) secret)`,
 };
 
 /**
- * Reads five things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
+ * Reads in one query a client's role memberships, the regular expressions in pg_hba.conf that match its
  * user and database, its default access mode, its connection limits, and its right to reserved connections.
  */
 export async function readFacts(
@@ -160,10 +164,11 @@ export async function readFacts(
   };
   const values = [user, database, patterns('databases'), patterns('users')];
   const [[loaded, roles, databasePatterns, userPatterns, readOnly, ...rest]] = await connection.execute(FACTS, values);
-  const [ofRole, ofDatabase, forSuperusers, forPrivileged, isSuperuser, isPrivileged] = rest;
+  const [ofRole, ofDatabase, forSuperusers, forPrivileged, isSuperuser, isPrivileged, addressKey] = rest;
   const limits = { role: limitIn(ofRole), database: limitIn(ofDatabase) };
   return {
     loaded: loaded ?? '',
+    addressKey: addressKey ?? '',
     limits: isSuperuser === 'f' && (limits.role ?? limits.database) !== undefined ? limits : undefined,
     reserve: {
       forSuperusers: Number(forSuperusers),

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { ClientAddress } from '../../ports/other-sessions.ts';
 import type { PgError } from '../../runtime/errors.ts';
@@ -43,6 +44,12 @@ export function shownAddress(address: string | undefined, { remoteAddress, remot
   // A socket that accepts both families reports an IPv4 address as a mapped one. Type inet has no zones.
   const plain = address.replace(/^::ffff:(?=\d+\.)|%.*$/g, '');
   return { address: plain, port: address === remoteAddress ? (remotePort ?? null) : null };
+}
+
+/** Returns the value for multimaster.client_address(), which no direct connection can forge. */
+export function signedAddress({ address, port }: ClientAddress, key: string): string {
+  const text = address === null ? ',' : `${address},${port ?? ''}`;
+  return `${text},${createHash('sha256').update(`${key}${text}${key}`).digest('hex')}`;
 }
 
 /**

@@ -20,7 +20,7 @@ import type { ConnectionCounters } from '../access/limits.ts';
 import { prepareLogin } from '../access/login-checks.ts';
 import { NO_RESERVE, checkRoom, takeSession } from '../access/reserve.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
-import { shownAddress, type ClientSource, type Refusal } from './client-source.ts';
+import { shownAddress, signedAddress, type ClientSource, type Refusal } from './client-source.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from '../context.ts';
 import { connectToServer } from '../backend/connect.ts';
@@ -251,7 +251,8 @@ export class Reception {
     if (admitted === undefined) return;
     const { authenticate, readOnly, isServerReadOnly, reserve = NO_RESERVE, limits } = admitted;
     if (this.#refuse(socket, (limit) => checkRoom(places, reserve, limit))) return;
-    const client = { socket, who: plan.who, parameters: packet.parameters, limits };
+    const onError = (err: unknown): void => this.#options.log.warn({ err }, 'could not record the end of a login');
+    const client = { socket, who: plan.who, parameters: packet.parameters, limits, onError };
     const checks = plan.type === 'session' ? await prepareLogin(this.#options.logins, client) : {};
     const server = await this.#connect(socket);
     if (server === undefined) return;
@@ -283,9 +284,8 @@ export class Reception {
     const parameters = new Map(plan.parameters);
     if (this.#classifier(plan.database).followsLocks) parameters.set(REPORT_LOCKS, 'on');
     // PostgreSQL applies the parameters in their order, so this one must come last.
-    const shown = shownAddress(address, socket);
     parameters.delete(CLIENT_ADDRESS);
-    parameters.set(CLIENT_ADDRESS, shown.address === null ? ',' : `${shown.address},${shown.port ?? ''}`);
+    parameters.set(CLIENT_ADDRESS, signedAddress(shownAddress(address, socket), admitted.addressKey ?? ''));
     session.start(startupMessage(packet.version, parameters), rest);
   }
 

@@ -82,6 +82,20 @@ describe('CONNECTION LIMIT of a database', () => {
     await c.expectSame();
     for (const sql of [LIMIT, 'SELECT d."datconnlimit" FROM pg_catalog.pg_database d WHERE d.datconnlimit = 4'])
       expect((await c.on(3, sql)).rows).toEqual([{ datconnlimit: 4 }]);
+    for (const sql of [
+      'TABLE pg_database',
+      'SELECT * FROM pg_catalog.pg_database',
+      'SELECT pg_database.* FROM pg_database WHERE datconnlimit = 4 ORDER BY oid',
+      'SELECT d.* FROM pg_roles r JOIN pg_database AS d ON d.datdba = r.oid',
+      `SELECT (to_json(d) ->> 'datconnlimit')::int AS datconnlimit, datname FROM pg_database d`,
+      'SELECT datname, datconnlimit, count(*) FROM pg_database d GROUP BY d.oid',
+    ])
+      expect((await c.on(3, sql)).rows, sql).toContainEqual(
+        expect.objectContaining({ datname: 'small', datconnlimit: 4 }),
+      );
+    const [{ datconnlimit: lifted }] = await direct(3, LIMIT);
+    const restore = `ALTER DATABASE small CONNECTION LIMIT = ${String(lifted)}`;
+    expect(await c.refusal(1, restore)).toMatchObject({ code: '22023' });
     const dump = ['--create', '--schema-only', c.cluster.node(3).uri.replace(/[^/]+$/, 'small')];
     const { stdout } = await promisify(execFile)(join(testedBin, 'pg_dump'), dump);
     expect(stdout).toContain('CONNECTION LIMIT = 4;');

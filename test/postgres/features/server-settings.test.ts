@@ -277,23 +277,40 @@ it('reaches a node that was away, which keeps its own values and refuses what it
   await c.on(1, 'ALTER SYSTEM RESET shared_preload_libraries');
 });
 
-it('a proxy restores the former value after a crash during the validation of a new one', async () => {
-  const config = loadConfig(new PlaygroundDirectory(c.cluster.dir).node(3).config);
-  const crashing = await connect(config, 'postgres', 'test');
-  onTestFinished(() => crashing.end());
-  const ask = crashing.ask.bind(crashing);
-  vi.spyOn(crashing, 'ask').mockImplementation((sql, values) =>
-    typeof sql === 'string' && sql.startsWith('ALTER SYSTEM RESET')
-      ? Promise.reject(new Error('crash'))
-      : ask(sql, values),
-  );
-  const file = await SettingsFile.open(crashing, NO_NEEDS);
-  await c.cluster.dev('kill', '3', 'proxy');
-  await expect(file.check({ name: 'temp_buffers', values: ['9MB'] }, 3 as NodeId)).rejects.toThrow('crash');
-  expect(stored('temp_buffers')).toEqual([undefined, undefined, `'9MB'`]);
-  await c.cluster.dev('start', '3', 'proxy');
-  await expect.poll(() => stored('temp_buffers'), SOON).toEqual(onAll(undefined));
-});
+it.each([false, true])(
+  'a proxy undoes a validation that a crash has interrupted (reloaded: %s)',
+  async (isReloaded) => {
+    const config = loadConfig(new PlaygroundDirectory(c.cluster.dir).node(3).config);
+    const crashing = await connect(config, 'postgres', 'test');
+    onTestFinished(() => crashing.end());
+    const ask = crashing.ask.bind(crashing);
+    vi.spyOn(crashing, 'ask').mockImplementation((sql, values) =>
+      typeof sql === 'string' && sql.startsWith('ALTER SYSTEM RESET')
+        ? Promise.reject(new Error('crash'))
+        : ask(sql, values),
+    );
+    const file = await SettingsFile.open(crashing, NO_NEEDS);
+    await c.cluster.dev('kill', '3', 'proxy');
+    await expect(file.check({ name: 'temp_buffers', values: ['9MB'] }, 3 as NodeId)).rejects.toThrow('crash');
+    expect(stored('temp_buffers')).toEqual([undefined, undefined, `'9MB'`]);
+    const valueOf = async (name: string) => (await (await c.direct(3)).query<object>(`SHOW ${name}`)).rows[0];
+    if (isReloaded) {
+      await direct(3, 'SELECT pg_reload_conf()');
+      await expect.poll(() => valueOf('temp_buffers')).toEqual({ temp_buffers: '9MB' });
+    }
+    await direct(3, 'ALTER SYSTEM SET geqo = off');
+    await c.cluster.dev('start', '3', 'proxy');
+    await expect.poll(() => stored('temp_buffers'), SOON).toEqual(onAll(undefined));
+    await expect.poll(() => valueOf('temp_buffers')).toEqual({ temp_buffers: '8MB' });
+    await expect
+      .poll(async () => (await c.on(3, `ALTER SYSTEM SET jit = off`).catch(() => undefined))?.command)
+      .toBe('ALTER');
+    // No other stored setting is applied early, unless the reload is needed.
+    expect(await valueOf('geqo')).toEqual({ geqo: isReloaded ? 'off' : 'on' });
+    await c.on(3, 'ALTER SYSTEM RESET jit', 'ALTER SYSTEM RESET geqo');
+    await direct(3, 'SELECT pg_reload_conf()');
+  },
+);
 
 it('changes nothing without a majority, where pg_reload_conf() warns and reloads one node', async () => {
   const client = await c.connect(1);

@@ -26,7 +26,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
   ...group(
     'Applications call it, directly or through a documented function or view.',
     'answers()',
-    'client_address(integer)',
     'current_gid()',
     'in_doubt()',
     'outcome(text)',
@@ -192,6 +191,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
+  'client_address(integer)': "It returns the session's own address, and neither the key nor a signature.",
   'cluster_position(oid,bigint,boolean)':
     'It changes nothing, and reports only on a sequence that the caller may read.',
   'ask_proxy(integer,text,text)': 'It returns the content of a mailbox only if that has the random token of this call.',

@@ -23,13 +23,17 @@ RETURN CASE WHEN starts_with(current_query_here(), '{{ON_BEHALF_MARK}}')
 
 {{keep_original(inet_client_port, (), integer STABLE PARALLEL RESTRICTED)}}
 
--- set_config() with null returns the value from the proxy's startup packet, whatever the client has set since.
+-- set_config() with null returns the value from the proxy's startup packet, whatever the client has set since. It has
+-- an address, a port and their signature (session/frontend/client-source.ts).
 CREATE OR REPLACE FUNCTION multimaster.client_address(part integer) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   given text := set_config('{{CLIENT_ADDRESS}}', NULL, true);
+  key text := CASE WHEN given <> '' THEN multimaster.seal_of('client addresses') END;
 BEGIN
-  IF given <> '' THEN RETURN nullif(split_part(given, ',', part), ''); END IF;
+  IF right(given, 64) = encode(sha256(convert_to(key || left(given, -65) || key, 'UTF8')), 'hex') THEN
+    RETURN nullif(split_part(given, ',', part), '');
+  END IF;
   RETURN CASE part WHEN 1 THEN inet_client_addr_here()::text ELSE inet_client_port_here()::text END;
 END
 $function$;
