@@ -29,10 +29,9 @@ SELECT t.*,
   (SELECT json_object_agg(e.enumlabel, e.oid) FROM pg_enum e WHERE e.enumtypid = (t.oids ->> 0)::oid) AS labels
 FROM (${USER_TYPES}) t`;
 
-/** Adds the row types of relations, other than partitions and the members of extensions. */
+/** Adds the row types of relations. */
 export const COPIED_TYPES = `${USER_TYPES_WITH_LABELS}
 UNION ALL
 SELECT n.nspname, t.typname, to_json(array_remove(ARRAY[t.oid, t.typarray]::int8[], 0)), NULL
 FROM pg_class c JOIN pg_type t ON t.oid = c.reltype JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.oid >= 16384 AND c.relkind <> 'c' AND NOT c.relispartition AND ${IN_USER_SCHEMA}
-  AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')`;
+WHERE c.oid >= 16384 AND c.relkind <> 'c' AND ${IN_USER_SCHEMA}`;

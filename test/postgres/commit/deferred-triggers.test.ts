@@ -1,4 +1,4 @@
-import { beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { BOTH_VERSIONS } from '../../support/postgres.ts';
 import { useCluster } from '../../support/fixture.ts';
 
@@ -69,6 +69,27 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     expect(await c.refusal(1, UNPREPARED, causing)).toMatchObject({ code: '0A000', constraint: 'later' });
     await c.on(1, UNPREPARED, causing, 'SET CONSTRAINTS ALL IMMEDIATE');
     expect(await c.rows('TABLE steps ORDER BY 1')).toEqual([['-1'], ['0']]);
+  });
+
+  it.each([
+    ['INSERT ON caused DEFERRABLE FOR EACH ROW', 'INSERT INTO caused VALUES (1)', '0A000'],
+    ['UPDATE ON caused INITIALLY DEFERRED FOR EACH ROW WHEN (new.n > 0)', 'UPDATE caused SET n = 1', '0A000'],
+    ['UPDATE OF n ON caused INITIALLY DEFERRED FOR EACH ROW', 'UPDATE caused SET n = 1', '0A000'],
+    ['UPDATE OF other ON caused INITIALLY DEFERRED FOR EACH ROW', 'UPDATE caused SET n = 1', undefined],
+  ])('never causes a trigger after %s to fire early', async (definition, write, code) => {
+    await c.run(`CREATE TABLE cause (); CREATE TABLE caused (n int, other int); CREATE TABLE done ();
+      INSERT INTO caused VALUES (0);
+      CREATE FUNCTION cause() RETURNS trigger LANGUAGE plpgsql AS
+        'BEGIN ${write}; INSERT INTO done DEFAULT VALUES; RETURN NULL; END';
+      CREATE FUNCTION caused() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+      CREATE CONSTRAINT TRIGGER cause AFTER INSERT ON cause INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION cause();
+      CREATE CONSTRAINT TRIGGER caused AFTER ${definition} EXECUTE FUNCTION caused()`);
+    onTestFinished(async () => void (await c.run('DROP TABLE cause, caused, done; DROP FUNCTION cause, caused')));
+    const work = [UNPREPARED, 'SET CONSTRAINTS ALL DEFERRED', 'DELETE FROM caused WHERE false'];
+    const causing = [...work, 'INSERT INTO cause DEFAULT VALUES'];
+    expect((await c.refusal(1, ...causing))?.code).toBe(code);
+    expect((await c.refusal(1, 'SET LOCAL track_counts = off', ...causing))?.code).toBe('0A000');
+    await c.on(1, ...causing, 'SET CONSTRAINTS ALL IMMEDIATE');
   });
 
   it.each(['INSERT', 'INSERT OR UPDATE OF id', 'INSERT OR UPDATE'])('may number its rows after %s', async (events) => {

@@ -21,6 +21,7 @@ CREATE FUNCTION base_in(cstring) RETURNS base STRICT IMMUTABLE LANGUAGE internal
 CREATE FUNCTION base_out(base) RETURNS cstring STRICT IMMUTABLE LANGUAGE internal AS 'int4out';
 CREATE TYPE base (INPUT = base_in, OUTPUT = base_out, LIKE = int4);
 CREATE EXTENSION hstore; CREATE EXTENSION citext; CREATE EXTENSION earthdistance CASCADE;
+CREATE EXTENSION pg_buffercache;
 CREATE TABLE t (m moods, c pair[] DEFAULT '{"(sad,2)"}', r span_multirange, h hstore, i citext PRIMARY KEY, b base[]);
 CREATE INDEX ON t USING gin (h);
 INSERT INTO t (r, h, i, b) VALUES ('{[ok,sad)}', 'a=>1', 'A', '{7}');
@@ -36,8 +37,8 @@ END $$`;
 
 const OIDS = `SELECT t.oid, t.oid::regtype::text AS name, typarray, typelem, typbasetype,
     typowner::regrole::text, typacl::text, obj_description(t.oid, 'pg_type')
-  FROM pg_type t WHERE t.oid >= 16384 AND typnamespace <> 'multimaster'::regnamespace AND NOT EXISTS (
-    SELECT FROM pg_class c WHERE c.reltype <> 0 AND c.reltype IN (t.oid, t.typelem) AND c.relispartition)
+  FROM pg_type t WHERE t.oid >= 16384 AND typnamespace <> 'multimaster'::regnamespace
+    AND typname !~ 'buffercache_numa' -- A view of newer versions.
   ORDER BY 1`;
 
 describe.skipIf(installedBin === undefined)('the OIDs of types in a logical copy', () => {

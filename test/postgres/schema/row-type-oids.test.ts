@@ -34,6 +34,8 @@ describe.each(BOTH_VERSIONS)('the row types of relations on $name', ({ postgresB
     ['shown', 'CREATE VIEW shown AS SELECT f FROM filled f'],
     ['stored', 'CREATE MATERIALIZED VIEW stored AS TABLE filled'],
     ['parted', 'CREATE TABLE parted (n int) PARTITION BY LIST (n)'],
+    ['part', 'CREATE TABLE part PARTITION OF parted FOR VALUES IN (1); INSERT INTO parted VALUES (1)'],
+    ['pg_buffercache', 'RESET ROLE; CREATE EXTENSION pg_buffercache'],
     ['unlogged', 'CREATE UNLOGGED TABLE unlogged (n int)'],
     ['"Sch ema".b', 'CREATE SCHEMA "Sch ema" CREATE TABLE a (n int) CREATE VIEW b AS TABLE a'],
     ['nested', 'DO $$ BEGIN CREATE TABLE nested AS SELECT 1 AS n; INSERT INTO nested VALUES (2); END $$'],

@@ -146,6 +146,7 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
       await waitFor('the extension is found', async () => (await onServer(node, found)).length === 1);
     }
     await c.each('CREATE EXTENSION typed', `ALTER EXTENSION typed UPDATE TO '2'`);
+    expect(await c.rows(`SELECT 'colored'::regtype::oid::bigint / 1e9 BETWEEN 1 AND 2`)).toEqual([['t']]);
     await expectSameOids();
     expect(await c.rows('SELECT a, b, c, count(*) FROM colored GROUP BY 1, 2, 3')).toEqual([
       ['{red}', '{blue}', '{dark}', '2001'],

@@ -30,12 +30,12 @@ BEGIN
 END
 $function$;
 
--- For each initially deferred trigger in `list`, counts the row changes that activate it. The counts come from the
--- transaction's table statistics, which cannot show whether an UPDATE met a trigger's condition. So updates are not
--- counted for:
+-- For each deferrable trigger in `list`, counts the row changes that can activate it. The counts come from the
+-- transaction's table statistics, which cannot show whether an UPDATE met a trigger's condition. Updates are counted
+-- unless:
 --
--- - a trigger with a WHEN clause or a column list;
--- - a trigger that updates its own table. Its function must contain a condition, or it would recurse forever.
+-- - the trigger has a column list, and no trigger's function names one of those columns or runs dynamic SQL;
+-- - only the trigger's own function updates its table. That must contain a condition, or it would recurse forever.
 CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
@@ -52,23 +52,31 @@ BEGIN
     RETURN NULL;
   END IF;
   RETURN (
+    WITH listed AS MATERIALIZED (
+      SELECT t.oid, t.tgtype, t.tgrelid, t.tgattr, t.tgfoid
+      FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
+      WHERE t.tgconstraint = ANY (candidates) AND t.tgdeferrable AND t.tgenabled IN ('O', 'A') AND k.contype = 't'
+        AND k.connamespace <> 'multimaster'::regnamespace
+        AND (list = 'ALL' OR strpos(' ' || list || ',', format(' %s.%I,', k.connamespace::regnamespace, k.conname)) > 0)
+    ), updating AS MATERIALIZED (
+      SELECT p.oid, source FROM pg_proc p, lower(multimaster.reached_source(p.proname)) source
+      WHERE p.oid = ANY (ARRAY(SELECT tgfoid FROM listed)) AND source ~ '[[:<:]](update|execute)[[:>:]]'
+    )
     SELECT jsonb_object_agg(t.oid,
       -- Bits of pg_trigger.tgtype: 4 is INSERT, 8 is DELETE, and 16 is UPDATE.
       (t.tgtype & 4 <> 0)::int * pg_stat_get_xact_tuples_inserted(t.tgrelid)
       + (t.tgtype & 8 <> 0)::int * pg_stat_get_xact_tuples_deleted(t.tgrelid)
       + CASE
-        WHEN t.tgtype & 16 = 0 OR t.tgqual IS NOT NULL OR cardinality(t.tgattr::int2[]) > 0
-          OR pg_stat_get_xact_tuples_updated(t.tgrelid) = 0 THEN 0
-        WHEN EXISTS (
-          SELECT FROM pg_proc p, pg_class c, lower(multimaster.reached_source(p.proname)) source
-          WHERE p.oid = t.tgfoid AND c.oid = coalesce(pg_partition_root(t.tgrelid), t.tgrelid)
-            AND source ~ '[[:<:]]update[[:space:]]'
-            AND (strpos(source, lower(c.relname)) > 0 OR source ~ 'tg_(table_name|relid)')) THEN 0
+        WHEN t.tgtype & 16 = 0 OR pg_stat_get_xact_tuples_updated(t.tgrelid) = 0 THEN 0
+        WHEN cardinality(t.tgattr::int2[]) > 0 AND NOT EXISTS (
+          SELECT FROM updating u, pg_attribute a WHERE a.attrelid = t.tgrelid AND a.attnum = ANY (t.tgattr)
+            AND (strpos(u.source, lower(a.attname)) > 0 OR u.source ~ 'execute' OR a.attgenerated <> '')) THEN 0
+        WHEN (
+          SELECT bool_and(u.oid = t.tgfoid) FROM updating u, pg_class c
+          WHERE c.oid = coalesce(pg_partition_root(t.tgrelid), t.tgrelid)
+            AND (strpos(u.source, lower(c.relname)) > 0 OR u.source ~ 'tg_(table_name|relid)')) THEN 0
         ELSE pg_stat_get_xact_tuples_updated(t.tgrelid) END)
-    FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
-    WHERE t.tgconstraint = ANY (candidates) AND t.tginitdeferred AND t.tgenabled IN ('O', 'A') AND k.contype = 't'
-      AND k.connamespace <> 'multimaster'::regnamespace
-      AND (list = 'ALL' OR strpos(' ' || list || ',', format(' %s.%I,', k.connamespace::regnamespace, k.conname)) > 0));
+    FROM listed t);
 END
 $function$;
 
@@ -91,6 +99,10 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $funct
 DECLARE
   caused pg_trigger;
 BEGIN
+  IF NOT current_setting('track_counts')::boolean THEN
+    RAISE feature_not_supported USING MESSAGE = 'cannot check deferred triggers while "track_counts" is off',
+      DETAIL = {{why_early}}, HINT = 'Set "track_counts" to on.';
+  END IF;
   SELECT t.* INTO caused FROM jsonb_each(multimaster.deferred_events(list)) e JOIN pg_trigger t ON t.oid = e.key::oid
   WHERE e.value > events -> e.key ORDER BY t.tgname LIMIT 1;
   -- If the triggers changed only one row in total, firing at once was harmless: the activated trigger saw the same data
@@ -98,8 +110,7 @@ BEGIN
   IF NOT FOUND OR multimaster.changed_user_rows() = changed + 1 THEN RETURN; END IF;
   RAISE EXCEPTION 'trigger "%" on table % cannot be deferred for rows that a deferred trigger changes',
     caused.tgname, caused.tgrelid::regclass USING ERRCODE = 'feature_not_supported', CONSTRAINT = caused.tgname,
-    DETAIL = 'The proxy fires deferred triggers before COMMIT if they may take advisory locks, '
-      'or if PostgreSQL cannot prepare the transaction.',
+    DETAIL = {{why_early}},
     HINT = 'If the trigger may fire at once, run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
 END
 $function$;
@@ -169,6 +180,10 @@ BEGIN
   IF multimaster.defers_locks(functions) THEN PERFORM multimaster.fire_deferred(); END IF;
 END
 $function$;
+
+-- @define why_early
+'The proxy fires deferred triggers before COMMIT if they may take advisory locks, '
+'or if PostgreSQL cannot prepare the transaction.'
 
 -- @grants
 

@@ -131,16 +131,8 @@ BEGIN
     RETURN;
   END IF;
   {{return_if_unobserved}}
-  FOR created IN
-    SELECT DISTINCT r.reltype FROM pg_event_trigger_ddl_commands() c, {{row_with_oid(pg_class, c.objid)}} r
-    WHERE c.classid = 'pg_class'::regclass AND NOT c.in_extension AND r.reltype <> 0 AND NOT r.relispartition
-      AND r.relnamespace NOT IN (pg_my_temp_schema(), 'multimaster'::regnamespace)
-      -- CREATE OR REPLACE VIEW also reports a view that this transaction has renumbered, or that is older.
-      AND (r.reltype::bigint - r.oid::bigint) & 4294967295 < 100000 AND EXISTS (
-        SELECT FROM pg_depend d
-        WHERE d.classid = 'pg_type'::regclass AND d.objid = r.reltype AND d.deptype = 'i' AND {{is_own_row(d)}})
-  LOOP
-    PERFORM multimaster.share_new_type(created.reltype, false, tg_tag);
+  FOR created IN {{created_row_types}} LOOP
+    PERFORM multimaster.share_new_type(created.reltype, created.in_extension, tg_tag);
   END LOOP;
 END
 $function$;
@@ -184,28 +176,36 @@ BEGIN
 END
 $function$;
 
--- Called by the event trigger that fires during replay. Renumbers a type of an extension's script with the first
--- matching message in the sealed setting `multimaster.script_types`, and removes that message. Messages are matched by
--- name, because the nodes' scripts can differ during a major upgrade.
+-- Called by the event trigger that fires during replay. Renumbers each type of a statement in an extension's script
+-- with the first matching message in the sealed setting `multimaster.script_types`, and removes that message. Messages
+-- are matched by name, because the nodes' scripts can differ during a major upgrade.
 CREATE OR REPLACE FUNCTION multimaster.adopt_script_type() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
-  messages jsonb := nullif(multimaster.get_sealed('script_types', transaction_timestamp()), '');
+  messages jsonb;
   obstacle text := 'No OID was received for it.';
   created record;
   place integer;
 BEGIN
   IF multimaster.is_origin() THEN RETURN; END IF;
-  {{find_created_type}}
-  IF NOT created.in_extension THEN RETURN; END IF;
-  SELECT min(m.number) - 1 INTO place FROM jsonb_array_elements(messages) WITH ORDINALITY m (sent, number)
-  WHERE m.sent @> jsonb_build_object('schema', created.schema_name, 'name', created.typname, 'kind', created.typtype);
-  IF place IS NOT NULL THEN
-    PERFORM multimaster.adopt_type_oids(messages -> place),
-      multimaster.set_sealed('script_types', transaction_timestamp(), (messages - place)::text);
-  ELSIF {{assigns_type_oids}} THEN
-    {{warn_of_local_oid(created.schema_name, created.typname)}}
-  END IF;
+  FOR created IN
+    SELECT t.typname, t.typtype, (parse_ident(t.typnamespace::regnamespace::text))[1] AS schema_name
+    FROM (
+      SELECT c.objid, c.in_extension FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_type'::regclass
+      UNION ALL ({{created_row_types}})
+    ) c, {{row_with_oid(pg_type, c.objid)}} t
+    WHERE c.in_extension AND t.typnamespace <> pg_my_temp_schema()
+  LOOP
+    messages := nullif(multimaster.get_sealed('script_types', transaction_timestamp()), '');
+    SELECT min(m.number) - 1 INTO place FROM jsonb_array_elements(messages) WITH ORDINALITY m (sent, number)
+    WHERE m.sent @> jsonb_build_object('schema', created.schema_name, 'name', created.typname, 'kind', created.typtype);
+    IF place IS NOT NULL THEN
+      PERFORM multimaster.adopt_type_oids(messages -> place),
+        multimaster.set_sealed('script_types', transaction_timestamp(), (messages - place)::text);
+    ELSIF {{assigns_type_oids}} THEN
+      {{warn_of_local_oid(created.schema_name, created.typname)}}
+    END IF;
+  END LOOP;
 END
 $function$;
 
@@ -251,6 +251,16 @@ SELECT t.oid, t.typname, t.typtype, t.typarray, c.schema_name, c.in_extension IN
 FROM pg_event_trigger_ddl_commands() c, LATERAL (SELECT * FROM pg_type x WHERE x.oid = c.objid OFFSET 0) t
 WHERE c.classid = 'pg_type'::regclass AND t.typnamespace <> pg_my_temp_schema();
 IF NOT FOUND THEN RETURN; END IF;
+
+-- @define created_row_types
+-- A query for the row types of the permanent relations that the current statement has created.
+SELECT DISTINCT r.reltype, c.in_extension FROM pg_event_trigger_ddl_commands() c, {{row_with_oid(pg_class, c.objid)}} r
+WHERE c.classid = 'pg_class'::regclass AND r.reltype <> 0 AND r.relkind <> 'c'
+  AND r.relnamespace NOT IN (pg_my_temp_schema(), 'multimaster'::regnamespace)
+  -- CREATE OR REPLACE VIEW also reports a view that this transaction has renumbered, or that is older.
+  AND (r.reltype::bigint - r.oid::bigint) & 4294967295 < 100000 AND EXISTS (
+    SELECT FROM pg_depend d
+    WHERE d.classid = 'pg_type'::regclass AND d.objid = r.reltype AND d.deptype = 'i' AND {{is_own_row(d)}})
 
 -- @define warn_of_local_oid(schema, name)
 RAISE WARNING 'type "%.%" can have a different OID on each node', {{schema}}, {{name}}

@@ -43,7 +43,9 @@ BEGIN
   IF tg_tag IN ('ALTER TABLE', 'ALTER INDEX') THEN
     GET DIAGNOSTICS called = PG_CONTEXT;
     only_partition := multimaster.only_changed_partition(called);
-  ELSIF tg_tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
+  ELSIF tg_tag IN ('CREATE TYPE', 'CREATE DOMAIN')
+    OR tg_tag ~ '^CREATE .*(TABLE|VIEW|SCHEMA)' AND current_setting('multimaster.script_types', true) <> ''
+  THEN
     PERFORM multimaster.adopt_script_type();
   ELSIF tg_tag = 'ALTER TYPE' THEN
     PERFORM multimaster.allow_new_enum_values(), multimaster.record_altered_enum();
