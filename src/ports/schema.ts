@@ -92,8 +92,11 @@ export interface SequenceGrant {
 export interface SequenceWait {
   /** A promise never rejects. */
   readonly granted: SequenceGrant | Promise<SequenceGrant>;
-  /** Must be called when the statement has ended, or nobody waits any longer. It may be called again. */
-  readonly end: () => void;
+  /**
+   * Must be called when the statement has ended, or nobody waits any longer. It may be called again. `uses` has the
+   * positions that the probe has found since the statement ended.
+   */
+  readonly end: (uses?: readonly SequenceUse[]) => void;
 }
 
 /** Moves sequences to this node before a statement uses them, so that values increase over time across nodes. */

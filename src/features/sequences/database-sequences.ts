@@ -1,9 +1,9 @@
-import type { SequenceCommit, SequenceGrant, SequenceNeed, SequenceWait } from '../../ports/schema.ts';
+import type { SequenceCommit, SequenceGrant, SequenceNeed, SequenceUse, SequenceWait } from '../../ports/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { AllocationWriter } from './allocation-writer.ts';
 import { TurnArbiter } from './core/arbiter.ts';
 import { DatabaseTurns, type TurnEffects } from './core/turns.ts';
-import { arbiterOf, isForArbiter, type FromArbiter, type TurnEnvelope, type View } from './core/types.ts';
+import { arbiterOf, isForArbiter, type FromArbiter, type TurnEnvelope, type Use, type View } from './core/types.ts';
 import { describeSequences, moveSequences } from './server-sequences.ts';
 
 /** Stores reservations, and returns the messages that make the other nodes do the same. */
@@ -22,6 +22,8 @@ export interface DatabaseSequencesOptions {
 }
 
 const GRANTED: SequenceGrant = {};
+
+const toUse = (use: SequenceUse): Use => ({ ...use, position: BigInt(use.position) });
 
 /** Runs the state machines for one database's sequences during one epoch, and connects them to timers and I/O. */
 export class DatabaseSequences {
@@ -101,9 +103,8 @@ export class DatabaseSequences {
   }
 
   check({ uses, ...commit }: SequenceCommit): SequenceWait {
-    const positions = uses.map((use) => ({ ...use, position: BigInt(use.position) }));
     return this.#wait((answer) =>
-      this.#turns.check({ ...commit, uses: positions }, (lost) =>
+      this.#turns.check({ ...commit, uses: uses.map(toUse) }, (lost) =>
         answer(lost === undefined ? GRANTED : { refused: this.#names.get(lost) ?? String(lost) }),
       ),
     );
@@ -119,7 +120,7 @@ export class DatabaseSequences {
     this.#schedule();
     return {
       granted: known ?? new Promise((answer) => (resolve = answer)),
-      end: () => this.#step(() => this.#turns.end(request)),
+      end: (uses) => this.#step(() => this.#turns.end(request, uses?.map(toUse))),
     };
   }
 

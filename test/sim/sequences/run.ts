@@ -1,3 +1,4 @@
+import type { Statement } from '../../../src/features/sequences/core/turns.ts';
 import type { Need, Position } from '../../../src/features/sequences/core/types.ts';
 import { Rng } from '../rng.ts';
 import { Cluster, type Node } from './cluster.ts';
@@ -49,6 +50,8 @@ class Run {
     const { loop, rng, nodes } = cluster;
     cluster.failureRate = rng.pick([0, 0, 0.003]);
     loop.after(DURATION, () => (cluster.failureRate = 0));
+    // A new view also makes up for lost messages, so some runs lose messages after their last crash.
+    const crashesEnd = rng.pick([DURATION / 2, DURATION]);
     const crash = (): void => {
       const node = rng.pick(nodes);
       node.process.die();
@@ -58,7 +61,7 @@ class Run {
         loop.after(rng.wait(200), () => {
           cluster.admit(node);
           this.#connect(node);
-          if (loop.now < DURATION) loop.after(rng.wait(300), crash);
+          if (loop.now < crashesEnd) loop.after(rng.wait(300), crash);
         });
       });
     };
@@ -104,6 +107,8 @@ class Run {
           }
         }
         if (left > 1) return step(left - 1);
+        // The probe of a single statement follows it at once, and the turn ends with the probe's answer.
+        if (rng.chance(0.5)) return this.#end(node, transaction, statement);
         node.turns.end(statement);
         node.after(rng.wait(1), () =>
           rng.chance(0.3) ? this.#statement(node, transaction) : this.#end(node, transaction),
@@ -112,9 +117,10 @@ class Run {
     const statement = node.turns.begin(need, () => step(isLong ? 10 : 1));
   }
 
-  #end(node: Node, transaction: Transaction): void {
+  #end(node: Node, transaction: Transaction, statement?: Statement): void {
     const { since, locks } = transaction;
     const finish = (): void => {
+      if (statement !== undefined) node.turns.end(statement);
       node.server.locks.delete(locks);
       this.#begin(node);
     };
@@ -125,14 +131,15 @@ class Run {
       position: node.server.positions.get(oid)!,
       wasSet: false,
     }));
-    node.after(this.#rng.wait(0.3), () =>
+    node.after(this.#rng.wait(0.3), () => {
       node.turns.check({ uses, altered: [], since, cachedSince: since }, (lost) =>
         node.after(this.#rng.wait(2), () => {
           if (lost === undefined) this.#commit(transaction);
           finish();
         }),
-      ),
-    );
+      );
+      if (statement !== undefined) node.turns.end(statement, uses);
+    });
   }
 
   #commit({ values }: Transaction): void {

@@ -29,6 +29,22 @@ describe('turns at sequences', () => {
       'if (at <= now) releasable',
       'if (at) releasable',
     ],
+    [
+      'a statement without a probe is taken to have left the server alone',
+      'calm',
+      /^(gapless|commits)/,
+      'sequence.ts',
+      'if (this.#held === undefined) return;',
+      'if (this.#held === undefined || use === undefined) return;',
+    ],
+    [
+      "a probe's position from before a move back is believed",
+      'blocked',
+      /^commits/,
+      'sequence.ts',
+      'position === this.#returnedFrom',
+      'false',
+    ],
     ['a node does not park', 'blocked', /^commits/, 'sequence.ts', 'if (!parks) return', 'if (parks || !parks) return'],
     ['a crossed spot is not doubted', 'bulk', /^unique/, 'sequence.ts', 'if (verdict !== turn.verdict)', 'if (false)'],
     [

@@ -240,7 +240,7 @@ export class TurnMover {
     const contended = new Set(unnamed.sort((a, b) => b.contendedAt - a.contendedAt || 0).slice(0, MAX_PARKED));
     const moves = new Map<LocalSequence, Move>();
     for (const [sequence, running] of releasable) {
-      if (running !== undefined) sequence.willBeUsed();
+      if (running !== undefined) sequence.mayHaveMoved();
       const move = sequence.beginReleasing(running?.isNamed === true || contended.has(sequence));
       if (move !== undefined) moves.set(sequence, move);
     }

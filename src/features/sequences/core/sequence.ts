@@ -2,7 +2,7 @@ import type { NodeId } from '../../../runtime/ids.ts';
 import { Reservations } from './reservations.ts';
 import { decodeTurn, encodeTurn, max, min, type Turn } from './turn.ts';
 import { TURN_TIMES } from './types.ts';
-import type { Description, Move, Moved, Position, Reservation, TurnRecord, View } from './types.ts';
+import type { Description, Move, Moved, Position, Reservation, TurnRecord, Use, View } from './types.ts';
 
 /** The fewest values that a parked node leaves to the others, and those that it leaves to a bulk statement. */
 const [LEAST_ROOM, BULK_ROOM] = [256n, 1n << 18n];
@@ -34,13 +34,21 @@ export class LocalSequence {
   contendedAt = -Infinity;
   /** The time before which this node does not ask for the turn, because each request would skip values. */
   asksAt = -Infinity;
+  /** How often a query has told the holder the server's position. */
+  reads = 0;
   readonly #definition: Pick<Description, 'unit' | 'first' | 'last' | 'cache' | 'isCycle'>;
   readonly #node: Surroundings;
   /** A turn that has arrived, until the server has moved to its position. */
   #granted: TurnRecord | undefined;
   #held: Turn | undefined;
-  /** Whether the server may have moved since `#held` was updated. */
+  /** Whether the server may have moved since `#held` was updated, other than by a running statement. */
   #isDirty = false;
+  /** The statements that were admitted since the turn arrived. An older one may have seen an earlier turn's position. */
+  #admitted = new WeakSet<object>();
+  /** The highest position at which a commit has found the server since the turn arrived. */
+  #located: Position | undefined;
+  /** The position from which the server has last moved back. */
+  #returnedFrom: Position | undefined;
   #released: TurnRecord | undefined;
   #serial = 0;
   #era = 0;
@@ -154,11 +162,17 @@ export class LocalSequence {
     if (this.#lane !== undefined) return position === this.#lane.end ? { oid, file } : { oid, file, to: position };
     if (position !== this.#expected || this.isParked)
       return { oid, file, from: this.#expected, to: position, floor: position };
-    this.acquired({ before: position, after: position, isInUse: false });
+    this.#hold({ before: position, after: position, isInUse: false });
     return undefined;
   }
 
-  acquired({ before, after, isInUse }: Result): void {
+  acquired(result: Result): void {
+    this.reads += 1;
+    if (result.after < result.before) this.#returnedFrom = result.before;
+    this.#hold(result);
+  }
+
+  #hold({ before, after, isInUse }: Result): void {
     const turn = this.#grantedTurn();
     const [parked, lane, now] = [this.#parked, this.#lane, this.#node.now()];
     this.#serial = this.#granted!.serial;
@@ -187,7 +201,7 @@ export class LocalSequence {
       turn.count += this.#valuesBetween(from, before);
     }
     turn.position = after;
-    this.#isDirty = before !== from;
+    [this.#isDirty, this.#located, this.#admitted] = [before !== from, undefined, new WeakSet()];
   }
 
   /** Forgets the spots of former members, and ends the doubts about spots that are gone. */
@@ -219,8 +233,24 @@ export class LocalSequence {
 
   // ---- holding the turn
 
-  willBeUsed(): void {
+  /** Makes the release read the server's position. */
+  mayHaveMoved(): void {
     this.#isDirty = true;
+  }
+
+  admit(statement: object): void {
+    this.#admitted.add(statement);
+  }
+
+  /** `use` says where the server was after the statement. If that is known of all statements, the release is no query. */
+  ended(statement: object, use: Use | undefined): void {
+    if (this.#held === undefined) return;
+    if (use?.file !== this.file || this.#mayHaveReturned(use) || !this.#admitted.has(statement)) this.mayHaveMoved();
+    else if (!this.#isDirty && use.position > this.#held.position) this.#observe(use.position);
+  }
+
+  #mayHaveReturned({ wasSet }: Use): boolean {
+    return wasSet || this.#definition.isCycle;
   }
 
   /** Whether a bulk statement is unlikely to reach a parked node. If not, that node is asked to leave more room. */
@@ -249,6 +279,7 @@ export class LocalSequence {
     // The distance that setval() has covered does not count as values taken.
     const [turn, credit] = [this.#held!, this.#credit];
     const { count } = turn;
+    this.reads += 1;
     this.#observe(before);
     [turn.count, this.#credit] = [count, credit];
     const era = ++turn.era;
@@ -267,8 +298,9 @@ export class LocalSequence {
   /** Returns the move that precedes the release, if it needs one. With `parks`, statements continue without the turn. */
   beginReleasing(parks: boolean): Move | undefined {
     const { oid, file } = this;
-    if (!parks) return this.#isDirty ? { oid, file } : undefined;
     const { position, spots, room: asked, era } = this.#held!;
+    const isKnown = !this.#isDirty && (this.#located ?? position) <= position;
+    if (!parks) return isKnown ? undefined : { oid, file };
     const usual = max(LEAST_ROOM, asked, this.reservations.remaining(position, era));
     const ahead = min(usual, this.#span / 256n) * this.#definition.unit;
     const floor = spots.length === 0 ? undefined : max(...spots.map(({ at }) => at)) + ahead;
@@ -318,13 +350,26 @@ export class LocalSequence {
     this.#expected = after;
   }
 
+  /** Whether a probe may have read its position just before the server moved back, so that no value lies there. */
+  mayBeOutdated({ position }: Use): boolean {
+    return this.#held !== undefined && position === this.#returnedFrom && position > this.#held.position;
+  }
+
+  /** Limits the position of a probe to the held turn's, which must have been read after the probe. */
+  limit(use: Use): Use {
+    if (this.#held === undefined || this.#mayHaveReturned(use)) return use;
+    return { ...use, position: min(use.position, this.#held.position) };
+  }
+
   /**
    * Takes the position at which a committing transaction has found the server. Returns the position up to which its
    * values may lie, or 'none' if it can have none. Returns 'unknown' if only the turn can tell whether they are valid.
    */
-  locate(position: Position): Position | 'none' | 'unknown' {
+  locate(use: Use): Position | 'none' | 'unknown' {
+    const { position } = use;
     if (this.#held !== undefined) {
-      this.#isDirty = true;
+      if (this.#mayHaveReturned(use)) this.mayHaveMoved();
+      this.#located = max(this.#located ?? position, position);
       this.#cross(this.#held.position, position);
       return position;
     }

@@ -28,6 +28,8 @@ export interface Statement {
 interface OpenUse {
   readonly use: Use;
   described?: number;
+  /** The sequence's `reads` when the use was first judged. */
+  reads?: number;
   /** Once the values are located: the position up to which they lie, and the doubts that concern them. */
   found?: { readonly position: Position; readonly doubts: readonly string[] };
   /** The era that a new one must replace first. */
@@ -114,9 +116,19 @@ export class DatabaseTurns {
     return check;
   }
 
-  end(ended: Statement | Check): void {
+  /** `uses` has positions at which the server was after the statement. */
+  end(ended: Statement | Check, uses: readonly Use[] = []): void {
     if ('commit' in ended) this.#checks.delete(ended);
-    else if (this.#running.delete(ended) ? this.#mover.recalled.size > 0 : this.#waiting.delete(ended)) this.advance();
+    else if (this.#running.delete(ended)) this.#statementEnded(ended, uses);
+    else if (this.#waiting.delete(ended)) this.advance();
+  }
+
+  #statementEnded(statement: Statement, uses: readonly Use[]): void {
+    const { isAll, oids } = statement.need;
+    const byOid = new Map(uses.map((use) => [use.oid, use]));
+    for (const sequence of isAll ? this.#catalog.all : oids.flatMap((oid) => this.#catalog.lastKnown(oid) ?? []))
+      sequence.ended(statement, byOid.get(sequence.oid));
+    if (this.#mover.recalled.size > 0) this.advance();
   }
 
   onMessage(message: TurnEnvelope<FromArbiter>): void {
@@ -207,7 +219,7 @@ export class DatabaseTurns {
     if (needed.some((one) => moving.has(one))) return;
     const hasRoom = !need.isBulk || needed.filter((one) => !one.makeRoomForBulk()).length === 0;
     if (!hasRoom && isPatient) return this.#retryIn(TURN_TIMES.retry);
-    for (const sequence of needed) sequence.willBeUsed();
+    for (const sequence of needed) sequence.admit(statement);
     statement.since = now;
     this.#waiting.delete(statement);
     this.#running.add(statement);
@@ -255,7 +267,7 @@ export class DatabaseTurns {
   }
 
   #verdictOn(open: OpenUse, { commit, since }: Check): 'valid' | 'lost' | 'open' {
-    const { oid, file, position, wasSet } = open.use;
+    const { oid, file, wasSet } = open.use;
     const sequence = this.#catalog.lastKnown(oid);
     const isOverdue = this.#node.now() - since >= TURN_TIMES.lockWait;
     if (sequence?.file !== file) {
@@ -270,7 +282,9 @@ export class DatabaseTurns {
     if (this.#mover.moving.has(sequence)) return 'open';
     if (wasSet && sequence.hasLane) return 'lost';
     if (open.found === undefined) {
-      const located = wasSet && !sequence.isHeld ? 'unknown' : sequence.locate(position);
+      const wasRead = sequence.reads > (open.reads ??= sequence.reads);
+      const mustWait = sequence.isHeld ? !wasRead && !isOverdue && sequence.mayBeOutdated(open.use) : wasSet;
+      const located = mustWait ? 'unknown' : sequence.locate(wasRead ? sequence.limit(open.use) : open.use);
       if (located === 'none') return 'valid';
       if (located !== 'unknown') open.found = { position: located, doubts: sequence.doubts };
       if (located !== 'unknown' && sequence.needsEra(located, wasSet)) open.replacedEra = sequence.era;
@@ -279,7 +293,7 @@ export class DatabaseTurns {
     if (open.found === undefined || needsEra || open.found.doubts.some((id) => sequence.doubts.includes(id))) {
       if (isOverdue && open.found === undefined && sequence.granted !== undefined) return 'lost';
       if (!sequence.isHeld) this.#ask([sequence], [sequence]);
-      else if (needsEra) this.#mover.beginEra(sequence);
+      else if (needsEra || open.found === undefined) this.#mover.beginEra(sequence);
       return 'open';
     }
     if (this.#isReserved(sequence, open.found.position)) return 'valid';

@@ -1,4 +1,4 @@
-import type { SequenceGrant, SequenceNeed, SequenceWait } from '../../../ports/schema.ts';
+import type { SequenceGrant, SequenceNeed, SequenceUse, SequenceWait } from '../../../ports/schema.ts';
 import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
 
 export const NO_SEQUENCE: SequenceNeed = { sequences: [], isAll: false, isExact: false, isBulk: false };
@@ -125,16 +125,16 @@ export class SequenceTurnState {
   }
 
   /** Only deferred triggers take values during PREPARE TRANSACTION. */
-  willPrepare(): void {
-    if (!this.hasDeferred) this.end();
+  willPrepare(uses?: readonly SequenceUse[]): void {
+    if (!this.hasDeferred) this.end(uses);
   }
 
   statementsEnded(): void {
     if (this.#next === undefined) this.end();
   }
 
-  end(): void {
+  end(uses?: readonly SequenceUse[]): void {
     this.#next = undefined;
-    while (this.#turns.length > 0) this.#turns.pop()?.end();
+    while (this.#turns.length > 0) this.#turns.pop()?.end(uses);
   }
 }

@@ -28,8 +28,8 @@ export function* verdictOn(
   const { ddl, database, sequenceFailures, transaction } = context;
   const { cachedSince } = sequenceFailures;
   const check = ddl.sequenceMover?.check(database, { uses, altered, since: transaction.since, cachedSince });
+  transaction.sequenceTurn.willPrepare(uses);
   if (!(check?.granted instanceof Promise)) return check?.granted.refused;
-  transaction.sequenceTurn.willPrepare();
   const verdict = watch(context, check.granted);
   transaction.sequenceTurn.keep(check);
   const error = yield* waitFor(context, 'sequence check', verdict);
