@@ -347,6 +347,7 @@ function sizesCommand(): Command {
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 12)
     .option('--checkout <dir>', 'measure another commit, installed and built')
     .option('--slow-disk <ms>', 'make every flush of servers and proxies so much longer (needs cc)', integer)
+    .option('--slow-network <ms>', 'make every round trip between nodes so much longer (needs cc)', integer)
     .action(async (names: string[], flags: SizesOptions & CommonFlags) => {
       const chosen = names.map((name) => oneOf(SIZE_NAMES, name));
       if (flags.build) build();

@@ -2,6 +2,7 @@ import { join, resolve } from 'node:path';
 import { slowDisk } from '../../test/support/slow-disk.ts';
 import { Interrupts } from '../interrupts.ts';
 import { aligned } from '../report.ts';
+import { SlowNetwork } from '../slow-network.ts';
 import { ROOT, startProxies } from '../targets.ts';
 import { batch } from './batch.ts';
 import { Clients } from './clients.ts';
@@ -24,6 +25,8 @@ export interface SizesOptions extends Sizes {
   readonly postgresBin?: string;
   /** The milliseconds that are added to every flush. */
   readonly slowDisk?: number;
+  /** The milliseconds that are added to every round trip between nodes. */
+  readonly slowNetwork?: number;
 }
 
 /** `npm run bench -- sizes`: what a commit pays for work and data that it does not touch. */
@@ -32,7 +35,11 @@ export async function sizes(name: SizeName, options: SizesOptions): Promise<void
   const interrupts = new Interrupts();
   const disk = options.slowDisk === undefined ? undefined : await slowDisk(options.slowDisk, options.postgresBin);
   const postgresBin = disk?.postgresBin ?? options.postgresBin;
-  const target = await startProxies({ nodes: NODES, postgresBin, env: disk?.env, main }).catch((error: unknown) => {
+  const network = options.slowNetwork === undefined ? undefined : new SlowNetwork(options.slowNetwork);
+  const libraries = [disk?.env['LD_PRELOAD'], network?.library].flatMap((library) => library ?? []);
+  const env = libraries.length === 0 ? undefined : { LD_PRELOAD: libraries.join(':') };
+  const target = await startProxies({ nodes: NODES, postgresBin, env, main, network }).catch((error: unknown) => {
+    network?.remove();
     disk?.remove();
     throw error;
   });
@@ -47,6 +54,7 @@ export async function sizes(name: SizeName, options: SizesOptions): Promise<void
     if (table.length > 1) console.log(`${aligned(table).join('\n')}\n`);
     await clients.end();
     await target.stop();
+    network?.remove();
     disk?.remove();
     interrupts.end();
   }

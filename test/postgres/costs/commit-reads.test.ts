@@ -5,6 +5,7 @@ import { startCluster, type TestCluster } from '../../support/cluster.ts';
 import { LOG_ROW_READS, scansDuring, type Scan } from '../../support/row-reads.ts';
 import { CASES, CASES_WITH_CODE, SCHEMA, SCHEMA_CHANGES, SCHEMA_WITH_CODE } from './commit-reads-cases.ts';
 import { openClient } from '../../support/clients.ts';
+import { queryOnce } from '../../support/query-once.ts';
 
 /** An origin and a peer. A second peer would run the same statements as the first. */
 const NODES = [1, 2];
@@ -210,10 +211,17 @@ describe.each([
     // The models lack the tables that were added directly. A job ends only after every node has loaded them.
     beforeAll(async () => {
       await throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']);
+      // The added sequences get their keys in the background, in transactions that node 2 replays.
+      const withoutKey = `SELECT count(*)::int AS n FROM pg_sequence
+        WHERE seqrelid NOT IN (SELECT sequence::oid FROM multimaster.sequence_key)`;
+      for (const node of NODES)
+        await expect
+          .poll(() => queryOnce(cluster.node(node).postgresUri, withoutKey), { timeout: 180_000, interval: 500 })
+          .toEqual([{ n: 0 }]);
       // Each node also reads the added sequences, in the background. A statement that may use any waits for that.
       for (const node of NODES.toReversed())
         await inNewSession(cluster.node(node).uri, ['ALTER TABLE emptied ALTER id SET STATISTICS -1']);
-    }, 120_000);
+    }, 300_000);
 
     it.each(changes)('%s', (name, ...statements) =>
       expectNoGrowth(name, statements, (scan) => isGuardSearch(scan) || isNeededByModel(scan, statements.join())),

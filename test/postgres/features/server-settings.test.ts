@@ -302,12 +302,10 @@ it.each([false, true])(
     await c.cluster.dev('start', '3', 'proxy');
     await expect.poll(() => stored('temp_buffers'), SOON).toEqual(onAll(undefined));
     await expect.poll(() => valueOf('temp_buffers')).toEqual({ temp_buffers: '8MB' });
-    await expect
-      .poll(async () => (await c.on(3, `ALTER SYSTEM SET jit = off`).catch(() => undefined))?.command)
-      .toBe('ALTER');
+    await expect.poll(() => queryOnce(c.cluster.node(3).uri, 'ALTER SYSTEM SET jit = off')).toEqual([]);
     // No other stored setting is applied early, unless the reload is needed.
     expect(await valueOf('geqo')).toEqual({ geqo: isReloaded ? 'off' : 'on' });
-    await c.on(3, 'ALTER SYSTEM RESET jit', 'ALTER SYSTEM RESET geqo');
+    for (const name of ['jit', 'geqo']) await c.on(1, `ALTER SYSTEM RESET ${name}`);
     await direct(3, 'SELECT pg_reload_conf()');
   },
 );
