@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { PlaygroundDirectory } from '../../../src/cli/dev/directory.ts';
 import { startCluster, type TestCluster } from '../../support/cluster.ts';
 import { LOG_ROW_READS, scansDuring, type Scan } from '../../support/row-reads.ts';
@@ -212,12 +212,13 @@ describe.each([
     beforeAll(async () => {
       await throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']);
       // The added sequences get their keys in the background, in transactions that node 2 replays.
-      const withoutKey = `SELECT count(*)::int AS n FROM pg_sequence
-        WHERE seqrelid NOT IN (SELECT sequence::oid FROM multimaster.sequence_key)`;
+      const withoutKey = `SELECT FROM pg_sequence
+        WHERE seqrelid NOT IN (SELECT sequence::oid FROM multimaster.sequence_key) LIMIT 1`;
       for (const node of NODES)
-        await expect
-          .poll(() => queryOnce(cluster.node(node).postgresUri, withoutKey), { timeout: 180_000, interval: 500 })
-          .toEqual([{ n: 0 }]);
+        await vi.waitUntil(async () => (await queryOnce(cluster.node(node).postgresUri, withoutKey)).length === 0, {
+          timeout: 180_000,
+          interval: 500,
+        });
       // Each node also reads the added sequences, in the background. A statement that may use any waits for that.
       for (const node of NODES.toReversed())
         await inNewSession(cluster.node(node).uri, ['ALTER TABLE emptied ALTER id SET STATISTICS -1']);
