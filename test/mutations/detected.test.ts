@@ -35,7 +35,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, seed: number])[] =
   ['salvages without naming what is in doubt', 'salvage', 1],
   ['counts the vote of a removed node', 'liveness', 4],
   ['believes the voters of its file', 'one log|durable decision', 8],
-  ['excludes every member when one has stopped', 'blame', 1],
+  ['excludes every member when one has stopped', 'blame', 4],
   ['admits a node that is still slow', 'health', 5],
   ['admits a node whose link is still down', 'health', 20],
   ['excludes slow nodes down to one copy', 'copies', 2],

@@ -84,7 +84,7 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
       CREATE FUNCTION caused() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
       CREATE CONSTRAINT TRIGGER cause AFTER INSERT ON cause INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION cause();
       CREATE CONSTRAINT TRIGGER caused AFTER ${definition} EXECUTE FUNCTION caused()`);
-    onTestFinished(async () => void (await c.run('DROP TABLE cause, caused, done; DROP FUNCTION cause, caused')));
+    onTestFinished(() => c.each('DROP TABLE cause, caused, done; DROP FUNCTION cause, caused'));
     const work = [UNPREPARED, 'SET CONSTRAINTS ALL DEFERRED', 'DELETE FROM caused WHERE false'];
     const causing = [...work, 'INSERT INTO cause DEFAULT VALUES'];
     expect((await c.refusal(1, ...causing))?.code).toBe(code);
