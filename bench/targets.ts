@@ -87,7 +87,7 @@ export async function startPlain({
   };
 }
 
-/** Starts a cluster. The proxies run the build, because the code that tsx generates is slower. */
+/** Starts a cluster. The proxies run the build, as they do for users. */
 export async function startProxies(options: TargetOptions): Promise<ClusterTarget> {
   const { nodes, postgresBin, env, settings, main = MAIN, relays = false } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);

@@ -1,12 +1,12 @@
 # The proxy as an image. Build it from the repository's root:
 #   docker build -f docker/Dockerfile --build-arg PGMM_COMMIT=$(git rev-parse HEAD) -t pg-multimaster .
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /source
 COPY . .
 ARG PGMM_COMMIT
 RUN npm ci --ignore-scripts && npm run build && packaging/install-program /usr/lib/pgmm
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 # The donor of a logical copy needs pg_dump of its server's major version or newer (docs/how-to/reclone.md).
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl gnupg postgresql-common \
   && /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y \

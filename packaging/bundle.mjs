@@ -75,7 +75,7 @@ export async function bundle(root, entryPoints = ENTRY_POINTS) {
     splitting: true,
     format: 'esm',
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     external: EXTERNAL,
     banner: { js: PROLOGUE },
     sourcemap: true,

@@ -8,7 +8,7 @@ defaults: { run: { shell: bash } }
 jobs:
   gate:
     runs-on: ubuntu-24.04
-    container: { image: 'node:24-bookworm', options: --init --shm-size 1g }
+    container: { image: 'node:26-bookworm', options: --init --shm-size 1g }
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -20,13 +20,13 @@ jobs:
     timeout-minutes: 60
     strategy:
       fail-fast: false
-      matrix: { postgres: [15, 16, 17, 18], node: [20, 22, 24] }
+      matrix: { postgres: [15, 16, 17, 18] }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - uses: mamba-org/setup-micromamba@v2
-      - run: npm ci && npm run test:matrix -- ${{ matrix.postgres }}/${{ matrix.node }}
+      - run: npm ci && npm run test:matrix -- ${{ matrix.postgres }}
 
   artifacts:
     runs-on: ubuntu-24.04
@@ -34,7 +34,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 24, check-latest: true }
+        with: { node-version: 26, check-latest: true }
       - run: npm ci && npm run check && npm run release
       - uses: actions/upload-artifact@v4
         with: { name: release, path: release }

@@ -33,7 +33,7 @@ export async function analyzeSideEffects(definitions: Definitions): Promise<Side
     for (const member of lineage) {
       const { parents = [], sequences: used = [] } = relations.get(member) ?? {};
       for (const parent of parents) lineage.add(parent);
-      for (const sequence of used) sequences.set(name, (sequences.get(name) ?? new Set<number>()).add(sequence));
+      for (const sequence of used) sequences.getOrInsert(name, new Set()).add(sequence);
     }
   });
   if (![...unbounded, ...sequences.keys()].every(hasOneSpelling)) return undefined;

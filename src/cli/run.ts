@@ -44,20 +44,17 @@ export function runCommand(): Command {
     .description('run a proxy or a witness')
     .addOption(configOption())
     .action(async (options: { config: string }) => {
-      for (;;) {
-        let config;
-        try {
-          config = loadConfig(options.config);
-        } catch (error) {
-          if (!(error instanceof ConfigError)) throw error;
-          process.stderr.write(`${error.message}\n`);
-          process.exitCode = 1;
-          return;
-        }
-        const log = createLogger(config.log.level, config.node, config.log.format);
-        if ((await run(config, resolve(options.config), log)) === 'stop') return;
-        executeAgain();
+      let config;
+      try {
+        config = loadConfig(options.config);
+      } catch (error) {
+        if (!(error instanceof ConfigError)) throw error;
+        process.stderr.write(`${error.message}\n`);
+        process.exitCode = 1;
+        return;
       }
+      const log = createLogger(config.log.level, config.node, config.log.format);
+      if ((await run(config, resolve(options.config), log)) === 'restart') executeAgain();
     });
 }
 

@@ -70,14 +70,7 @@ export async function switchUser(user: string): Promise<void> {
   if (entry === undefined)
     throw new Error(`system user "${user}" does not exist: set PGMM_USER to the user of the proxy`);
   const [name, , uid, gid, , home] = entry;
-  try {
-    (process as unknown as { initgroups(user: string, group: number): void }).initgroups(name, Number(gid));
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ERR_INVALID_STATE') throw error;
-    // Some builds of Node.js 20, such as conda-forge's, disable these calls because of CVE-2024-22017.
-    const advice = `run the command as user "${name}", or use Node.js 22 or 24`;
-    throw new Error(`this build of Node.js cannot give up root's privileges: ${advice}`, { cause: error });
-  }
+  (process as unknown as { initgroups(user: string, group: number): void }).initgroups(name, Number(gid));
   process.setgid?.(Number(gid));
   process.setuid?.(Number(uid));
   Object.assign(process.env, { HOME: home, USER: name });

@@ -12,7 +12,7 @@ export function isListedDatabase(name: string, databases: readonly string[]): bo
 }
 
 function toRegExp(pattern: string): RegExp {
-  const parts = pattern.split('*').map((part) => part.replaceAll(/[$()+.?[\\\]^{|}]/g, '\\$&'));
+  const parts = pattern.split('*').map((part) => RegExp.escape(part));
   return new RegExp(`^${parts.join('.*')}$`, 'su');
 }
 

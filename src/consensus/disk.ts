@@ -3,9 +3,10 @@
  * that loses unsynced writes.
  */
 import { closeSync, fdatasync, fdatasyncSync, ftruncate, open, writeSync } from 'node:fs';
-import { mkdir, open as openHandle, readdir, readFile, rename, unlink } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rename, unlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { sync } from '../runtime/durable-file.ts';
 import { SyncPace } from './sync-pace.ts';
 
 const fdatasyncAsync = promisify(fdatasync);
@@ -82,12 +83,5 @@ export const nodeDisk: Disk = {
   open: async (path, create) => new NodeFile(await openAsync(path, create ? 'w+' : 'r+')),
   rename,
   remove: unlink,
-  async syncDirectory(path) {
-    const handle = await openHandle(join(path, '.'), 'r');
-    try {
-      await handle.sync();
-    } finally {
-      await handle.close();
-    }
-  },
+  syncDirectory: (path) => sync(join(path, '.')),
 };

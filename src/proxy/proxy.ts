@@ -217,6 +217,7 @@ export class Proxy {
   #declareServices(): void {
     const { heartbeat } = this.#config;
     const services = this.#services;
+    services.add({ stop: () => this.#disk.spool.close() });
     services.add(this.#admin);
     services.add(this.#voter.links);
     services.add({

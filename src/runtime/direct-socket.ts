@@ -32,7 +32,7 @@ const handleOf = (socket: Socket): Handle | undefined => (socket as { _handle?: 
 const [BUFFER, ON_READ] = ['kBuffer', 'kBufferCb'].map((name) => {
   const symbol = Object.getOwnPropertySymbols(new Socket()).find(({ description }) => description === name);
   if (symbol !== undefined) return symbol;
-  throw new Error(`Node.js ${process.version} is not supported, because its sockets have no ${name}: use Node.js 24`);
+  throw new Error(`Node.js ${process.version} is not supported, because its sockets have no ${name}: use Node.js 26`);
 });
 
 /**

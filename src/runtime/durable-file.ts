@@ -20,7 +20,7 @@ export async function replaceDurably(
     await file.close();
   }
   await rename(`${path}.new`, path);
-  await syncDirectory(dirname(path));
+  await sync(dirname(path));
 }
 
 /** Like `replaceDurably`, but blocks the process. Use it for rare changes that no other event may interleave with. */
@@ -53,14 +53,11 @@ function writeError(path: string, error: unknown): Error {
 /** Removes a file if it exists, and flushes the removal to disk. */
 export async function removeDurably(path: string): Promise<void> {
   await rm(path, { force: true });
-  await syncDirectory(dirname(path));
+  await sync(dirname(path));
 }
 
-export async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r');
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
-  }
+/** Flushes a file, or the entries of a directory, to disk. */
+export async function sync(path: string): Promise<void> {
+  await using file = await open(path, 'r');
+  await file.sync();
 }

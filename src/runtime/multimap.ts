@@ -11,7 +11,7 @@ export class Multimap<Key, Value> {
   }
 
   add(key: Key, value: Value): void {
-    this.#sets.set(key, (this.#sets.get(key) ?? new Set<Value>()).add(value));
+    this.#sets.getOrInsert(key, new Set()).add(value);
   }
 
   delete(key: Key, value: Value): void {

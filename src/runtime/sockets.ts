@@ -2,29 +2,24 @@ import type { EventEmitter } from 'node:events';
 import type { Socket } from 'node:net';
 import { createRequire } from 'node:module';
 
-/**
- * TCP keepalive settings. `count` is a number of probes, and the other values are milliseconds. Zero keeps the system's
- * default.
- */
+/** TCP keepalive settings. `count` is a number of probes, and the other values are milliseconds. */
 export interface KeepaliveSettings {
   readonly idle: number;
   readonly interval: number;
   readonly count: number;
-  /** How long sent data may stay unacknowledged (TCP_USER_TIMEOUT). */
+  /** How long sent data may stay unacknowledged (TCP_USER_TIMEOUT). Zero keeps the system's default. */
   readonly userTimeout: number;
 }
 
 interface NetKeepalive {
-  setKeepAliveInterval(socket: Socket, milliseconds: number): boolean;
-  setKeepAliveProbes(socket: Socket, count: number): boolean;
   setUserTimeout(socket: Socket, milliseconds: number): boolean;
 }
 
 let library: { readonly options?: NetKeepalive; readonly failure?: string } | undefined;
 
 /**
- * Loads net-keepalive, which sets socket options through a native addon. Returns undefined if the addon cannot be
- * loaded. Only the idle time can be set then, through Node.js, and `missingOptions` reports the reason.
+ * Loads net-keepalive, which sets TCP_USER_TIMEOUT through a native addon. Returns undefined if the addon cannot be
+ * loaded, and `missingOptions` then reports the reason.
  */
 function load(): NetKeepalive | undefined {
   library ??= loadLibrary();
@@ -39,10 +34,7 @@ function loadLibrary(): NonNullable<typeof library> {
   }
 }
 
-/**
- * Returns the reason why net-keepalive could not be loaded, or undefined if it is available. Without that library, only
- * `idle` of the KeepaliveSettings takes effect.
- */
+/** Returns the reason why TCP_USER_TIMEOUT cannot be set, or undefined if it can. */
 export function missingOptions(): string | undefined {
   load();
   return library?.failure;
@@ -66,12 +58,9 @@ export function drained(stream: EventEmitter): Promise<void> {
 /** Sets keepalive and TCP_USER_TIMEOUT on a connected TCP socket. Does nothing on a Unix-domain socket. */
 export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
   if (socket.remoteFamily === undefined) return;
-  socket.setKeepAlive(true, settings.idle);
-  const options = load();
-  if (options === undefined) return;
-  if (settings.interval > 0) options.setKeepAliveInterval(socket, settings.interval);
-  if (settings.count > 0) options.setKeepAliveProbes(socket, settings.count);
-  if (settings.userTimeout > 0) options.setUserTimeout(socket, settings.userTimeout);
+  const { idle, interval, count, userTimeout } = settings;
+  socket.setKeepAlive({ enable: true, initialDelay: idle, interval, count });
+  if (userTimeout > 0) load()?.setUserTimeout(socket, userTimeout);
 }
 
 /**

@@ -8,31 +8,15 @@ import { setFlagsFromString } from 'node:v8';
 const HEAP_GROWTH = '--heap-growing-percent=100';
 
 /**
- * The flags that make V8 optimize functions about four times sooner, by V8 version. By default, a function is optimized
- * after about 3,000 calls, which for most of the commit path means 3,000 commits. Optimizing even sooner would slow
- * down a migration, which ends before the compilation pays off. In Node.js 24, the flags are those of the mid-tier
- * compiler, which by default waits for 400 calls, and for 500 more whenever a function meets a new type.
+ * Makes V8's mid-tier compiler optimize functions about four times sooner. By default it waits for 400 calls, which for
+ * most of the commit path means 400 commits, and for 500 more whenever a function meets a new type. Optimizing even
+ * sooner would slow down a migration, which ends before the compilation pays off.
  */
-const EARLY_OPTIMIZATION: Readonly<Partial<Record<string, readonly string[]>>> = {
-  '11.3': ['--interrupt-budget=16000'],
-  '12.4': ['--invocation-count-for-turbofan=700', '--minimum-invocations-after-ic-update=150'],
-  '13.6': ['--invocation-count-for-maglev=100', '--minimum-invocations-after-ic-update=100'],
-};
+const EARLY_OPTIMIZATION = ['--invocation-count-for-maglev=100', '--minimum-invocations-after-ic-update=100'];
 
-/** The opposite, for the proxies of tests. They end before the compilation pays off. */
-const LATE_OPTIMIZATION: typeof EARLY_OPTIMIZATION = { '11.3': ['--interrupt-budget=500000'] };
+export const V8_FLAGS: readonly string[] = [HEAP_GROWTH, ...EARLY_OPTIMIZATION];
 
-/**
- * Returns the flags for a V8 version, given as in `process.versions.v8`. They are chosen by version because V8 prints
- * an error for a flag that it does not know.
- */
-export function v8Flags(version: string, isShortLived = false): readonly string[] {
-  const optimization = isShortLived ? LATE_OPTIMIZATION : EARLY_OPTIMIZATION;
-  return [HEAP_GROWTH, ...(optimization[version.split('.', 2).join('.')] ?? [])];
-}
-
-/** Tunes V8 for a process that serves clients. */
+/** Tunes V8 for a process that serves clients. The proxies of tests end before an early compilation pays off. */
 export function tuneV8(): void {
-  const isShortLived = process.env['PGMM_SHORT_LIVED'] === '1';
-  for (const flag of v8Flags(process.versions.v8, isShortLived)) setFlagsFromString(flag);
+  for (const flag of process.env['PGMM_SHORT_LIVED'] === '1' ? [HEAP_GROWTH] : V8_FLAGS) setFlagsFromString(flag);
 }

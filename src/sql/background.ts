@@ -1,4 +1,4 @@
-import { createRequire } from 'node:module';
+import { extname } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
@@ -72,15 +72,8 @@ const PATIENCE = 200;
 const IDLE_TIMEOUT_MS = 30_000;
 
 function startWorker(): Worker {
-  const options = { resourceLimits: { stackSizeMb: STACK_SIZE_MB } };
-  if (!import.meta.url.endsWith('.ts')) return new Worker(new URL('./classifier-thread.js', import.meta.url), options);
-  // When run from TypeScript sources, the thread must register tsx itself: it does not inherit the loader.
-  const tsx = createRequire(import.meta.url)
-    .resolve('tsx/esm/api')
-    .replace(/\.cjs$/, '.mjs');
-  const file = JSON.stringify(new URL('./classifier-thread.ts', import.meta.url).href);
-  const script = `import(${JSON.stringify(tsx)}).then(({ register }) => { register(); return import(${file}); })`;
-  return new Worker(script, { ...options, eval: true });
+  const file = new URL(`./classifier-thread${extname(import.meta.url)}`, import.meta.url);
+  return new Worker(file, { resourceLimits: { stackSizeMb: STACK_SIZE_MB } });
 }
 
 /**

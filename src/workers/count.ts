@@ -1,4 +1,3 @@
-import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
 import type { Config } from '../config/schema.ts';
 
@@ -40,13 +39,9 @@ export function workerCount(setting: Config['session']['workers']): number {
   return Number(given);
 }
 
-/** The file with a container's CPU quota, which availableParallelism() ignores in Node.js 20. */
-const CPU_LIMIT = '/sys/fs/cgroup/cpu.max';
-
 function thisMachine(): Machine {
-  const [quota, period] = existsSync(CPU_LIMIT) ? readFileSync(CPU_LIMIT, 'utf8').split(' ').map(Number) : [NaN, NaN];
   return {
-    cores: Math.min(availableParallelism(), Math.ceil(quota / period) || Infinity),
+    cores: availableParallelism(),
     memory: Math.min(totalmem(), process.constrainedMemory() || Infinity),
   };
 }

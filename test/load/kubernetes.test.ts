@@ -129,7 +129,7 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
   /** Forwards the Service's port to a pod. */
   async function serve(ordinal: number): Promise<void> {
     const [{ port, targetPort }] = kubelet.get('Service', 'pgmm').spec!.ports!;
-    const forwarder = [process.execPath, '--import', 'tsx', 'test/support/forwarder.ts'];
+    const forwarder = [process.execPath, 'test/support/forwarder.ts'];
     const ends = ['0.0.0.0', port, address(ordinal), targetPort].map(String);
     service = spawn('nsenter', ['--target', site.client.pid, '--net', ...forwarder, ...ends]);
     await once(service.stdout!, 'data');

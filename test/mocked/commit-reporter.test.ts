@@ -98,6 +98,6 @@ describe('the report of a commit', () => {
     await reporter.stop();
     collector.stop();
     const roots = collector.spans.filter(({ name }) => name === 'COMMIT');
-    expect(roots.map(({ status }) => status.code)).toEqual([0, 0, 0, 2]);
+    expect(roots.map(({ status }) => status.code ?? 0)).toEqual([0, 0, 0, 2]);
   });
 });

@@ -1,4 +1,4 @@
-/** Some of the deliberate faults; `npx tsx test/sim/mutations-main.ts` tries all of them. */
+/** Some of the deliberate faults; `node test/sim/mutations-main.ts` tries all of them. */
 import { expect, test } from 'vitest';
 import { runMutation } from '../sim/mutate.ts';
 import { MUTATIONS } from '../sim/mutations.ts';
@@ -69,7 +69,7 @@ test.for(SAMPLE)('%s: detected as %s', async ([name, rule, seed]) => {
   const mutation = MUTATIONS.find((one) => one.name === name);
   if (mutation === undefined) throw new Error(`no mutation is named "${name}"`);
   const wanted = new RegExp(`^(?:${rule})$`);
-  const search = `npx tsx test/sim/mutations-main.ts --steps ${STEPS} --only "${name}" --rule "${rule}"`;
+  const search = `node test/sim/mutations-main.ts --steps ${STEPS} --only "${name}" --rule "${rule}"`;
   const verdict = await runMutation(mutation, seed, STEPS, wanted, seed);
   expect(verdict.rule ?? 'no violation', `seed ${seed} misses the fault; find another with: ${search}`).toMatch(wanted);
 });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { useDatabase } from '../support/fixture.ts';
 import { numberFrom } from '../support/seed.ts';
@@ -86,7 +86,7 @@ describe('the stored bytes of a value', () => {
     expect(columns.length).toBeGreaterThan(180);
     const names = columns.map(({ name }) => name).join(', ');
     const row = fc.tuple(...columns.map(({ value }) => value));
-    const rows = fc.sample(row, numberFrom('PGMM_FUZZ_RUNS', ROWS)).map((values) => values.join());
+    const rows = (await fc.sample(row, { numRuns: numberFrom('PGMM_FUZZ_RUNS', ROWS) })).map((values) => values.join());
     await c.on(1, `INSERT INTO keyed VALUES ${rows.map((values, id) => `(${id}, ${values})`).join()}`);
     await expectSameBytes('keyed');
     await c.on(2, 'INSERT INTO keyless TABLE keyed');
@@ -101,7 +101,9 @@ describe('the stored bytes of a value', () => {
 
   it('are the same for many trees of operators', async () => {
     const trees = columns.filter(({ name }) => name === 'of_jsonpath' || name === 'of_tsquery');
-    const rows = fc.sample(fc.tuple(...trees.map(({ value }) => value)), 20 * numberFrom('PGMM_FUZZ_RUNS', ROWS));
+    const rows = await fc.sample(fc.tuple(...trees.map(({ value }) => value)), {
+      numRuns: 20 * numberFrom('PGMM_FUZZ_RUNS', ROWS),
+    });
     await c.run('CREATE TABLE trees (id int, path jsonpath, query tsquery) WITH (autovacuum_enabled = off)');
     await c.run(`INSERT INTO trees VALUES ${rows.map((values, id) => `(${id}, ${values.join()})`).join()}`);
     await expectSameBytes('trees');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { literal } from '../../src/runtime/sql-text.ts';
 
 type Text = fc.Arbitrary<string>;

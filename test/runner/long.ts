@@ -25,7 +25,7 @@ const SEARCHES: readonly Step[] = [
     PGMM_FAULT_ROUNDS: '25',
   }),
   vitestStep('isolation', matching(/^test\/(consistency|postgres\/lease)\/isolation/), { PGMM_SCENARIO_ORDERS: 'all' }),
-  { name: 'mutations', command: ['npx', 'tsx', 'test/sim/mutations-main.ts'] },
+  { name: 'mutations', command: ['node', 'test/sim/mutations-main.ts'] },
 ];
 /** Tests count up from the seed of their round. The distance is odd, so that the versions of PostgreSQL alternate. */
 const SEED_DISTANCE = 100_001;

@@ -30,14 +30,14 @@ const replacing = (files: ReadonlyMap<string, string>): Plugin => ({
   },
 });
 
-/** Compiles a module and its imports into one script. It runs much faster than through the loader of tsx or Vitest. */
+/** Compiles a module and its imports into one script. It runs much faster than through the loader of Vitest. */
 export async function compile(file: string, format: Format, mutation?: Mutation): Promise<string> {
   const { outputFiles } = await build({
     absWorkingDir: ROOT,
     entryPoints: [file],
     bundle: true,
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     format,
     plugins: mutation === undefined ? [] : [replacing(mutatedFiles(mutation))],
     logLevel: 'error',

@@ -1,5 +1,5 @@
 /**
- * `npx tsx test/sim/mutations-main.ts [--seeds 3000] [--only TEXT] [--rule PATTERN]` prints which rule detects each
+ * `node test/sim/mutations-main.ts [--seeds 3000] [--only TEXT] [--rule PATTERN]` prints which rule detects each
  * deliberate fault, and with which seed.
  */
 import { parseArgs } from 'node:util';

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, symlinkSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { bundle, ENTRY_POINTS } from '../../packaging/bundle.mjs';
 
@@ -13,11 +13,14 @@ async function buildIn(dir: string, entryPoints: readonly string[]): Promise<str
   return join(dir, 'dist/main.js');
 }
 
-/** Builds a commit in an empty directory, and returns its dist/main.js. */
+/** Builds a released commit in an empty directory, and returns its dist/main.js. */
 export async function buildCommit(commit: string, dir: string): Promise<string> {
   const archive = join(dir, 'source.tar');
   execFileSync('git', ['archive', '--output', archive, commit]);
   execFileSync('tar', ['-xf', archive, '-C', dir]);
+  // The releases up to 0.10 use an interface of tar that version 8 lacks.
+  mkdirSync(join(dir, 'src/node_modules'));
+  symlinkSync(resolve('node_modules/tar-7'), join(dir, 'src/node_modules/tar'));
   // Older releases lack some of the entry points.
   const present = ENTRY_POINTS.filter((file) => existsSync(join(dir, 'src', file)));
   return await buildIn(dir, present);

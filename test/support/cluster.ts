@@ -1,9 +1,8 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { appendFileSync, existsSync, readdirSync, statSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
+import { fileURLToPath } from 'node:url';
 import { askRunning } from '../../src/cli/dev/control.ts';
 import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -16,7 +15,6 @@ import { waitFor } from './wait-for.ts';
 import { asSetup } from './setup-error.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
-const TSX = ['--import', pathToFileURL(createRequire(import.meta.url).resolve('tsx')).href];
 const READY_TIMEOUT_MS = 180_000;
 
 export interface ClusterOptions {
@@ -211,7 +209,7 @@ export class TestCluster extends RunningCluster {
 function proxyEnvironment(options: ClusterOptions, pgmm: readonly string[], nodes: number): NodeJS.ProcessEnv {
   const words =
     options.stub === true
-      ? [...TSX, inRoot('test/support/stub-proxy.ts')]
+      ? [inRoot('test/support/stub-proxy.ts')]
       : [...pgmm.slice(0, -1), inRoot('test/support/proxy-with.mjs'), 'run'];
   return {
     PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...words]),
@@ -231,14 +229,14 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
 
 let sourceChangedAt: number | undefined;
 
-/** Returns the Node.js arguments that run pgmm. An up-to-date build is preferred to tsx, because it starts faster. */
+/** Returns the Node.js arguments that run pgmm. An up-to-date build is preferred, because it starts faster. */
 export function program(stub: boolean): string[] {
-  if (stub) return [...TSX, inRoot('test/support/pgmm-dev.ts')];
+  if (stub) return [inRoot('test/support/pgmm-dev.ts')];
   const built = inRoot('dist/main.js');
   // Each build writes this file.
   const builtAt = statSync(inRoot('dist/commit.txt'), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   sourceChangedAt ??= newest(inRoot('src'));
-  return builtAt >= sourceChangedAt ? [built] : [...TSX, inRoot('src/main.ts')];
+  return builtAt >= sourceChangedAt ? [built] : [inRoot('src/main.ts')];
 }
 
 function newest(dir: string): number {

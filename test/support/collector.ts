@@ -13,7 +13,7 @@ interface Span {
   readonly startTimeUnixNano: string;
   readonly attributes: Attributes;
   readonly events: readonly object[];
-  readonly status: { readonly code: number; readonly message?: string };
+  readonly status: { readonly code?: number; readonly message?: string };
 }
 
 interface Export {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect } from 'vitest';
 import { numberFrom } from './seed.ts';
 
@@ -7,7 +7,7 @@ const RUNS = numberFrom('PGMM_FUZZ_RUNS', 100);
 
 /** Checks a property with generated inputs, and shrinks an input that fails. */
 export async function holds<T>(inputs: fc.Arbitrary<T>, check: (input: T) => void | Promise<void>): Promise<void> {
-  const property = fc.asyncProperty(inputs, async (input) => {
+  const property = fc.property(inputs, async (input) => {
     await check(input);
   });
   await fc.assert(property, { numRuns: RUNS });

@@ -52,8 +52,7 @@ export class Cable {
   /** Forwards a port of the machine `there` to a Unix socket, or to a host and port. */
   async forward(port: number, ...target: string[]): Promise<void> {
     const script = new URL('./forwarder.ts', import.meta.url).pathname;
-    const tsx = ['--import', import.meta.resolve('tsx')];
-    const child = this.start([process.execPath, ...tsx, script, '0.0.0.0', String(port), ...target]);
+    const child = this.start([process.execPath, script, '0.0.0.0', String(port), ...target]);
     await once(child.stdout!, 'data');
   }
 

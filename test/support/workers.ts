@@ -5,7 +5,7 @@ import type pg from 'pg';
 /** The process IDs of a proxy's workers, including those that accept no clients yet. Linux only. */
 export function workersOf(proxy: number): number[] {
   const children = readFileSync(`/proc/${proxy}/task/${proxy}/children`, 'utf8').split(' ').filter(Boolean);
-  // Under tsx, the compiler is a child process too.
+  // The process that looks up host names is a child too.
   return children
     .map(Number)
     .filter((pid) => /proxy\/worker\.[jt]s/.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8')));

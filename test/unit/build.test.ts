@@ -1,4 +1,4 @@
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { buildExposing } from '../support/builds.ts';
@@ -37,4 +37,10 @@ it.each([
 ])('loads only the packages that %j needs', (words, packages) => {
   const sources = atExit(words, '[...pgmmSourceLines.values()].flatMap(JSON.parse).map((one) => one.file).join()');
   expect(new Set(sources.match(/(?<=node_modules\/)[^/]+/g))).toEqual(new Set(packages));
+});
+
+it('refuses an older Node.js at once', () => {
+  const older = `data:text/javascript,Object.defineProperty(process.versions, 'node', { value: '26.3.12' })`;
+  const { status, stderr } = spawnSync(process.execPath, ['--import', older, 'bin/pgmm.js', '--version']);
+  expect([status, String(stderr)]).toEqual([1, expect.stringMatching(/^pgmm needs Node\.js 26\.4\.0 or newer/)]);
 });

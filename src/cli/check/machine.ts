@@ -24,7 +24,7 @@ export async function checkMachine(config: Config): Promise<CheckResult[]> {
 /** Checks that this installation can set the socket options of the `keepalive` setting. */
 export function checkKeepalive(missing = missingOptions()): CheckResult {
   if (missing === undefined) return ok('keepalive', 'can be set');
-  const found = `interval, count and user_timeout have no effect, and the system's values apply: ${missing}`;
+  const found = `user_timeout has no effect, and the system's value applies: ${missing}`;
   return warning('keepalive', found, 'Install pgmm with its optional packages: npm install --include=optional …');
 }
 
@@ -65,17 +65,13 @@ async function nearestExisting(path: string): Promise<string> {
 async function measureFsync(parent: string): Promise<number> {
   const folder = await mkdtemp(join(parent, '.pgmm-check-'));
   try {
-    const file = await open(join(folder, 'fsync'), 'w');
+    await using file = await open(join(folder, 'fsync'), 'w');
     const times: number[] = [];
-    try {
-      for (let round = 0; round < FSYNC_ROUNDS; round++) {
-        const start = performance.now();
-        await file.write('x'.repeat(512));
-        await file.datasync();
-        times.push(performance.now() - start);
-      }
-    } finally {
-      await file.close();
+    for (let round = 0; round < FSYNC_ROUNDS; round++) {
+      const start = performance.now();
+      await file.write('x'.repeat(512));
+      await file.datasync();
+      times.push(performance.now() - start);
     }
     return times.sort((a, b) => a - b)[Math.floor(FSYNC_ROUNDS / 2)];
   } finally {

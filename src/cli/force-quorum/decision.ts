@@ -3,9 +3,8 @@ import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as z from 'zod';
 import { FORMER_OUTCOMES } from '../../cluster/clients/former-outcomes.ts';
-import { sync } from '../../features/reclone/files.ts';
 import { commandText } from '../../runtime/command-text.ts';
-import { replaceDurably } from '../../runtime/durable-file.ts';
+import { replaceDurably, sync } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
 
 /**

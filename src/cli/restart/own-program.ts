@@ -1,15 +1,9 @@
 import { randomUUID } from 'node:crypto';
-import { fileURLToPath } from 'node:url';
 import { loadConfig } from '../../config/load.ts';
 import type { Restartable } from '../../features/restart/service.ts';
 import { readTls } from '../../proxy/listener-settings.ts';
 import { secureContext } from '../../session/frontend/client-tls.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { WorkerProgram } from '../../workers/program.ts';
-
-/** Node.js has this function from version 22.15. */
-const { execve } = process as { execve?: (file: string, words: string[], environment: NodeJS.ProcessEnv) => never };
-const INSTALLED = new WorkerProgram(fileURLToPath(import.meta.url));
 
 /**
  * Restarts `pgmm run` without ending its process. It therefore needs no supervisor, and a container keeps running,
@@ -29,8 +23,6 @@ export class OwnProgram implements Restartable {
 
   check(): void {
     secureContext(readTls(loadConfig(this.#file)));
-    if (execve === undefined && INSTALLED.isReplaced)
-      throw new Error(`pgmm was installed again, which Node.js ${process.version} cannot load: restart its service`);
   }
 
   restart(meanwhile?: () => Promise<void>): void {
@@ -56,11 +48,10 @@ export class OwnProgram implements Restartable {
   }
 }
 
-/** Replaces this process with the installed program. Returns only if Node.js cannot do that. */
-export function executeAgain(): void {
-  if (execve === undefined) return;
+/** Replaces this process with the installed program. */
+export function executeAgain(): never {
   const { execPath, execArgv, argv, env } = process;
   // The earlier listeners write the rest of the log.
-  process.once('exit', () => execve(execPath, [execPath, ...execArgv, ...argv.slice(1)], env));
+  process.once('exit', () => process.execve!(execPath, [execPath, ...execArgv, ...argv.slice(1)], env));
   process.exit();
 }

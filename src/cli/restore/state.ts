@@ -6,9 +6,8 @@ import type * as z from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { formatNodeIds } from '../../cluster/core/node-list.ts';
 import { RESTORE_FILE, RESTORE_SCHEMA } from '../../features/backup/restore-file.ts';
-import { sync } from '../../features/reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
-import { replaceDurably } from '../../runtime/durable-file.ts';
+import { replaceDurably, sync } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
 import type { Restoration } from './recovery.ts';
 

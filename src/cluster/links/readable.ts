@@ -46,7 +46,8 @@ function closedUnion(shapes: Shapes): z.ZodType {
 /** Like `closedUnion`, but an object of any other `type` is valid if it has the shape `fallback`. */
 function openUnion(shapes: Shapes, fallback: z.ZodRawShape): z.ZodType {
   const otherType = text.refine((type) => !Object.hasOwn(shapes, type), { abort: true });
-  return z.union([closedUnion(shapes), z.object({ type: otherType, ...fallback })]);
+  // Without the pipe, zod would report only that check, and not why a value lacks the shape of its type.
+  return z.union([closedUnion(shapes), z.object({ type: otherType, ...fallback }).pipe(z.any())]);
 }
 
 const scopes = z.array(
@@ -443,12 +444,7 @@ const unknownMessage = z.object({ t: text });
 function controlSchema(message: unknown): z.ZodType {
   const type = (message as Partial<PeerMessage> | null | undefined)?.t;
   if (typeof type !== 'string' || !Object.hasOwn(MESSAGES, type)) return unknownMessage;
-  let schema = compiled.get(type);
-  if (schema === undefined) {
-    schema = z.compile(z.object(MESSAGES[type]));
-    compiled.set(type, schema);
-  }
-  return schema;
+  return compiled.getOrInsertComputed(type, () => z.compile(z.object(MESSAGES[type])));
 }
 
 /**

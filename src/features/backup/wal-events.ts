@@ -145,7 +145,7 @@ class EntryCollector {
       const ddl = unverifiedStatement(content);
       if (ddl === undefined) return;
       const isVerified = this.#secrets.some((secret) => verified(secret, 'ddl', content) !== undefined);
-      this.#statements.set(ddl.gid, [...(this.#statements.get(ddl.gid) ?? []), { ...ddl, isVerified }]);
+      this.#statements.getOrInsert(ddl.gid, []).push({ ...ddl, isVerified });
     }
   }
 

@@ -75,8 +75,7 @@ export class ChunkReader {
   }
 
   async #awaitCommits(): Promise<void> {
-    let wake = (): void => undefined;
-    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const { promise: woken, resolve: wake } = Promise.withResolvers<void>();
     const wait = this.#options.reads.wait({ strict: true, after: undefined }, wake);
     await woken;
     if (wait.result instanceof Error) throw wait.result;

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { chown, cp, mkdir, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
+import { chown, cp, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -8,7 +8,8 @@ import { readProc } from '../../runtime/proc.ts';
 import { findServerWithUnit, isUnitBusy } from '../../runtime/server-unit.ts';
 import type { Manifest } from './base-backup/manifest.ts';
 import type { Tablespace } from './base-backup/tablespaces.ts';
-import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
+import { checkFile, exists, filesBelow, forEachFile } from './files.ts';
+import { sync } from '../../runtime/durable-file.ts';
 import { discardStaged, removeFormer, stagedFiles, stageTablespaces, swapTablespaces } from './tablespace-files.ts';
 
 /** Matches the top-level entries of a data directory that PostgreSQL manages. All others belong to the operator. */
@@ -86,9 +87,7 @@ export class DataDirectory {
     await this.#copyOperatorFiles();
     await amend?.();
     await this.#makeDurable();
-    const marker = await open(this.#complete, 'w');
-    await marker.sync();
-    await marker.close();
+    await writeFile(this.#complete, '', { flush: true });
     await sync(dirname(this.path));
   }
 
@@ -148,10 +147,7 @@ export class DataDirectory {
     const stored = await readFile(this.#complete, 'utf8');
     if (stored !== '') return stored;
     const suffix = now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
-    const file = await open(`${this.#complete}.new`, 'w');
-    await file.writeFile(suffix);
-    await file.sync();
-    await file.close();
+    await writeFile(`${this.#complete}.new`, suffix, { flush: true });
     await rename(`${this.#complete}.new`, this.#complete);
     await sync(dirname(this.path));
     return suffix;

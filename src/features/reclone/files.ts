@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { createReadStream, type Dirent } from 'node:fs';
-import { open, readdir, stat } from 'node:fs/promises';
+import { opendir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ManifestFile } from './base-backup/manifest.ts';
 
@@ -16,7 +16,8 @@ export async function exists(path: string): Promise<boolean> {
 
 /** Lists a directory recursively, without following symbolic links. `directories` includes the directory itself. */
 export async function filesBelow(directory: string): Promise<{ files: string[]; directories: string[] }> {
-  const entries = await readdir(directory, { recursive: true, withFileTypes: true });
+  // Unlike readdir(), opendir() does not descend into a linked directory.
+  const entries = await Array.fromAsync(await opendir(directory, { recursive: true }));
   const path = (entry: Dirent): string => join(entry.parentPath, entry.name);
   return {
     files: entries.filter((entry) => entry.isFile()).map(path),
@@ -36,16 +37,6 @@ export async function checkFile(file: string, { path, size, sha256 }: ManifestFi
   const { size: actual } = await stat(file);
   if (actual !== size) throw new Error(`the copy of ${path} has ${actual} bytes instead of ${size}`);
   if ((await hashOf(file)) !== sha256) throw new Error(`the copy of ${path} is damaged`);
-}
-
-/** Flushes a file, or the entries of a directory, to disk. */
-export async function sync(path: string): Promise<void> {
-  const handle = await open(path, 'r');
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
 }
 
 /** Files to process concurrently. A database has thousands of small files, and concurrent fsyncs share a disk flush. */

@@ -1,7 +1,8 @@
 import { chown, mkdir, readdir, readFile, readlink, realpath, rename, rm, stat, symlink } from 'node:fs/promises';
 import { dirname, join, relative, sep } from 'node:path';
 import type { Tablespace } from './base-backup/tablespaces.ts';
-import { exists, filesBelow, sync } from './files.ts';
+import { exists, filesBelow } from './files.ts';
+import { sync } from '../../runtime/durable-file.ts';
 
 /**
  * The names of two directories in a tablespace's location, beside PostgreSQL's own PG_<version> directory: one for the

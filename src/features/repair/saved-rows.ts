@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Codec } from '../../postgres/encoding/codec.ts';
-import { replaceDurably, syncDirectory } from '../../runtime/durable-file.ts';
+import { replaceDurably, sync } from '../../runtime/durable-file.ts';
 import { pages, type TableChange } from './protocol.ts';
 
 const ESCAPES: Readonly<Record<string, string>> = { '\\': '\\\\', '\n': '\\n', '\r': '\\r', '\t': '\\t' };
@@ -30,7 +30,7 @@ export async function saveRows(path: string, { table, deleted }: TableChange, co
     for (const page of pages(deleted)) yield encode(page.map(({ fields }) => line(fields)).join(''));
   }
   await mkdir(join(path, '..'), { recursive: true, mode: 0o700 });
-  await syncDirectory(join(path, '../..'));
+  await sync(join(path, '../..'));
   // A partly written file must not keep the disk of the decision log full.
   await replaceDurably(path, content()).finally(() => rm(`${path}.new`, { force: true }));
 }

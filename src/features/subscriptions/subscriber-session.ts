@@ -157,7 +157,7 @@ export class SubscriberSession implements ConflictVictim {
         multimaster.used_positions(NULL)`);
     const uses = readSequenceUses(positions ?? '');
     if (uses.length > 0) {
-      USES_SEQUENCES.set(this.#node, (USES_SEQUENCES.get(this.#node) ?? new Set<string>()).add(this.#database));
+      USES_SEQUENCES.getOrInsert(this.#node, new Set()).add(this.#database);
       const commit = { uses, altered: [], since: this.#begunAt, cachedSince: this.#connectedAt };
       await this.#awaitSequences(this.#node.sequenceMover.check(this.#database, commit));
     }

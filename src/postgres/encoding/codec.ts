@@ -69,8 +69,7 @@ export class Codec {
       const length = utf8Length(utf8[0]);
       const first = keyOf(utf8, 0, length);
       if (length === utf8.length) this.#server.set(first, server);
-      else
-        this.#pairs.set(first, (this.#pairs.get(first) ?? new Map<number, Buffer>()).set(keyOf(utf8, length), server));
+      else this.#pairs.getOrInsert(first, new Map()).set(keyOf(utf8, length), server);
     }
   }
 

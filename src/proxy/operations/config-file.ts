@@ -2,7 +2,7 @@ import { accessSync, constants, realpathSync } from 'node:fs';
 import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
-import { sync } from '../../features/reclone/files.ts';
+import { sync } from '../../runtime/durable-file.ts';
 import { readText } from '../../config/file-text.ts';
 import { parseConfig } from '../../config/load.ts';
 

@@ -10,7 +10,7 @@ import { nodeDisk } from '../../consensus/disk.ts';
 import { LogCorruption, recover } from '../../consensus/log-recovery.ts';
 import { RefereeRecordFile } from '../../consensus/referee/record-file.ts';
 import { readSnapshot } from '../../consensus/snapshot-file.ts';
-import { sync } from '../../features/reclone/files.ts';
+import { sync } from '../../runtime/durable-file.ts';
 import { createLogger } from '../../runtime/log.ts';
 import { StateFileDamaged } from '../../runtime/state-file.ts';
 import { readSavedPositions } from '../../features/sequences/blocks/saved-positions.ts';

@@ -70,6 +70,9 @@ export class TransactionSpool {
   readonly #transactions = new Map<Gid, Spooled>();
   #inMemory = 0;
   #count = 0;
+  /** The removals of the files of released transactions that are in progress. */
+  readonly #drops = new Set<Promise<void>>();
+  #isClosed = false;
 
   private constructor(options: SpoolOptions) {
     this.#options = options;
@@ -91,7 +94,7 @@ export class TransactionSpool {
 
   /** Begins to store a transaction. If the spool already has changes for this gid, `interrupt` is called first. */
   begin(gid: Gid): void {
-    if (!this.#freeGid(gid)) return;
+    if (this.#isClosed || !this.#freeGid(gid)) return;
     this.#transactions.set(gid, {
       path: '',
       parts: [],
@@ -297,7 +300,16 @@ export class TransactionSpool {
     this.#transactions.delete(gid);
     this.#inMemory -= t.parts.reduce((sum, part) => sum + part.length, 0);
     this.#wake(t);
-    void t.writing.then(() => this.#drop(t));
+    if (!t.spilled) return;
+    const drop = t.writing.then(() => this.#drop(t)).finally(() => this.#drops.delete(drop));
+    this.#drops.add(drop);
+  }
+
+  /** Releases all transactions, and stores no more. Node.js ends a process whose open file is garbage collected. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    for (const gid of this.#transactions.keys()) this.release(gid);
+    await Promise.all(this.#drops);
   }
 
   async #drop(t: Spooled): Promise<void> {

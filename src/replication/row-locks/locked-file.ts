@@ -183,7 +183,7 @@ export class LockedFile {
     if (locked === undefined) return false;
     this.#lockedAs.set(to, locked);
     if (((xid - this.#transaction.xid) | 0) > 0) return false;
-    this.#successors.set(locked, (this.#successors.get(locked) ?? new Map<number, Ctid>()).set(xid, to));
+    this.#successors.getOrInsert(locked, new Map()).set(xid, to);
     return true;
   }
 

@@ -66,7 +66,7 @@ export function mergeRows(text: string): MergedRows | undefined {
     const first = kept.get(row.form) ?? row;
     kept.set(row.form, first);
     for (const [at, slot] of first.slots.entries())
-      alternatives.set(slot, (alternatives.get(slot) ?? new Set<number>()).add(Number(row.slots[at].replace('$', ''))));
+      alternatives.getOrInsert(slot, new Set()).add(Number(row.slots[at].replace('$', '')));
   }
   const list = Array.from(kept.values(), ({ start, end }) => text.slice(start, end)).join();
   return { text: text.slice(0, rows[0].start) + list + text.slice(rows[rows.length - 1].end), alternatives };

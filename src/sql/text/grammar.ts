@@ -70,20 +70,10 @@ export class Grammar {
 
   /** Returns the tokens of a text, including comments. Throws LexicalError if the text cannot be tokenized. */
   scan(text: Uint8Array, charset: Charset): RawToken[] {
-    const answer = this.#guarded((module) => {
-      const result = withText(module, text, (pointer) => module._wasm_scan(pointer));
-      const read = readString(module, result, charset);
-      module._wasm_free_string(result);
-      return read;
-    });
-    try {
-      // libpg-query leaves control characters in constants and comments as they are, which JSON does not allow.
-      const escaped = answer.replaceAll(/\p{Cc}/gu, (character) => JSON.stringify(character).slice(1, -1));
-      return (JSON.parse(escaped) as { tokens: RawToken[] }).tokens;
-    } catch {
-      // A result that is not JSON is the lexer's error message. The instance is still healthy.
-      throw new LexicalError(`could not tokenize the text: ${answer.slice(0, 100)}`);
-    }
+    const answer = this.#guarded((module) => readTokens(module, text, charset));
+    // After an error in the text, the instance is still healthy.
+    if (typeof answer === 'string') throw new LexicalError(`could not tokenize the text: ${answer.slice(0, 100)}`);
+    return answer;
   }
 
   #check(): void {
@@ -167,6 +157,20 @@ function withResult<Result>(
 
 const readTree = (module: PgQueryModule, text: Uint8Array, charset: Charset): ParseResult | undefined =>
   withResult(module, text, (tree) => JSON.parse(readString(module, tree, charset)) as ParseResult);
+
+/** Returns the tokens of a text, or the lexer's error message. */
+function readTokens(module: PgQueryModule, text: Uint8Array, charset: Charset): RawToken[] | string {
+  const result = withText(module, text, (pointer) => module._wasm_scan(pointer));
+  if (result === 0) throw new Error('out of memory');
+  // The C struct WasmDetailedResult has 4-byte fields: at 0 whether there is an error, at 4 its message, at 12 its file
+  // name, and at 28 the JSON.
+  const field = (offset: number): string => readString(module, module.getValue(result + offset, 'i32'), charset);
+  const hasFailed = module.getValue(result, 'i32') !== 0;
+  if (hasFailed && !SYNTAX_ERROR_SOURCES.test(field(12))) throw new Error(field(4));
+  const answer = hasFailed ? field(4) : (JSON.parse(field(28)) as { tokens: RawToken[] }).tokens;
+  module._wasm_free_detailed_result(result);
+  return answer;
+}
 
 function readString(module: PgQueryModule, pointer: number, charset: Charset): string {
   if (pointer === 0) throw new Error('could not read the result: null pointer');

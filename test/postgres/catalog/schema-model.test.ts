@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { lockedRelations } from '../../../src/catalog/model/locked-relations.ts';
@@ -85,7 +85,11 @@ describe.each(BOTH_VERSIONS)('the schema model, on $name', ({ postgresBin: bin }
   it('equals a full reload after random schema changes', async () => {
     const digits = fc.array(fc.nat(2), { minLength: 5, maxLength: 5 });
     const round = fc.array(fc.tuple(fc.constantFrom(...STATEMENTS), digits), { minLength: STEPS, maxLength: STEPS });
-    for (const steps of fc.sample(round, { seed: RUN_SEED, numRuns: ROUNDS, unbiased: true })) {
+    for (const steps of await fc.sample<[string, number[]][]>(round, {
+      seed: RUN_SEED,
+      numRuns: ROUNDS,
+      plugins: [fc.unbiased()],
+    })) {
       const { control, model, change } = await newDatabase();
       const [plain, copy] = [new PlainCopy(model), new SchemaCopy()];
       const done: string[] = [];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
@@ -213,7 +213,11 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
 
   it('never lets statements with disjoint scopes block each other', async () => {
     let [disjoint, blocked] = [0, 0];
-    for (const [first, second] of fc.sample(pairs, { seed: RUN_SEED, numRuns: PAIRS, unbiased: true })) {
+    for (const [first, second] of await fc.sample<[string, string]>(pairs, {
+      seed: RUN_SEED,
+      numRuns: PAIRS,
+      plugins: [fc.unbiased()],
+    })) {
       const outcome = (await attempt(client, first)) === 'done' ? await attempt(other, second) : undefined;
       await Promise.all([client.query('ROLLBACK'), other.query('ROLLBACK')]);
       if (outcome === 'blocked') blocked++;

@@ -6,7 +6,7 @@ import { formatGid, parseGid } from '../../../src/commit/gid.ts';
 import { DDL_PREFIX, NOTIFY_PREFIX } from '../../../src/postgres/message-prefixes.ts';
 import { LocalReplica } from '../../../src/replication/local-replica.ts';
 import type { ReplicaEvents } from '../../../src/replication/events.ts';
-import { TransactionSpool } from '../../../src/replication/decode/spool.ts';
+import { openSpool } from '../../support/spool.ts';
 import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
@@ -57,7 +57,7 @@ describe('the local PostgreSQL', () => {
       },
       order: 'strict',
       neededHistory: () => logIndex(0),
-      spool: await TransactionSpool.open({ directory: `${directory}/spool`, inline: 1000, memory: 1000 }),
+      spool: await openSpool({ directory: `${directory}/spool`, inline: 1000, memory: 1000 }),
       conflictCheckAfter: 1000,
       reconnectTimeout: 5000,
       log: createLogger('silent'),

@@ -291,6 +291,7 @@ export class ReplicationPair {
     (this.session as ApplySession | undefined)?.end();
     await (this.control as ControlClient | undefined)?.end();
     await Promise.all([this.origin.stop(), this.target.stop()]);
+    await (this.spool as TransactionSpool | undefined)?.close();
     removeTempDir(this.#directory);
   }
 }

@@ -150,7 +150,7 @@ describe('bytes of a session', () => {
       const fake = new FakeServer();
       socket.once('data', () => {
         socket.write(fake.greet());
-        socket.on('data', (chunk) => {
+        socket.on('data', (chunk: Buffer) => {
           if (chunk.includes('in the middle')) socket.end(head);
           else if (chunk.includes('before')) socket.end();
           else socket.write(fake.receive(chunk));

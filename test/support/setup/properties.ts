@@ -1,5 +1,5 @@
 /** Gives every property test the seed of the run. Without one, fast-check draws a seed from the clock. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { seedFrom } from '../seed.ts';
 
 fc.configureGlobal({ seed: seedFrom('PGMM_FUZZ_SEED') });

@@ -6,7 +6,7 @@ describe('pgmm check of this machine', () => {
     expect(checkKeepalive("Cannot find module '@yuuang/ffi-rs-linux-x64-gnu'")).toMatchObject({
       name: 'keepalive',
       status: 'warning',
-      found: expect.stringMatching(/^interval, count and user_timeout have no effect.*ffi-rs-linux-x64-gnu/) as string,
+      found: expect.stringMatching(/^user_timeout has no effect.*ffi-rs-linux-x64-gnu/) as string,
     });
     expect(checkKeepalive(undefined).status).toBe('ok');
   });

@@ -1,15 +1,8 @@
 import { chownSync, lchownSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { ownerOfNode, switchUser } from '../../../src/cli/service-user.ts';
-
-it.runIf(process.platform === 'linux')('says what to do if Node.js cannot change its user', async () => {
-  vi.spyOn(process as unknown as { initgroups(): void }, 'initgroups').mockImplementation(() => {
-    throw Object.assign(new Error('initgroups() disabled'), { code: 'ERR_INVALID_STATE' });
-  });
-  await expect(switchUser('0')).rejects.toThrow('run the command as user "root", or use Node.js 22 or 24');
-});
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { ownerOfNode } from '../../../src/cli/service-user.ts';
 
 describe.skipIf(process.getuid?.() !== 0)('the user of a command that root starts', () => {
   let dir: string;

@@ -6,7 +6,7 @@ import { DroppedDatabase, HistoryClient } from '../../../src/cluster/catch-up/hi
 import type { PeerMessage } from '../../../src/cluster/messages.ts';
 import type { HistoryReaderOptions } from '../../../src/replication/history/history-reader.ts';
 import { HistoryServer } from '../../../src/replication/history/history-server.ts';
-import { TransactionSpool } from '../../../src/replication/decode/spool.ts';
+import { openSpool } from '../../support/spool.ts';
 import type { RecordSource } from '../../../src/replication/apply/pieces.ts';
 import type { HistoryPiece } from '../../../src/replication/history/history-server.ts';
 import { logIndex, nodeId, ZERO_LSN, type Gid, type LogIndex } from '../../../src/runtime/ids.ts';
@@ -100,7 +100,7 @@ describe('a node that catches up', () => {
       overrides,
     }: Setting = {},
   ) {
-    const spool = await TransactionSpool.open({ directory: `${directory}/spool`, inline: PART, memory: 1 << 20 });
+    const spool = await openSpool({ directory: `${directory}/spool`, inline: PART, memory: 1 << 20 });
     const replayed = new Map<Gid, Buffer>();
     const begun: Gid[] = [];
     const position = { committed: START };

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { ClaimTable } from '../../../src/cluster/core/lease/claim-table.ts';
 import type { Claim, Ruling } from '../../../src/cluster/core/lease/claim.ts';
@@ -133,10 +133,10 @@ describe('the table of claims', () => {
 });
 
 describe('a graph of waits', () => {
-  it('leads to exactly the transactions that a chain of waits reaches', () => {
+  it('leads to exactly the transactions that a chain of waits reaches', async () => {
     const names = Array.from({ length: 80 }, (_, at) => String(at));
     const name = fc.constantFrom(...names);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(name, name), { maxLength: 200, size: 'max' }), name, (waits, start) => {
         const reached = new Set([start]);
         for (const one of reached) for (const [waiter, holder] of waits) if (waiter === one) reached.add(holder);

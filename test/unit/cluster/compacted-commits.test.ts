@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { CompactedCommits } from '../../../src/cluster/compacted-commits.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
@@ -12,9 +12,9 @@ const NOW = Date.UTC(2027, 0) * 1024;
 const named = (clock: number) => ({ cluster: 'c', node, epoch: epoch(1), sequence: 1, clock });
 const commit = (clock: number) => ({ type: 'commit', gid: formatGid(named(clock)) }) as LogCommand;
 
-it('never rules out a compacted commit, whatever the clocks were, also after a restart', () => {
+it('never rules out a compacted commit, whatever the clocks were, also after a restart', async () => {
   const clock = fc.oneof(fc.integer({ min: 0, max: NOW }), fc.integer({ min: NOW - 9, max: NOW }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(clock, { minLength: 1, size: 'medium' }), fc.integer({ min: 1, max: 80 }), (clocks, step) => {
       const running = new CompactedCommits(undefined, step);
       const commands = [{ type: 'admit', node } as LogCommand, ...clocks.map(commit)];

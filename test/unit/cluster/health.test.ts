@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Assessment, type NodeFacts } from '../../../src/cluster/core/health/assessment.ts';
 import { bestConnectedSet } from '../../../src/cluster/core/health/connected-set.ts';
@@ -71,11 +71,11 @@ describe('the speed record of a node', () => {
   });
 });
 
-it('the best connected set is as good as the best of all subsets', () => {
+it('the best connected set is as good as the best of all subsets', async () => {
   const nodes = [1, 2, 3, 4, 5, 6].map(nodeId);
   const node = fc.constantFrom(...nodes);
   const subsets = Array.from({ length: 64 }, (_, bits) => nodes.filter((one) => (bits >> (one - 1)) % 2 === 1));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(node, node)), (cuts) => {
       const areLinked = (a: number, b: number) =>
         a === b || !cuts.some((cut) => cut.some((one) => one === a) && cut.some((one) => one === b));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { RULING_TYPES, STAND_IN_STATES } from '../../../src/cluster/core/lease/claim.ts';
 import { LeaseAgent, type LeaseAgentEvent } from '../../../src/cluster/core/lease/lease-agent.ts';
@@ -63,7 +63,7 @@ const action = fc.oneof(
   fc.record({ moveTo: among(one, two) }),
 );
 
-it('no sequence of peer messages violates an invariant of the lease', () => {
+it('no sequence of peer messages violates an invariant of the lease', async () => {
   const seen = new Set<string>();
   const property = fc.property(fc.array(action, { minLength: 150, maxLength: 200 }), (actions) => {
     const log = new LogState();
@@ -93,6 +93,6 @@ it('no sequence of peer messages violates an invariant of the lease', () => {
       agent.verify();
     }
   });
-  fc.assert(property, { numRuns: 300 });
+  await fc.assert(property, { numRuns: 300 });
   expect([...seen]).toEqual(expect.arrayContaining(['proposal', 'claim-notice', 'lease-revoked', 'list-locks']));
 });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AdvisoryLocks } from '../../../src/commit/core/advisory-locks.ts';
 import type { LockCommand, LockOutcome, LockWaits } from '../../../src/commit/core/advisory-locks.ts';
@@ -306,7 +306,7 @@ describe('advisory locks in the log', () => {
    * After any sequence of commands, no two holders conflict, every grantable lock is granted, and a restored snapshot
    * behaves like the original.
    */
-  it('keep their invariants for any sequence of entries', () => {
+  it('keep their invariants for any sequence of entries', async () => {
     const step = fc.record({
       who: fc.constantFrom('a1', 'a2', 'b1', 'c1'),
       lock: fc.constantFrom('x', 'y'),
@@ -314,7 +314,7 @@ describe('advisory locks in the log', () => {
       shared: fc.boolean(),
       wait: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
         const [story, copy] = [new Story(), new Story()];
         const waiting = new Set<string>();

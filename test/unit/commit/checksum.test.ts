@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { checksumRecord, ChecksumVerifier, type ExpectedChanges } from '../../../src/commit/checksum.ts';
 import { TransactionRecords, type RecordsMark } from '../../../src/replication/decode/transaction-records.ts';
@@ -42,8 +42,8 @@ const steps = fc.array(fc.oneof(fc.nat(40), fc.constantFrom<Step>(40_000, 1_100_
 const piecesOfOne = fc.tuple(steps, fc.array(fc.nat())).map(([all, places]) => cut(decode('a', all), places));
 
 describe('the checksum of a transaction', () => {
-  it('matches after any savepoints, in any pieces', () => {
-    fc.assert(
+  it('matches after any savepoints, in any pieces', async () => {
+    await fc.assert(
       fc.property(piecesOfOne, (pieces) => {
         expect(() => verify(pieces)).not.toThrow();
       }),
@@ -58,8 +58,8 @@ describe('the checksum of a transaction', () => {
   it.each([
     ['dropped', 0],
     ['repeated', 2],
-  ])('fails if any piece is %s', (_name, copies) => {
-    fc.assert(
+  ])('fails if any piece is %s', async (_name, copies) => {
+    await fc.assert(
       fc.property(piecesOfOne, fc.nat(), (all, choice) => {
         const pieces = all.filter(({ length }) => length > 0);
         const at = choice % pieces.length;

@@ -1,14 +1,14 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Heap } from '../../../src/commit/core/heap.ts';
 
 describe('a priority queue', () => {
-  it('returns items up to a key, ordered by key and then by arrival', () => {
+  it('returns items up to a key, ordered by key and then by arrival', async () => {
     const step = fc.oneof(
       fc.record({ push: fc.integer({ min: 0, max: 20 }) }),
       fc.record({ pop: fc.integer({ min: 0, max: 20 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const heap = new Heap<string>();
         let plain: { key: number; value: string }[] = [];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
 import { sessionsOf } from '../../../src/replication/apply/session-messages.ts';
@@ -11,7 +11,7 @@ import { readRowChange } from '../../../src/replication/pgoutput/tuples.ts';
 import { decodeLocks, encodeLocks } from '../../../src/replication/row-locks/lock-record.ts';
 import { WalReader } from '../../../src/replication/row-locks/wal-reader.ts';
 import { readWalRecord } from '../../../src/replication/row-locks/wal-record.ts';
-import { TransactionSpool } from '../../../src/replication/decode/spool.ts';
+import { openSpool } from '../../support/spool.ts';
 import { TransactionRecords } from '../../../src/replication/decode/transaction-records.ts';
 import { DdlMessages, unverifiedOrdinal } from '../../../src/catalog/ddl-message.ts';
 import { SequenceMessages } from '../../../src/catalog/sequence-message.ts';
@@ -129,7 +129,7 @@ describe('the spool', () => {
     await holds(
       fc.tuple(limits, fc.array(step, { maxLength: 12 }), fc.integer({ min: 1, max: 20 })),
       async ([sizes, steps, parts]) => {
-        const spool = await TransactionSpool.open({ directory, ...sizes });
+        const spool = await openSpool({ directory, ...sizes });
         const gid = 'pgmm:test:1:1:1' as Gid;
         let expected = Buffer.alloc(0);
         let count = 0;

@@ -5,10 +5,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/directory-lock.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
-/** This needs root, and some builds of Node.js 20 disable setuid() even then. */
-const canChangeUser =
-  process.getuid?.() === 0 &&
-  !spawnSync(process.execPath, ['-e', 'process.setuid(0)']).stderr.includes('ERR_INVALID_STATE');
+const canChangeUser = process.getuid?.() === 0;
 
 describe('the lock of a directory', () => {
   let dir = '';
@@ -64,7 +61,7 @@ describe('the lock of a directory', () => {
       const module = new URL('../../../src/runtime/directory-lock.ts', import.meta.url).href;
       const script = `import('${module}').then((m) => { process.setuid(${nobody}); m.lockDirectory('.')(); })`;
       expect(
-        spawnSync(process.execPath, ['--import', import.meta.resolve('tsx'), '-e', script], {
+        spawnSync(process.execPath, ['-e', script], {
           cwd: dir,
           encoding: 'utf8',
         }),

@@ -12,7 +12,7 @@ function logging(lines: number, stderr: number | 'pipe', end: string): { status:
     const log = createLogger('info');
     for (let i = 0; i < ${lines}; i++) log.info('line');
     ${end}`;
-  return spawnSync(process.execPath, ['--import', import.meta.resolve('tsx'), '--input-type=module', '-e', program], {
+  return spawnSync(process.execPath, ['--input-type=module', '-e', program], {
     stdio: ['ignore', 'ignore', stderr],
     encoding: 'utf8',
     timeout: 20_000,

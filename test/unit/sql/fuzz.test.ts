@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { classify, type Statement } from '../../../src/sql/classify.ts';
 import { classifyLong } from '../../../src/sql/classify-long.ts';

@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { MessageFilter } from '../../../src/wire/message-filter.ts';
 import { holds } from '../../support/fuzz.ts';

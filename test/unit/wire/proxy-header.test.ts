@@ -1,5 +1,5 @@
 import { isIP } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { crc32c } from '../../../src/runtime/crc32c.ts';
 import { ProtocolViolation } from '../../../src/wire/codes.ts';

@@ -1,4 +1,5 @@
-import { Unpack } from 'tar';
+import { PassThrough } from 'node:stream';
+import { extract } from 'tar';
 import { drained } from '../../../runtime/sockets.ts';
 import { manifestReader, type Manifest } from './manifest.ts';
 import { readTablespaces, type Tablespace } from './tablespaces.ts';
@@ -11,6 +12,8 @@ const MAIN_ARCHIVE = 'base.tar';
  * donor. PostgreSQL archives these names with a trailing slash.
  */
 const TABLESPACE_LINK = /^pg_tblspc\/\d+\/?$/;
+/** The bytes of an archive that are accepted while the earlier ones are being written to files. */
+const READ_AHEAD = 2 ** 20;
 
 /** Returns the directory in which to unpack each tablespace, by OID. */
 export type PlaceTablespaces = (tablespaces: readonly Tablespace[]) => Promise<ReadonlyMap<string, string>>;
@@ -92,47 +95,38 @@ export class BackupReceiver {
 
 /** Unpacks one tar archive of a base backup. */
 class Archive {
-  readonly #unpack: Unpack;
+  readonly #input = new PassThrough({ highWaterMark: READ_AHEAD });
   #failed: Error | undefined;
-  #isOver = false;
   /** Resolves when the unpacking has finished or failed. */
   readonly #ended: Promise<void>;
 
   constructor(directory: string) {
-    this.#unpack = new Unpack({
+    this.#ended = extract({
+      input: this.#input,
       cwd: directory,
       strict: true,
       preserveOwner: false,
       noMtime: true,
-      umask: 0,
-      filter: (path, entry) => !('type' in entry && entry.type === 'SymbolicLink' && TABLESPACE_LINK.test(path)),
-    });
-    this.#ended = new Promise((resolve) => {
-      const end = () => {
-        this.#isOver = true;
-        resolve();
-      };
-      this.#unpack.on('close', end);
-      this.#unpack.on('error', (error: Error) => {
-        this.#failed ??= error;
-        end();
-      });
-    });
+      filter: (path, entry) => !(entry.type === 'SymbolicLink' && TABLESPACE_LINK.test(path)),
+    })
+      .catch((error: unknown) => void (this.#failed = error as Error))
+      .finally(() => this.#input.destroy());
   }
 
   async write(data: Buffer): Promise<void> {
-    if (this.#failed !== undefined) throw this.#failed;
+    // The unpacking ends at the first error, or at the first of the null blocks that end an archive.
+    if (this.#input.destroyed) return await this.finish();
     // Copy the data, because it is a view into the receive buffer and the files are written asynchronously.
-    if (!this.#unpack.write(Buffer.from(data)) && !this.#isOver) await drained(this.#unpack);
+    if (!this.#input.write(Buffer.from(data))) await drained(this.#input);
   }
 
   async finish(): Promise<void> {
-    this.#unpack.end();
+    this.#input.end();
     await this.#ended;
     if (this.#failed !== undefined) throw this.#failed;
   }
 
   abandon(): void {
-    this.#unpack.abort(new Error('abandoned'));
+    this.#input.destroy();
   }
 }

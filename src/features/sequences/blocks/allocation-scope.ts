@@ -20,14 +20,13 @@ export async function withAllocationScope<Result>(
   // Claim the scope under a made-up database name. The real name could cause a deadlock: a client may have claimed that
   // whole database, and be waiting for this allocation.
   const request = { gid: commits.allocate(database), database: `${database}\0sequences`, backend: 0 };
-  let begin!: () => void;
-  const granted = new Promise<void>((resolve) => (begin = resolve));
+  const { promise: granted, resolve: begin } = Promise.withResolvers<void>();
   const timer = setTimeout(() => {
     log.info({ database }, 'allocating values of a sequence although another node may be doing the same');
     begin();
   }, LONGEST_WAIT);
   // `begin` is called when the scope is granted. Recalls are ignored, so the scope is kept until `claim.end()`.
-  const claim = commits.lease.claims.open(request, begin);
+  const claim = commits.lease.claims.open(request, () => begin());
   try {
     claim.step({ type: 'ask', request: 1, scopes: [BLOCKS] });
     await granted;

@@ -153,7 +153,7 @@ async function readPreparedHolders(client: ControlClient, waiters: readonly numb
     text: PREPARED_HOLDERS,
     values: [[...new Set(waiters)]],
   });
-  for (const { pid, gid } of rows) holders.set(pid, [...(holders.get(pid) ?? []), gid]);
+  for (const { pid, gid } of rows) holders.getOrInsert(pid, []).push(gid);
   return holders;
 }
 

@@ -20,9 +20,7 @@ const checks = new WeakMap<TableAccess, AccessChecks>();
  * definition from changing until the transaction ends.
  */
 export function accessChecks(access: TableAccess): AccessChecks {
-  let known = checks.get(access);
-  if (known === undefined) checks.set(access, (known = buildChecks(access)));
-  return known;
+  return checks.getOrInsertComputed(access, buildChecks);
 }
 
 /**

@@ -414,8 +414,7 @@ export class TableStatements {
   }
 
   #statement(kind: string, parameters: readonly (Buffer | null)[], write: () => string): Statement {
-    let sql = this.#sql.get(kind);
-    if (sql === undefined) this.#sql.set(kind, (sql = write()));
+    const sql = this.#sql.getOrInsertComputed(kind, write);
     return { key: `${this.id} ${kind}`, sql, parameters };
   }
 }

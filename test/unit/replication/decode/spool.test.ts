@@ -1,6 +1,7 @@
 import { readdirSync, writeFileSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { TransactionSpool } from '../../../../src/replication/decode/spool.ts';
+import type { TransactionSpool } from '../../../../src/replication/decode/spool.ts';
+import { openSpool } from '../../../support/spool.ts';
 import { PgError } from '../../../../src/runtime/errors.ts';
 import type { Gid } from '../../../../src/runtime/ids.ts';
 import { makeTempDir, removeTempDir } from '../../../support/temp-dir.ts';
@@ -14,9 +15,22 @@ describe('TransactionSpool', () => {
   });
   afterEach(() => removeTempDir(directory));
 
-  const open = (inline = 1000, memory = 1 << 20) =>
-    TransactionSpool.open({ directory: `${directory}/spool`, inline, memory });
+  const open = (inline = 1000, memory = 1 << 20) => openSpool({ directory: `${directory}/spool`, inline, memory });
   const files = () => readdirSync(`${directory}/spool`);
+
+  it('closes and removes its files when it is closed, and creates no more', async () => {
+    const spool = await open();
+    const store = (gid: Gid): Promise<void> => {
+      spool.begin(gid);
+      spool.append(gid, Buffer.alloc(2000));
+      spool.complete(gid);
+      return spool.settled(gid);
+    };
+    await store('written' as Gid);
+    expect(files()).toHaveLength(1);
+    await Promise.all([store('queued' as Gid), spool.close(), store('late' as Gid)]);
+    expect(files()).toEqual([]);
+  });
 
   async function readAll(spool: TransactionSpool, gid: Gid, limit: number): Promise<Buffer> {
     const pieces: Buffer[] = [];

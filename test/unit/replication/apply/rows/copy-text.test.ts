@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { CopyText } from '../../../../../src/replication/apply/rows/copy-text.ts';
 import { TupleOffsets } from '../../../../../src/replication/pgoutput/tuple-offsets.ts';
@@ -49,8 +49,8 @@ it('escapes only the special characters of the COPY format', () => {
   expect(copy.take().toString()).toBe('a\\tb\\nc\\rd\\\\e\t\\N\t\t\\\\N\té\b\v\n\\\\.\n');
 });
 
-it('preserves every row, whatever bytes follow its record', () => {
-  fc.assert(
+it('preserves every row, whatever bytes follow its record', async () => {
+  await fc.assert(
     fc.property(ROWS, fc.string({ unit: fc.constantFrom(...CHARACTERS), maxLength: 5 }), (rows, behind) => {
       const copy = new CopyText();
       for (const row of rows) add(copy, row, behind);
@@ -61,8 +61,8 @@ it('preserves every row, whatever bytes follow its record', () => {
   );
 });
 
-it('grows its buffer as needed', () => {
-  fc.assert(
+it('grows its buffer as needed', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 200_000 }), { maxLength: 8 }), (lengths) => {
       const copy = new CopyText();
       for (const length of lengths) add(copy, [(length % 2 === 0 ? 'x' : '\\').repeat(length)]);
