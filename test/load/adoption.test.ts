@@ -33,7 +33,7 @@ CREATE TRIGGER announce AFTER INSERT ON cache EXECUTE FUNCTION announce();
 SQL
 printf 'hostssl %s 10.0.0.0/24 scram-sha-256\\n' 'all all' 'replication postgres' >>/etc/postgresql/15/main/pg_hba.conf`;
 
-const canRun = canHaveHosts && has('haproxy', 'pgbouncer', 'pgbackrest', 'Node.js 26 or micromamba');
+const canRun = canHaveHosts && has('haproxy', 'pgbouncer', 'pgbackrest', 'micromamba');
 
 describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 300_000 }, () => {
   let site: Site;

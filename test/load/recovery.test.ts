@@ -12,7 +12,7 @@ const SOON = { timeout: 150_000, interval: 500 };
 const MEMBER = 'is a member, and accepts writes';
 const COUNT = 'SELECT count(*) FROM orders';
 
-const canRun = canHaveHosts && has('systemd', 'pgbackrest', 'Node.js 26 or micromamba');
+const canRun = canHaveHosts && has('systemd', 'pgbackrest', 'micromamba');
 
 describe.runIf(canRun)('a primary with standbys', { timeout: 600_000 }, () => {
   let site: Site;

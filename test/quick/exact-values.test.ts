@@ -33,6 +33,24 @@ describe('a value whose text is lossy', () => {
     ]);
   });
 
+  // Since PostgreSQL 18.7, the stored bytes of every row value differ between the nodes.
+  it.each([1, 30])('identifies a row without a key from within a row value, among %i of each kind', async (count) => {
+    const [table, type] = [`enclosed_${count}`, `enclosure_${count}`];
+    await c.run(`CREATE TYPE ${type} AS (doc xml); CREATE TABLE ${table} (one ${type}, many ${type}[], n int)`);
+    await c.run(`INSERT INTO ${table} SELECT ROW(a)::${type}, ARRAY[ROW(b)::${type}], 0 FROM generate_series(1, ${count}),
+      unnest(ARRAY[${OTHER}, ${BARE}]) a, unnest(ARRAY[${OTHER}, ${BARE}]) b`);
+    await c.run(`UPDATE ${table} SET n = 1 WHERE (one).doc::text = '<a/>'`);
+    await c.run(`DELETE FROM ${table} WHERE (many[1]).doc::text = '<a/>'`);
+    expect(
+      await c.rows(
+        `SELECT (one).doc::text, (many[1]).doc::text, n, count(*) FROM ${table} GROUP BY 1, 2, 3 ORDER BY 3`,
+      ),
+    ).toEqual([
+      [TEXTS[2], TEXTS[2], '0', String(count)],
+      [TEXTS[0], TEXTS[2], '1', String(count)],
+    ]);
+  });
+
   it('is exact within arrays, domains, row types and ranges', async () => {
     await c.each(
       `CREATE DOMAIN page AS xml; CREATE TYPE part AS ("a%s" page, at timestamptz, t interval);

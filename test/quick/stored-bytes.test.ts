@@ -16,6 +16,13 @@ WHERE t.typtype IN ('b', 'r', 'm', 'd') AND NOT EXISTS (SELECT FROM pg_type e WH
 /** The number of rows that one statement inserts. So many are replayed together. */
 const ROWS = 20;
 
+const BYTES = 'i.t_attrs[a.attnum]';
+/**
+ * Since 18.7 and the minor releases of the same day, the header of a row value has the server's LSN at its creation, in
+ * place of a type modifier and a ctid. This omits those two fields from an array's only element.
+ */
+const WITHOUT_LSN = `overlay(overlay(${BYTES} PLACING '' FROM 33 FOR 6) PLACING '' FROM 25 FOR 4)`;
+
 interface Column {
   readonly name: string;
   readonly type: string;
@@ -64,7 +71,7 @@ describe('the stored bytes of a value', () => {
   /** Compares each value as it lies in its page, after detoasting. */
   async function expectSameBytes(table: string): Promise<void> {
     const query = `
-      SELECT t.id || ' ' || a.attname AS place, md5(i.t_attrs[a.attnum])
+      SELECT t.id || ' ' || a.attname AS place, md5(${table === 'nested' ? WITHOUT_LSN : BYTES})
       FROM ${table} t,
         heap_page_item_attrs(get_raw_page('${table}', (t.ctid::text::point)[0]::int), t.tableoid, true) i,
         pg_attribute a

@@ -40,7 +40,7 @@ const NEEDS = {
   pgbackrest: onPath('pgbackrest'),
   kubectl: onPath('kubectl'),
   openssl: () => /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)),
-  'Node.js 26 or micromamba': () => process.version.startsWith('v26.') || onPath('micromamba')(),
+  micromamba: onPath('micromamba'),
   systemd: () => existsSync('/lib/systemd/systemd') && onPath('dbus-daemon')() && ownCgroup() !== undefined,
   'loop devices (root)': () => process.getuid?.() === 0 && succeeds('losetup', '--find')() && onPath('mkfs.ext4')(),
   'the last release in git': () => RELEASES.slice(-1).every(isInGit),
