@@ -92,19 +92,34 @@ export class Session {
       this.transactions += 1;
       return 'committed';
     } catch (error) {
-      if (error instanceof TypeError) throw error;
-      const isFromServer = error instanceof pg.DatabaseError;
-      const code = isFromServer ? (error.code ?? '?') : `connection: ${(error as Error).message}`;
-      this.failures[code] = (this.failures[code] ?? 0) + 1;
-      const usable = isFromServer && (await this.#client?.query('ROLLBACK').then(yes, no));
-      // Do not await the close, which is slow on a paused node.
-      if (!usable) void this.end();
-      if (!isFromServer || code === '57P03') await new Promise((resolve) => setTimeout(resolve, RECONNECT));
+      await this.#recover(error);
       if (!committing || !isUnknown(error)) return 'aborted';
       this.unknown += 1;
       if (gid !== undefined) this.doubts.push({ gid, settle });
       return 'unknown';
     }
+  }
+
+  /** Runs a query outside a transaction block. Returns undefined if it fails. */
+  async read<Row extends pg.QueryResultRow>(sql: string): Promise<Row[] | undefined> {
+    try {
+      return (await (await this.#connect()).query<Row>(sql)).rows;
+    } catch (error) {
+      await this.#recover(error);
+      return undefined;
+    }
+  }
+
+  /** Counts a failure, and makes the session usable again. */
+  async #recover(error: unknown): Promise<void> {
+    if (error instanceof TypeError) throw error;
+    const isFromServer = error instanceof pg.DatabaseError;
+    const code = isFromServer ? (error.code ?? '?') : `connection: ${(error as Error).message}`;
+    this.failures[code] = (this.failures[code] ?? 0) + 1;
+    const usable = isFromServer && (await this.#client?.query('ROLLBACK').then(yes, no));
+    // Do not await the close, which is slow on a paused node.
+    if (!usable) void this.end();
+    if (!isFromServer || code === '57P03') await new Promise((resolve) => setTimeout(resolve, RECONNECT));
   }
 
   /**

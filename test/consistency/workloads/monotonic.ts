@@ -2,6 +2,12 @@ import type { Outcome } from '../checker/history.ts';
 import { always, type Finding, type WorkloadKind } from './workload.ts';
 
 /**
+ * The number of reads in a row outside a transaction block. The nodes commit so soon after one another that the round
+ * trips of BEGIN and COMMIT would hide a read that goes back.
+ */
+const BURST = 50;
+
+/**
  * Increments and reads one counter on all nodes. At any read level, a read must return at least the highest value that
  * any session saw or committed before the read began.
  */
@@ -25,6 +31,12 @@ export const monotonic: WorkloadKind = {
       highest = Math.max(highest, n);
     };
 
+    const see = (node: number, floor: number, n: number): void => {
+      reads += 1;
+      if (n < floor) findings.push({ kind: 'stale-read', detail: `node ${node}: ${floor} to ${n}` });
+      highest = Math.max(highest, n);
+    };
+
     return {
       step: async (session, rng) => {
         const { node } = session;
@@ -43,16 +55,22 @@ export const monotonic: WorkloadKind = {
           raise(outcome, node, n);
           return;
         }
+        if (rng.chance(0.5)) {
+          for (let count = 0; count < BURST; count++) {
+            const floor = highest;
+            const rows = await session.read<{ n: number }>('SELECT n FROM monotonic');
+            if (rows === undefined) return;
+            see(node, floor, rows[0].n);
+          }
+          return;
+        }
         const strict = rng.chance(0.5);
         const floor = highest;
         const outcome = await session.transact(async (client) => {
           if (strict) await client.query('SET LOCAL multimaster.read_level = strict');
           n = (await client.query<{ n: number }>('SELECT n FROM monotonic')).rows[0].n;
         });
-        if (outcome === 'aborted') return;
-        reads += 1;
-        if (n < floor) findings.push({ kind: 'stale-read', detail: `node ${node}: ${floor} to ${n}` });
-        highest = Math.max(highest, n);
+        if (outcome !== 'aborted') see(node, floor, n);
       },
       finish: async (nodes) => {
         const most = raised.committed + raised.unknown;
