@@ -122,7 +122,7 @@ async function checkAccess(config: Config): Promise<CheckResult[]> {
 }
 
 /** Formats the results as one line per check, followed by the fix if there is one. */
-export function formatResults(results: readonly CheckResult[]): string[] {
+function formatResults(results: readonly CheckResult[]): string[] {
   const width = Math.max(...results.map(({ name }) => name.length));
   const marks = { ok: 'ok     ', warning: 'WARNING', failed: 'FAILED ' };
   const lines = results.flatMap(({ name, status, found, cure }) => [

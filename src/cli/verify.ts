@@ -12,11 +12,11 @@ import { formatReport, type VerifyReport } from './verify/report.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris, type Targets } from './verify/targets.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
-export type { Difference, VerifyReport } from './verify/report.ts';
+export type { VerifyReport } from './verify/report.ts';
 export { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/targets.ts';
-export type { Target, Targets } from './verify/targets.ts';
+export type { Targets } from './verify/targets.ts';
 
-export const VERIFY_DEFAULTS: VerifyOptions = {
+const VERIFY_DEFAULTS: VerifyOptions = {
   waitMs: 10_000,
   maxSlotLag: 16 * 1024 * 1024,
   rowLimit: 10,
