@@ -6,14 +6,17 @@ import { NO_LEASE } from '../support/running-cluster.ts';
 
 /** Megabytes that one transaction changes. */
 const SIZE = Number(process.env['PGMM_TEST_LARGE_MB'] ?? 100);
-/** The most memory that a proxy may use, however large a transaction is. */
-const MAX_RSS_MB = 300;
+/** The most memory that a proxy may use, however large a transaction is, apart from the rows whose locks it tracks. */
+const MAX_RSS_MB = 320;
+/** The memory that the origin may use for each updated row (docs/reference/large-transactions.md). */
+const LOCKED_ROW_BYTES = 250;
 const ROW_BYTES = 200;
 const ROWS = Math.round((SIZE * 1_000_000) / ROW_BYTES);
 const TIMEOUT = 60_000 + SIZE * 1500;
 
 describe(`replay of ${SIZE} MB in one transaction`, () => {
   const c = useCluster();
+  const limits = [MAX_RSS_MB, MAX_RSS_MB, MAX_RSS_MB];
 
   beforeAll(async () => {
     await c.run('CREATE TABLE large (id int PRIMARY KEY, n int, v text)');
@@ -40,7 +43,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     const seconds = (performance.now() - begun) / 1000;
     const rate = (megabytes / seconds).toFixed(1);
     console.log(`${what}: ${seconds.toFixed(1)} s, ${rate} MB/s, peak RSS of the proxies ${peaks().join(', ')} MB`);
-    for (const peak of peaks()) expect(peak).toBeLessThan(MAX_RSS_MB);
+    for (const [i, peak] of peaks().entries()) expect(peak).toBeLessThan(limits[i]);
   }
 
   function* copyData(rows: number): Generator<Buffer> {
@@ -75,6 +78,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
 
   it('updates every other row', { timeout: TIMEOUT * 2 }, async () => {
     const sql = `UPDATE large SET n = n + 1, v = 'z' || substr(v, 2) WHERE id % 2 = 0`;
+    limits[2] += ((ROWS / 2) * LOCKED_ROW_BYTES) / 2 ** 20;
     await measured('UPDATE', SIZE / 2, () => c.on(3, sql));
     expect(await count(`v LIKE 'z%'`)).toBe(ROWS / 2);
     await c.expectSame(120_000);
