@@ -44,7 +44,7 @@ interface UpOptions extends DirOption {
 }
 
 /** `pgmm dev` runs a playground: a cluster on this machine for experiments and fault injection. */
-export function devCommand(io: DevIo = PROCESS_IO): Command {
+export function devCommand(io = PROCESS_IO): Command {
   const dev = new Command('dev').description('run a playground cluster on this machine');
 
   withDir(dev.command('up'))

@@ -34,7 +34,7 @@ export class ByteProgress {
     this.#print = print;
   }
 
-  update(bytes: number, total: number, now: number = performance.now()): void {
+  update(bytes: number, total: number, now = performance.now()): void {
     if (this.#first === undefined || bytes < this.#first.bytes) this.#first = { bytes, at: now };
     if (now - this.#printedAt < PRINT_INTERVAL_MS) return;
     this.#printedAt = now;

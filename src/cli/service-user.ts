@@ -49,7 +49,7 @@ function readWithOwner(file: string): { readonly owner: number; readonly text?: 
 
 /** Reads only `data_dir`, so that a fault in another setting cannot make the command stay root. */
 async function dataDirIn(text: string, file: string): Promise<string> {
-  const value: unknown = (await import('yaml')).parseDocument(text).get('data_dir');
+  const value = (await import('yaml')).parseDocument(text).get('data_dir');
   return resolve(dirname(file), typeof value === 'string' ? value : DEFAULTS.data_dir);
 }
 

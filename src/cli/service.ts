@@ -94,8 +94,8 @@ export function requireRoot(): void {
 
 /** Asks the parent process, which runs as root, to control the proxy's service or PostgreSQL's. */
 export async function controlService(request: Request): Promise<void> {
-  const answered = once(process, 'message') as Promise<[Answer]>;
+  const answered = new Promise<Answer>((resolve) => process.once('message', resolve));
   process.send?.(request);
-  const [{ error }] = await answered;
+  const { error } = await answered;
   if (error !== undefined) throw new Error(error.trim());
 }

@@ -105,7 +105,10 @@ export class ResourceChecks {
   async #measureDisk(): Promise<number | undefined> {
     const path = join(this.#options.config.dataDir, FLUSHED_FILE);
     const file = (this.#file ??= await open(path, constants.O_WRONLY | constants.O_CREAT, 0o600));
-    if (this.#lifecycle.isStopped()) return void this.stop();
+    if (this.#lifecycle.isStopped()) {
+      this.stop();
+      return undefined;
+    }
     await file.write('\n', 0);
     return await timed(() => file.datasync());
   }

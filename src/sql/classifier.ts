@@ -193,7 +193,7 @@ export class Classifier {
   }
 
   /** Parses and classifies a text. The caller must first normalize its encoding and escapes with `readable`. */
-  classify(text: Uint8Array, reading: LexicalSettings = STANDARD): Classified {
+  classify(text: Uint8Array, reading = STANDARD): Classified {
     if (text.length > MAX_PARSED) return { type: 'later' };
     // Called for its side effect: it clears the cache if a schema change has made the cached results stale.
     this.#names();

@@ -11,7 +11,7 @@ const PATIENCE = { timeoutMs: 120_000, everyMs: 200 };
 const INSERT = 'INSERT INTO t DEFAULT VALUES RETURNING id';
 
 async function start(options: ClusterOptions = {}) {
-  const cluster: TestCluster = await startCluster({ relays: false, asSuperuser: true, ...options });
+  const cluster = await startCluster({ relays: false, asSuperuser: true, ...options });
   cleanUpLater(() => cluster.stop());
   await cluster.ready();
   // Without a key, a repeated value would commit.

@@ -37,7 +37,8 @@ describe('a value whose text is lossy', () => {
   it.each([1, 30])('identifies a row without a key from within a row value, among %i of each kind', async (count) => {
     const [table, type] = [`enclosed_${count}`, `enclosure_${count}`];
     await c.run(`CREATE TYPE ${type} AS (doc xml); CREATE TABLE ${table} (one ${type}, many ${type}[], n int)`);
-    await c.run(`INSERT INTO ${table} SELECT ROW(a)::${type}, ARRAY[ROW(b)::${type}], 0 FROM generate_series(1, ${count}),
+    await c.run(`INSERT INTO ${table} SELECT ROW(a)::${type}, ARRAY[ROW(b)::${type}], 0
+      FROM generate_series(1, ${count}),
       unnest(ARRAY[${OTHER}, ${BARE}]) a, unnest(ARRAY[${OTHER}, ${BARE}]) b`);
     await c.run(`UPDATE ${table} SET n = 1 WHERE (one).doc::text = '<a/>'`);
     await c.run(`DELETE FROM ${table} WHERE (many[1]).doc::text = '<a/>'`);

@@ -5,7 +5,7 @@ import { bundle, ENTRY_POINTS } from '../../packaging/bundle.mjs';
 
 const COPY_SQL = 'packaging/copy-sql.mjs';
 
-/** The releases up to 0.10 cannot use the current versions of these packages. package.json has theirs under an alias. */
+/** Releases up to 0.10 cannot use the current versions of these packages. package.json has theirs under an alias. */
 const CHANGED_PACKAGES = ['libpg-query', 'tar'];
 
 /** The build uses the installed packages, so that it needs no network. */

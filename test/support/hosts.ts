@@ -11,7 +11,7 @@ const run = promisify(execFile);
 const NAMESPACES = ['--net', '--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
 
 /** Test hosts need root on Linux, iproute2, curl, OpenSSL, and Debian's PostgreSQL. */
-export const canHaveHosts: boolean = has('postgresql-15', 'curl', 'openssl', 'network namespaces (root and ip)');
+export const canHaveHosts = has('postgresql-15', 'curl', 'openssl', 'network namespaces (root and ip)');
 
 /**
  * A simulated machine for the manual's instructions, with its own network, processes, /etc, /usr and /var/lib. See the

@@ -97,7 +97,7 @@ export class Machine {
   }
 
   /** Starts an empty PostgreSQL server, which replaces any previous one. */
-  async install(bin: string = testedBin, settings: Readonly<Record<string, string>> = {}): Promise<void> {
+  async install(bin = testedBin, settings: Readonly<Record<string, string>> = {}): Promise<void> {
     await this.stopPostgres();
     const { initdb, major } = await findBinaries({ bin, user, print: console.log });
     this.#bin = dirname(initdb);

@@ -75,7 +75,7 @@ export class ChunkReader {
   }
 
   async #awaitCommits(): Promise<void> {
-    const { promise: woken, resolve: wake } = Promise.withResolvers<void>();
+    const { promise: woken, resolve: wake }: PromiseWithResolvers<void> = Promise.withResolvers();
     const wait = this.#options.reads.wait({ strict: true, after: undefined }, wake);
     await woken;
     if (wait.result instanceof Error) throw wait.result;

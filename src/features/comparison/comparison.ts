@@ -163,7 +163,7 @@ export class Comparison {
       const chunk = await this.#readNext(pace, { ...whole, after });
       if (chunk === null) return;
       const range = { ...whole, after, through: chunk.through };
-      const peers: readonly NodeId[] = this.#options.peers();
+      const peers = this.#options.peers();
       for (const node of compared) if (!peers.includes(node as NodeId)) compared.delete(node);
       for (const one of await this.#differences(peers, range, chunk)) {
         const isCurrent = (other: Difference): boolean => isSame(one, other) && !this.#repaired.has(other);

@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import type { JobStatement, SharedObject } from '../../sql/jobs/jobs.ts';
+import type { JobStatement } from '../../sql/jobs/jobs.ts';
 import type { Job } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';
 
@@ -54,7 +54,7 @@ const firstDatabaseError = (name: string, doing: string): PgError =>
 export function databasesBlockedBy(job: Job | undefined): string[] {
   const { action, shared } = job?.command.job ?? {};
   if (action === undefined || shared === undefined || action.endsWith('-tablespace')) return [];
-  const { name, newName, template }: SharedObject = shared;
+  const { name, newName, template } = shared;
   const others = [newName, job?.command.finishes === true ? template : undefined];
   return [name, ...others.filter((one) => one !== undefined)];
 }

@@ -36,7 +36,7 @@ const tokenUntil = (secret: string, expiry: string): string =>
  * Creates a join token, with which a new node can obtain the cluster's secret until the token expires. The token is
  * derived from the secret, so any node can verify it and no node has to store it.
  */
-export const joinToken = (secret: string, now: number = Date.now()): string =>
+export const joinToken = (secret: string, now = Date.now()): string =>
   tokenUntil(secret, String(Math.floor(now / 1000) + TOKEN_LIFETIME));
 
 /** Returns the query string with which a new node proves that it has a join token, without sending the token. */
@@ -47,7 +47,7 @@ export const welcomeQuery = (token: string): string =>
  * Verifies a query string from `welcomeQuery`, and returns the join token that was used to create it. Returns
  * undefined if the proof is wrong or the token has expired.
  */
-export function verifyWelcomeQuery(secret: string, query: string, now: number = Date.now()): string | undefined {
+export function verifyWelcomeQuery(secret: string, query: string, now = Date.now()): string | undefined {
   const parameters = new URLSearchParams(query);
   const expiry = parameters.get('expiry') ?? '';
   const token = tokenUntil(secret, expiry);

@@ -181,7 +181,7 @@ export class KnownSchema {
    * Refreshes the model after a transaction or a job has changed the schema. The change continues a series if the
    * previous one was less than `gap` milliseconds ago.
    */
-  async changed(candidates: Candidates = UNKNOWN, gap = 0): Promise<void> {
+  async changed(candidates = UNKNOWN, gap = 0): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
     this.#pending.add(candidates);

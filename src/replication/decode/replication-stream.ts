@@ -84,7 +84,7 @@ export class ReplicationStream {
     slot: string,
     options: Readonly<Record<string, string>>,
     statusInterval: number,
-    from: Lsn = ZERO_LSN,
+    from = ZERO_LSN,
   ): Promise<void> {
     const list = Object.entries(options).map(([name, value]) => `${name} '${value}'`);
     const command = `START_REPLICATION SLOT "${slot}" LOGICAL ${formatLsn(from)} (${list.join(', ')})`;

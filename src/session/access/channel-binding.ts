@@ -1,7 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import type { PeerCertificate } from 'node:tls';
-import type { PgError } from '../../runtime/errors.ts';
 import { fatal } from '../frontend/startup.ts';
 
 /**
@@ -23,7 +22,7 @@ export function bindingPasses(client: Socket, server: Socket): boolean {
 export const wantedBinding = (message: Buffer): boolean =>
   /^SCRAM-SHA-256\0.{4}y,/s.test(message.toString('latin1', 5, 32));
 
-export const BINDING_FAILS: PgError = fatal('28000', 'SCRAM channel binding cannot pass through pg-multimaster', {
+export const BINDING_FAILS = fatal('28000', 'SCRAM channel binding cannot pass through pg-multimaster', {
   detail:
     'The proxy connects to PostgreSQL with TLS (postgres.session_ssl), but has presented a different certificate ' +
     'to this client.',

@@ -3,7 +3,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import { fatal } from '../frontend/startup.ts';
 import { plainAddress } from './addresses.ts';
 
-export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection because a message is too large', {
+export const INPUT_TOO_LARGE = fatal('54000', 'terminating connection because a message is too large', {
   detail: 'The proxy buffers at most session.max_input for one client.',
   hint: 'Send smaller statements or parameters, or use COPY.',
 });

@@ -31,7 +31,7 @@ const RAISE = 'exec_stmt_raise';
  */
 export function isOwnDebugging(notice: Buffer, isInjected: boolean): boolean {
   if (!notice.includes('VDEBUG\0')) return false;
-  const { V: severity, R: routine = '', W: stack = '' }: Partial<Record<string, string>> = readErrorFields(notice);
+  const { V: severity, R: routine = '', W: stack = '' } = readErrorFields(notice);
   if (severity !== 'DEBUG' || routine === RAISE) return false;
   if (isInjected || PROXY_DEBUG_ROUTINES.test(routine)) return true;
   return (

@@ -1,7 +1,7 @@
 import { inDatabase } from '../../support/query-once.ts';
 import { runTrials, type Search, type SearchResult, type Trial } from '../search.ts';
 import { inSession, OWNER, type Target } from '../target.ts';
-import { compare, DEFAULT_PACE, type Pace } from './compare.ts';
+import { compare, DEFAULT_PACE } from './compare.ts';
 import { generate } from './generate.ts';
 import { describeStep, type Step } from './schedule.ts';
 import { CALLER } from './schemas.ts';
@@ -28,11 +28,7 @@ export async function prepareDatabases(targets: readonly Target[], count: number
 }
 
 /** Runs the schedules of consecutive seeds. */
-export function searchSchedules(
-  pairs: readonly Pair[],
-  options: Search,
-  pace: Pace = DEFAULT_PACE,
-): Promise<SearchResult> {
+export function searchSchedules(pairs: readonly Pair[], options: Search, pace = DEFAULT_PACE): Promise<SearchResult> {
   const runners = pairs.map((pair) => (seed: number): Trial<Step> => {
     const { schema, schedule } = generate(seed, options.without);
     return {

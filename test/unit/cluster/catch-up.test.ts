@@ -154,8 +154,7 @@ describe('a node that catches up', () => {
     };
     next();
     const isDone = () => replayed.size === log.length;
-    const hasAll = () =>
-      log.every(([, { gid, parts }]) => replayed.get(gid)?.equals(Buffer.concat(parts as Buffer[])) === true);
+    const hasAll = () => log.every(([, { gid, parts }]) => replayed.get(gid)?.equals(Buffer.concat(parts)) === true);
     return { catchUp, begun, position, isDone, hasAll, next, answers: () => answers };
   }
 

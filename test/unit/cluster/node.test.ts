@@ -12,6 +12,9 @@ import { logIndex, nodeId, type Epoch, type NodeId } from '../../../src/runtime/
 
 const [self, peer] = [nodeId(1), nodeId(2)];
 
+/** Stands for a dependency that no test reaches. */
+const unused = (): never => ({}) as never;
+
 /** Creates one node of a two-node cluster. Its dependencies are fakes that record their calls in `done`. */
 function setUp() {
   const done: unknown[][] = [];
@@ -19,29 +22,28 @@ function setUp() {
     (what: string) =>
     (...details: unknown[]) =>
       void done.push([what, ...details]);
-  const unused = {} as never;
   const log = pino({ level: 'silent' });
   const replica: Replica = {
     problem: undefined,
     unready: new Map(),
     databases: [],
-    requests: { commit: unused, apply: note('apply'), cancelApply: unused, rollbackPrepared: unused },
-    recover: unused,
-    abortBackend: unused,
-    lockWaits: unused,
-    openLocks: unused,
-    lockSchema: unused,
-    resolveLocks: unused,
-    tableUsers: unused,
-    standIns: { hold: unused, drop: unused, gidOf: unused },
-    readChanges: unused,
-    expectWrite: unused,
-    beforePrepare: unused,
-    registerUnprepared: unused,
-    flushUnprepared: unused,
-    unregisterUnprepared: unused,
-    confirmUnprepared: unused,
-    notificationsOf: unused,
+    requests: { commit: unused(), apply: note('apply'), cancelApply: unused(), rollbackPrepared: unused() },
+    recover: unused(),
+    abortBackend: unused(),
+    lockWaits: unused(),
+    openLocks: unused(),
+    lockSchema: unused(),
+    resolveLocks: unused(),
+    tableUsers: unused(),
+    standIns: { hold: unused(), drop: unused(), gidOf: unused() },
+    readChanges: unused(),
+    expectWrite: unused(),
+    beforePrepare: unused(),
+    registerUnprepared: unused(),
+    flushUnprepared: unused(),
+    unregisterUnprepared: unused(),
+    confirmUnprepared: unused(),
+    notificationsOf: unused(),
     release: () => undefined,
     history: { read: () => Promise.resolve({ pieces: [], end: true }) },
   };
@@ -74,14 +76,14 @@ function setUp() {
     observer: { membership: note('membership'), leader: () => undefined },
     raft: {
       propose: () => undefined,
-      receive: unused,
+      receive: unused(),
       decided: logIndex(0),
       transferLeadership: () => undefined,
       readIndex: () => Promise.resolve(logIndex(0)),
-      grantVotingRight: unused,
+      grantVotingRight: unused(),
     },
     outcomes: { onApplied: () => undefined } as never,
-    donor: new Donor({ self, replica, cloneServer: unused, sendBulk: links.sendBulk }),
+    donor: new Donor({ self, replica, cloneServer: unused(), sendBulk: links.sendBulk }),
     data: new LocalData({
       node: () => node,
       self,
@@ -89,14 +91,14 @@ function setUp() {
       links,
       log,
       fetchTimeout: 1000,
-      history: unused,
-      cloneClient: unused,
+      history: unused(),
+      cloneClient: unused(),
       earlyWrites: { accept: () => false, copyMark: undefined },
-      catchUp: unused,
-      commits: unused,
-      observer: unused,
-      bypasses: { isEmpty: true, add: unused, addUnseen: unused },
-      checkJobs: unused,
+      catchUp: unused(),
+      commits: unused(),
+      observer: unused(),
+      bypasses: { isEmpty: true, add: unused(), addUnseen: unused() },
+      checkJobs: unused(),
       checkSequences: () => undefined,
       needed: () => undefined,
       lineage: () => undefined,

@@ -1,6 +1,5 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { Classifier } from '../../../src/sql/classifier.ts';
-import type { Statement } from '../../../src/sql/classify.ts';
 import { classifyLong } from '../../../src/sql/classify-long.ts';
 import { hashNames } from '../../../src/sql/names.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
@@ -109,7 +108,7 @@ describe('a schema statement', () => {
 describe('the thread for long texts', () => {
   const classifier = new Classifier(() => NAMES);
   const classifyTextLater = async (sql: string): Promise<readonly string[] | undefined> =>
-    (await classifier.classifyLater(Buffer.from(sql), UTF8))?.map(({ kind }: Statement) => kind.type);
+    (await classifier.classifyLater(Buffer.from(sql), UTF8))?.map(({ kind }) => kind.type);
 
   it('classifies text that is nested more deeply than any server accepts', async () => {
     const terms = (count: number, term: string, by: string): string => Array(count).fill(term).join(by);

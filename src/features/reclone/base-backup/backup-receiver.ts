@@ -115,7 +115,10 @@ class Archive {
 
   async write(data: Buffer): Promise<void> {
     // The unpacking ends at the first error, or at the first of the null blocks that end an archive.
-    if (this.#input.destroyed) return await this.finish();
+    if (this.#input.destroyed) {
+      await this.finish();
+      return;
+    }
     // Copy the data, because it is a view into the receive buffer and the files are written asynchronously.
     if (!this.#input.write(Buffer.from(data))) await drained(this.#input);
   }

@@ -20,7 +20,7 @@ export async function withAllocationScope<Result>(
   // Claim the scope under a made-up database name. The real name could cause a deadlock: a client may have claimed that
   // whole database, and be waiting for this allocation.
   const request = { gid: commits.allocate(database), database: `${database}\0sequences`, backend: 0 };
-  const { promise: granted, resolve: begin } = Promise.withResolvers<void>();
+  const { promise: granted, resolve: begin }: PromiseWithResolvers<void> = Promise.withResolvers();
   const timer = setTimeout(() => {
     log.info({ database }, 'allocating values of a sequence although another node may be doing the same');
     begin();

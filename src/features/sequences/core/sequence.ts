@@ -43,7 +43,7 @@ export class LocalSequence {
   #held: Turn | undefined;
   /** Whether the server may have moved since `#held` was updated, other than by a running statement. */
   #isDirty = false;
-  /** The statements that were admitted since the turn arrived. An older one may have seen an earlier turn's position. */
+  /** The statements admitted since the turn arrived. An older one may have seen an earlier turn's position. */
   #admitted = new WeakSet<object>();
   /** The highest position at which a commit has found the server since the turn arrived. */
   #located: Position | undefined;
@@ -242,7 +242,7 @@ export class LocalSequence {
     this.#admitted.add(statement);
   }
 
-  /** `use` says where the server was after the statement. If that is known of all statements, the release is no query. */
+  /** `use` says where the server was after the statement. If all statements say so, the release needs no query. */
   ended(statement: object, use: Use | undefined): void {
     if (this.#held === undefined) return;
     if (use?.file !== this.file || this.#mayHaveReturned(use) || !this.#admitted.has(statement)) this.mayHaveMoved();

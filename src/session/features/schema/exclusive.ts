@@ -1,4 +1,3 @@
-import type { PgError } from '../../../runtime/errors.ts';
 import { rewriteOf, type StatementKind } from '../../../sql/kinds.ts';
 import type { StatementSource } from '../../../sql/scopes/analyzer.ts';
 import { errorResponse, readSqlState } from '../../../wire/backend-messages.ts';
@@ -112,7 +111,7 @@ function* runAsWrite(
   run: () => Coroutine<boolean>,
 ): Coroutine<CommitError> {
   if (kind.type === 'ddl') return (yield* runDdl(context, 'simple', context.clientText(text), run))?.error;
-  const refusal: PgError | undefined = refuseWrite(context);
+  const refusal = refuseWrite(context);
   if (refusal === undefined) {
     context.takeConflictPriority();
     yield* run();
