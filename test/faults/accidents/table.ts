@@ -125,10 +125,17 @@ export const ACCIDENTS: Readonly<Record<string, (scene: Scene) => Promise<void>>
         clients.push(client);
       }
     };
-    await expect(connectAll()).rejects.toMatchObject({ code: '53300' });
-    await follow(two, 'The connections of PostgreSQL on node 2 are used up', () =>
-      Promise.all(clients.map((client) => client.end())),
-    );
+    const useUp = (): Promise<void> => expect(connectAll()).rejects.toMatchObject({ code: '53300' });
+    await useUp();
+    // The proxy closes idle connections of its own, which frees slots again.
+    let isShown = false;
+    const refilled = waitFor('the finding is shown', () => useUp().then(() => isShown), { everyMs: 500 });
+    const closeAll = async (): Promise<void> => {
+      isShown = true;
+      await refilled;
+      await Promise.all(clients.map((client) => client.end()));
+    };
+    await Promise.all([refilled, follow(two, 'The connections of PostgreSQL on node 2 are used up', closeAll)]);
   },
 
   'a node was absent beyond retention': async ({ one, two, three, follow }) => {
