@@ -14,7 +14,7 @@ export const NODES = [1, 2, 3];
 const AGES: readonly Counters[] = [
   { xid: 2_300_000_000, multixact: 2 ** 31 - 20, oid: 2 ** 31 - 2000 },
   { xid: 2 ** 32 - 400, oid: 3_000_000_000 },
-  { multixact: 2 ** 32 - 20, oid: 2 ** 32 - 2400 },
+  { multixact: 2 ** 32 - 20, oid: 2 ** 32 - 3000 },
 ];
 
 const EAGER_AUTOVACUUM = [
