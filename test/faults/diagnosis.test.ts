@@ -1,6 +1,5 @@
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { diagnose } from '../../src/admin/diagnosis/diagnose.ts';
 import { checkDiagnosis } from '../../src/cli/check/diagnosis.ts';
@@ -11,7 +10,7 @@ import { loadConfig } from '../../src/config/load.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitForFinding } from '../support/findings.ts';
 import { queryOnce } from '../support/query-once.ts';
-import { openClient } from '../support/clients.ts';
+import { useUpConnections } from '../support/used-up.ts';
 
 const PATIENCE = { timeout: 60_000, interval: 250 };
 
@@ -41,19 +40,12 @@ describe('the facts of the diagnosis', () => {
   }
 
   it('include used-up connections', async () => {
-    const clients: pg.Client[] = [];
-    const useUp = async (uri: string): Promise<never> => {
-      for (;;) {
-        const client = await openClient(uri);
-        clients.push(client);
-      }
-    };
-    await expect(useUp(cluster.node(1).uri)).rejects.toMatchObject({ code: '53300' });
+    const freeProxy = await useUpConnections(cluster.node(1).uri);
     await waitForFinding(cluster, 1, 'proxy-connections');
-    await expect(useUp(cluster.node(1).postgresUri)).rejects.toMatchObject({ code: '53300' });
+    const freeServer = await useUpConnections(cluster.node(1).postgresUri);
     await waitForFinding(cluster, 1, 'postgres-connections');
     const metrics = await (await fetch(cluster.node(1).metrics)).text();
-    await Promise.all(clients.map((client) => client.end()));
+    await Promise.all([freeProxy(), freeServer()]);
     expect(metrics).toContain('pgmm_finding{code="postgres-connections",severity="warning"} 1');
   });
 

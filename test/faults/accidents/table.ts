@@ -1,14 +1,13 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type pg from 'pg';
 import { expect } from 'vitest';
 import { askStatus } from '../../../src/cli/status/ask.ts';
 import { IdentityFile } from '../../../src/cluster/identity/identity.ts';
 import { copyDirectory } from '../../support/data-copy.ts';
 import { fill } from '../../support/fill.ts';
+import { useUpConnections } from '../../support/used-up.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import type { OperatedNode } from './node.ts';
-import { openClient } from '../../support/clients.ts';
 
 export interface Scene {
   readonly one: OperatedNode;
@@ -118,24 +117,7 @@ export const ACCIDENTS: Readonly<Record<string, (scene: Scene) => Promise<void>>
   "a server's connections are used up": async ({ two, follow }) => {
     await two.machine.values('CREATE ROLE visitor LOGIN');
     const server = { host: '127.0.0.1', port: two.machine.port + 3, user: 'visitor', database: 'postgres' };
-    const clients: pg.Client[] = [];
-    const connectAll = async (): Promise<void> => {
-      for (;;) {
-        const client = await openClient(server);
-        clients.push(client);
-      }
-    };
-    const useUp = (): Promise<void> => expect(connectAll()).rejects.toMatchObject({ code: '53300' });
-    await useUp();
-    // The proxy closes idle connections of its own, which frees slots again.
-    let isShown = false;
-    const refilled = waitFor('the finding is shown', () => useUp().then(() => isShown), { everyMs: 500 });
-    const closeAll = async (): Promise<void> => {
-      isShown = true;
-      await refilled;
-      await Promise.all(clients.map((client) => client.end()));
-    };
-    await Promise.all([refilled, follow(two, 'The connections of PostgreSQL on node 2 are used up', closeAll)]);
+    await follow(two, 'The connections of PostgreSQL on node 2 are used up', await useUpConnections(server));
   },
 
   'a node was absent beyond retention': async ({ one, two, three, follow }) => {
