@@ -10,6 +10,8 @@ const SIZE = Number(process.env['PGMM_TEST_LARGE_MB'] ?? 100);
 const MAX_RSS_MB = 320;
 /** The memory that the origin may use for each updated row (docs/reference/large-transactions.md). */
 const LOCKED_ROW_BYTES = 250;
+/** The memory that a replay adds on a node that is also the origin of a large transaction. */
+const REPLAY_MB = 20;
 const ROW_BYTES = 200;
 const ROWS = Math.round((SIZE * 1_000_000) / ROW_BYTES);
 const TIMEOUT = 60_000 + SIZE * 1500;
@@ -134,6 +136,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
 
   it('commits large transactions from all nodes at the same time', { timeout: TIMEOUT * 2 }, async () => {
     const each = Math.round(ROWS / 8);
+    for (const i of limits.keys()) limits[i] += 2 * REPLAY_MB;
     await measured('three at once', (SIZE / 8) * 3, () =>
       Promise.all(
         [1, 2, 3].map((node) => {
