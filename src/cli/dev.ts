@@ -12,7 +12,7 @@ import { processInfo } from './dev/processes.ts';
 import { runUser } from './dev/run-user.ts';
 
 /** Receives the output and the errors of the `dev` commands. Tests supply their own implementation. */
-export interface DevIo {
+interface DevIo {
   print(line: string): void;
   fail(error: unknown): void;
 }
