@@ -1,6 +1,7 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { ComparisonStatus } from '../features/comparison/types.ts';
+import { HEAD_START_OUTCOMES, type HeadStartOutcome } from '../replication/head-start/head-start.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
 import { registerProcessMetrics } from './process-metrics.ts';
@@ -96,6 +97,8 @@ export class Metrics {
   readonly applyQueue: Gauge;
   readonly applyBusy: Gauge;
   readonly replayRows: Counter;
+  readonly headStartRows: Counter;
+  readonly headStarts: Readonly<Record<HeadStartOutcome, CounterChild>>;
   readonly groupSize: Histogram;
   readonly clients: Gauge;
   readonly workers: Gauge;
@@ -200,6 +203,14 @@ export class Metrics {
     this.applyQueue = gauge('apply_queue_length', 'Transactions of other nodes that wait for an apply session.');
     this.applyBusy = gauge('apply_sessions_busy', 'Apply sessions in use.');
     this.replayRows = counter('replay_rows_total', 'Row changes of other nodes applied here.');
+    this.headStartRows = counter('head_start_rows_total', 'Row changes of other nodes applied here before COMMIT.');
+    const headStarts = counter(
+      'head_starts_total',
+      'Replays begun before COMMIT: used, withdrawn, yielded or failed.',
+      ['outcome'],
+    );
+    this.headStarts = children(HEAD_START_OUTCOMES, (outcome) => headStarts.labels({ outcome }));
+    for (const fresh of Object.values(this.headStarts)) fresh.inc(0);
     this.groupSize = histogram(
       'group_transactions',
       'Transactions of this node committed by one log entry.',

@@ -2,12 +2,15 @@ import { performance } from 'node:perf_hooks';
 import { isChecksumFailure } from '../commit/checksum.ts';
 import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import { parseGid } from '../commit/gid.ts';
+import { SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import { tableOf } from '../commit/core/reports.ts';
 import type { SchemaUse } from '../commit/core/schema-order.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import type { ChangedTables } from '../replication/decode/transaction-records.ts';
 import type { Blocker, ReplicaEvents } from '../replication/events.ts';
+import type { HeadStartOutcome } from '../replication/head-start/head-start.ts';
+import type { Offer } from '../replication/head-start/offers.ts';
 import type { UnseenWal } from '../replication/slots/slots.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
@@ -22,13 +25,15 @@ import type { NodeEffect } from './core/types.ts';
 import { toReport } from './error-reports.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
 import type { EarlyWrites } from './early-writes.ts';
-import type { BulkMessage, PeerMessage } from './messages.ts';
+import type { BulkMessage, HeadStartMessage, PeerMessage } from './messages.ts';
 import type { CloneReceiver, LocalNode, PeerSender, Replica } from './ports.ts';
 import { RemoteChanges } from './remote-changes.ts';
 
 /** Hooks for metrics. */
 export interface DataObserver extends Pick<CommitObserver, 'conflict'> {
   replayed(rows: number, seconds: number): void;
+  headStartReplayed(rows: number): void;
+  headStartEnded(outcome: HeadStartOutcome): void;
   bypassed(database: string): void;
   checksumFailed(): void;
 }
@@ -195,7 +200,23 @@ export class LocalData implements ReplicaEvents {
     if (state !== 'waiting' && state !== 'applying') this.#sources.delete(gid);
   }
 
+  onOffer(from: NodeId, message: HeadStartMessage): void {
+    const { headStarts } = this.#options.replica();
+    if (message.t === 'offer-end') {
+      headStarts.onWithdrawn(message.name);
+      return this.#remote.drop(message.name);
+    }
+    const { core } = this.#options.node();
+    headStarts.onOffer(message, {
+      id: from,
+      changes: this.#remote.source(message.name, from),
+      isMember: () => core.state === 'member' && core.logState.members.has(from),
+      hasCommitted: (index) => core.committed >= index,
+    });
+  }
+
   onLinkDown(peer: NodeId): void {
+    this.#options.replica().headStarts.onLinkDown(peer);
     this.#options.cloneClient.onDown(peer);
     this.#options.history.onDown(peer);
   }
@@ -264,6 +285,14 @@ export class LocalData implements ReplicaEvents {
     this.#options.observer.replayed(rows, seconds);
   }
 
+  headStartReplayed(rows: number): void {
+    this.#options.observer.headStartReplayed(rows);
+  }
+
+  headStartEnded(outcome: HeadStartOutcome): void {
+    this.#options.observer.headStartEnded(outcome);
+  }
+
   applied(gid: Gid, error: ErrorReport | undefined): void {
     const { catchUp, node, observer, log } = this.#options;
     if (error === undefined) faultPoint('participant.replay.prepared');
@@ -296,6 +325,21 @@ export class LocalData implements ReplicaEvents {
 
   usesSchema(gid: Gid, database: string, use: SchemaUse): void {
     this.#options.node().step({ type: 'schema-use', gid, database, use });
+  }
+
+  offered(offer: Offer): void {
+    this.#tellMembers({ t: 'offer', ...offer });
+    setImmediate(faultPoint, `coordinator.head-start.${offer.gid === undefined ? 'offered' : 'named'}`);
+  }
+
+  withdrawn(name: Gid): void {
+    this.#tellMembers({ t: 'offer-end', name });
+  }
+
+  #tellMembers(message: HeadStartMessage): void {
+    const { self, links, node } = this.#options;
+    const { version, members } = node().core.logState;
+    if (version >= SINCE_0_11) for (const member of members.keys()) if (member !== self) links.send(member, message);
   }
 
   partlyDecoded(gid: Gid, database: string): void {

@@ -1,4 +1,5 @@
 import type { RelationLock, SchemaStatement, TableUser } from '../ports/migrations.ts';
+import type { Offer } from '../replication/head-start/offers.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection, SettingValues } from '../commit/core/types.ts';
@@ -82,6 +83,7 @@ export type PeerMessage =
   | { readonly t: 'want-committed'; readonly index: LogIndex }
   /** Reports the values that the sender's file has for the cluster's settings. */
   | { readonly t: 'settings'; readonly values: SettingValues }
+  | HeadStartMessage
   | ProofMessage
   | LeaseMessage
   | TableUsersMessage
@@ -126,6 +128,9 @@ export type PeerMessage =
       readonly from: number;
       readonly limit: number;
     } & Partial<CopyRequest>);
+
+/** Offers the changes of a running transaction, or withdraws them. Sent from SINCE_0_11 on. */
+export type HeadStartMessage = ({ readonly t: 'offer' } & Offer) | { readonly t: 'offer-end'; readonly name: Gid };
 
 /** The messages of the write lease (core/lease/lease-agent.ts). */
 export type LeaseMessage =

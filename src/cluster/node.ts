@@ -413,6 +413,9 @@ export class ClusterNode implements LocalNode {
       case 'schema-statement':
       case 'schema-end':
         return this.#options.commits?.lease.schemaWaits.onMessage(message);
+      case 'offer':
+      case 'offer-end':
+        return data?.onOffer(from, message);
       case 'turns':
         return this.#options.onTurns?.(from, message);
       case 'want-block':

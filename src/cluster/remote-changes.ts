@@ -1,4 +1,4 @@
-import type { RecordSource } from '../replication/apply/pieces.ts';
+import type { RemoteSource } from '../replication/apply/pieces.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Chunk, PeerMessage } from './messages.ts';
@@ -26,11 +26,13 @@ export class RemoteChanges {
     this.#timeout = timeout;
   }
 
-  source(gid: Gid, from: NodeId): RecordSource {
+  source(gid: Gid, from: NodeId): RemoteSource {
     return { type: 'remote', read: (offset, limit) => this.#read(gid, from, offset, limit) };
   }
 
   #read(gid: Gid, from: NodeId, offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }> {
+    // A head start does not wait for its last read, whose timer would fail this one.
+    this.#fail(gid, 'the changes were requested again');
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => this.#fail(gid, `node ${from} did not send changes in time`), this.#timeout);
       this.#waiting.set(gid, { from, offset, resolve, reject, timer });

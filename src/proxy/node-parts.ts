@@ -243,6 +243,8 @@ export function createObserver(
       metrics.replayRows.inc(rows);
       metrics.phases.replay.observe(seconds);
     },
+    headStartReplayed: (rows) => metrics.headStartRows.inc(rows),
+    headStartEnded: (outcome) => metrics.headStarts[outcome].inc(),
     bypassed: (database) => metrics.bypassed.inc({ database }),
     checksumFailed: () => metrics.checksumFailures.inc(),
   };

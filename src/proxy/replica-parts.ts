@@ -3,6 +3,7 @@ import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import { HistoryClient } from '../cluster/catch-up/history-client.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { SecretChange } from '../cluster/secrets/secret-change.ts';
+import { headStartFrom } from '../config/head-start.ts';
 import type { Config } from '../config/schema.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { ReplicaEvents } from '../replication/events.ts';
@@ -69,6 +70,7 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
     neededHistory: () => neededHistory(config, parts),
     admission,
     spool,
+    headStartFrom: headStartFrom(config.spool.inline),
     conflictCheckAfter: apply.conflictCheckAfter,
     reconnectTimeout: member.voteTimeout / 2,
     log,

@@ -329,6 +329,7 @@ export class DatabaseReplica {
           events,
           closed,
           isQuiet: this.#connections.connectsOnDemand,
+          offers: this.#options.offers,
           unprepared: this.#options.unprepared,
           secrets: this.#options.secrets,
           onLargeStream: () => this.#backlog.watch(),

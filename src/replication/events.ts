@@ -5,6 +5,8 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
 import type { ChangedTables } from './decode/transaction-records.ts';
+import type { HeadStartOutcome } from './head-start/head-start.ts';
+import type { Offer } from './head-start/offers.ts';
 import type { UnseenWal } from './slots/slots.ts';
 
 /** The blocker of a replay: a backend whose transaction may be aborted, or another transaction of the cluster. */
@@ -36,6 +38,9 @@ export interface ReplicaEvents {
 
   /** The decoder is making progress with a large transaction. */
   decoding(database: string): void;
+  /** More changes of a running transaction can be fetched, or the same as before. */
+  offered(offer: Offer): void;
+  withdrawn(name: Gid): void;
   /** The first part of a large transaction can be fetched. */
   partlyDecoded(gid: Gid, database: string): void;
   /** The decoder has all changes of a local transaction. If `alone` is true, it must not be put into a group. */
@@ -54,6 +59,9 @@ export interface ReplicaEvents {
   applied(gid: Gid, error: ErrorReport | undefined): void;
   /** The size and duration of a successful replay, for metrics. */
   replayed(rows: number, seconds: number): void;
+  /** A head start has replayed more rows. */
+  headStartReplayed(rows: number): void;
+  headStartEnded(outcome: HeadStartOutcome): void;
 
   /** A local transaction that belongs to a group is committed, but the whole group is not yet. */
   memberCommitted(gid: Gid): void;

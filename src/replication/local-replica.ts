@@ -5,6 +5,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { PossibleLocks, UnpreparedTransaction } from '../ports/commits.ts';
 import { PgError } from '../runtime/errors.ts';
+import { unqualified } from '../runtime/sql-text.ts';
 import { BlockingBackends } from './apply/locks/blocking-backends.ts';
 import { CommitPauses, type PausedRead, type PausePoint } from './commit/commit-pauses.ts';
 import { Connector, type NewDatabaseOptions } from './databases/connector.ts';
@@ -12,6 +13,8 @@ import type { DatabaseReplica } from './database-replica.ts';
 import type { DatabaseReplicaOptions } from './databases/database-options.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
 import { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
+import { HeadStarts } from './head-start/head-starts.ts';
+import { Offers } from './head-start/offers.ts';
 import { LocalHistory } from './history/local-history.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
@@ -40,6 +43,7 @@ const STOP_LIMIT = 5000;
  */
 export class LocalReplica {
   readonly standIns: StandIns;
+  readonly headStarts: HeadStarts;
   readonly history: LocalHistory;
   readonly requests: Requests;
   readonly #options: LocalReplicaOptions;
@@ -52,6 +56,7 @@ export class LocalReplica {
   readonly #open = new OpenRequests();
   readonly #own: OwnTransactions;
   readonly #large: LargeTransactions;
+  readonly #offers: Offers;
   readonly #unprepared = new UnpreparedTransactions();
   readonly #walIndex = new SharedWalIndex();
   readonly #readiness = new SlotReadiness();
@@ -109,7 +114,21 @@ export class LocalReplica {
       committed: () => this.#commits.last,
       positions: () => Promise.all([...this.#databases.values()].map((database) => database.committers.positions())),
     });
+    this.#offers = new Offers({
+      spool: options.spool,
+      from: options.headStartFrom,
+      isOfClient: (xid, database) => this.#isOfClient(xid, database),
+      dispatched: options.database.dispatched,
+      offered: (offer) => options.events.offered(offer),
+      withdrawn: (name) => options.events.withdrawn(name),
+    });
+    this.headStarts = new HeadStarts({
+      database: (key) => (this.#connector.isUp ? this.#databases.get(key) : undefined),
+      events: options.events,
+      log: options.log,
+    });
     this.#replays = new Replays({
+      headStartOf: (gid) => this.headStarts.find(gid),
       node: options.database.node,
       conflictCheckAfter: options.conflictCheckAfter,
       victim,
@@ -260,6 +279,7 @@ export class LocalReplica {
       key,
       database: name,
       spool,
+      offers: this.#offers,
       notifications: this.notificationsOf(key),
       unprepared: this.#unprepared,
       walIndex: this.#walIndex,
@@ -283,6 +303,16 @@ export class LocalReplica {
       },
       closed: (error) => this.#connector.onDatabaseClosed(known, error, generation),
     };
+  }
+
+  async #isOfClient(xid: number, database: string): Promise<boolean> {
+    try {
+      const pid = await this.#databases.get(database)?.lockQueries.backendOf(xid);
+      return pid !== undefined && this.#options.victim(pid)?.isClient === true;
+    } catch (error) {
+      this.#options.log.warn({ err: error, xid }, 'could not find the session of a large transaction');
+      return false;
+    }
   }
 
   #onReadiness(): void {
@@ -350,7 +380,11 @@ export class LocalReplica {
   }
 
   async resolveLocks(migration: Migration): Promise<ResolvedLocks> {
-    return await (await this.#connected(migration.database)).lockQueries.resolveLocks(migration);
+    const locks = await (await this.#connected(migration.database)).lockQueries.resolveLocks(migration);
+    // The statement may have NOWAIT or a short lock_timeout.
+    const tables = locks.all.map(([relation]) => unqualified(relation));
+    await this.headStarts.free(migration.database, tables);
+    return locks;
   }
 
   async tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]> {
@@ -420,7 +454,7 @@ export class LocalReplica {
   }
 
   release(gid: Gid): void {
-    this.#options.spool.release(gid);
+    this.#offers.store.release(gid);
     this.#large.release(gid);
     this.#replays.release(gid);
     const database = this.#own.release(gid);
@@ -428,7 +462,7 @@ export class LocalReplica {
   }
 
   readChanges(gid: Gid, offset: number, limit: number, reader: NodeId): Promise<{ bytes: Buffer; last: boolean }> {
-    return this.#large.read(gid, offset, limit, reader);
+    return this.#offers.read(gid, offset, limit) ?? this.#large.read(gid, offset, limit, reader);
   }
 
   /** The bytes of WAL that each of the proxy's slots retains, by slot name. */
@@ -462,6 +496,8 @@ export class LocalReplica {
     this.#connector.stop();
     this.#housekeeping.stop();
     this.#replays.stop();
+    this.#offers.stop();
+    this.headStarts.stop();
     this.standIns.dropAll();
     this.history.stop();
     try {

@@ -33,6 +33,8 @@ export interface LocalReplicaOptions {
   /** Returns the lowest log index from which some node may have to catch up; 0 while that is unknown. */
   readonly neededHistory: () => LogIndex;
   readonly spool: TransactionSpool;
+  /** The size in bytes from which a transaction is offered to the other nodes while it runs. */
+  readonly headStartFrom: number;
   /** The milliseconds after which an unfinished replay is checked for lock waits. */
   readonly conflictCheckAfter: number;
   /**

@@ -30,6 +30,14 @@ export const FAULT_POINTS = {
   leader: ['proposal.received', 'entry.appended', 'entry.durable', 'entry.committed'],
 } as const;
 
+/** The steps of a head start, which only a large transaction reaches. */
+export const HEAD_START_POINTS = [
+  'coordinator.head-start.offered',
+  'coordinator.head-start.named',
+  'participant.head-start.replayed',
+  'participant.head-start.adopted',
+] as const;
+
 /** The fault points while a logical reclone replaces the node's databases with their copies. */
 type CopyFaultPoint = 'copy.noted' | 'copy.first-replaced' | 'copy.adopted';
 
@@ -52,6 +60,7 @@ type RepairFaultPoint = 'repair.written' | 'repair.committed';
 type Role = keyof typeof FAULT_POINTS;
 type FaultPoint =
   | { [R in Role]: `${R}.${(typeof FAULT_POINTS)[R][number]}` }[Role]
+  | (typeof HEAD_START_POINTS)[number]
   | CopyFaultPoint
   | GroupFaultPoint
   | UnpreparedFaultPoint

@@ -27,6 +27,11 @@ export const unquote = (word: string): string =>
 export const readName = (word: string): string =>
   word.startsWith('"') ? unquote(word) : word.replace(/[A-Z]+/g, (upper) => upper.toLowerCase());
 
+const SCHEMA_PREFIX = new RegExp(String.raw`^(?:${QUOTED_NAME}|[^.]+)\.`);
+
+/** Returns the name of an object from the form in which PostgreSQL prints it with its schema. */
+export const unqualified = (name: string): string => unquote(name.replace(SCHEMA_PREFIX, ''));
+
 const LISTED_NAME = new RegExp(String.raw`${QUOTED_NAME}|[^ \t\n\r\f,]+`, 'g');
 
 /** Splits a list such as search_path into its identifiers, which keep their quotes. */

@@ -1,13 +1,14 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { FAULT_POINTS } from '../../src/runtime/fault-points.ts';
+import { FAULT_POINTS, HEAD_START_POINTS } from '../../src/runtime/fault-points.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { FLUSH, headStartsOf, OPEN_REPLAYS } from '../support/head-starts.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -42,6 +43,11 @@ export const CASES: readonly Case[] = Object.entries(FAULT_POINTS).flatMap(([rol
   }),
 );
 
+/** Either process is killed at every step of a head start. */
+export const HEAD_START_CASES: readonly Case[] = HEAD_START_POINTS.flatMap((point) =>
+  (['proxy', 'postgres'] as const).map((dies) => ({ point, coordinator: 'follower', dies })),
+);
+
 /** Defines a test for each case, all on one cluster. */
 export function testCrashes(cases: readonly Case[]): void {
   let cluster: TestCluster;
@@ -53,7 +59,7 @@ export function testCrashes(cases: readonly Case[]): void {
     cluster = await (
       await startCluster({ defaultTimers: true, relays: false, env: { PGMM_FAULT_DIR: faults } })
     ).ready();
-    await query(1, 'CREATE TABLE t (id int PRIMARY KEY)');
+    await query(1, 'CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE filler (s text)');
   });
   // A case that has failed must not leave the next one a dead node or an armed fault.
   afterEach(async () => {
@@ -100,6 +106,28 @@ export function testCrashes(cases: readonly Case[]): void {
     );
   }
 
+  /** Runs a query on a node's PostgreSQL, and returns the number of rows. */
+  async function onServer(node: number, sql: string): Promise<number | null> {
+    const client = await connect(node, cluster.node(node).postgresUri);
+    return (await client.query(sql).finally(() => client.end())).rowCount;
+  }
+
+  /** Inserts the row in a large transaction, which commits once the peers have a head start or the fault has struck. */
+  async function insertLarge(client: pg.Client, id: number, coordinator: number, victim: number): Promise<void> {
+    const peers = NODES.filter((node) => node !== coordinator);
+    const replayed = (): Promise<number[]> =>
+      Promise.all(peers.map(async (node) => (await headStartsOf(cluster, node)).rows));
+    const before = await replayed();
+    await client.query(`BEGIN; INSERT INTO t VALUES (${id});
+      INSERT INTO filler SELECT repeat('x', 1000) FROM generate_series(1, 2000)`);
+    await waitFor('the peers have a head start', async () => {
+      if (!existsSync(join(faults, String(victim)))) return true;
+      await onServer(coordinator, FLUSH);
+      return (await replayed()).every((rows, at) => rows > before[at]);
+    });
+    await client.query('COMMIT');
+  }
+
   const isStopped = async (node: number, what: Case['dies']) =>
     (await cluster.status()).nodes.find(({ id }) => id === node)?.[what] === 'stopped';
 
@@ -116,7 +144,11 @@ export function testCrashes(cases: readonly Case[]): void {
     const id = ++next;
     const process = one.dies === 'postgres' ? ` ${cluster.node(victim).pids.postgres}` : '';
     writeFileSync(join(faults, String(victim)), `${one.point}${process}`);
-    const answer = client.query(`INSERT INTO t VALUES (${id})`).then(
+    const isLarge = one.point.includes('head-start');
+    const written = isLarge
+      ? insertLarge(client, id, coordinator, victim)
+      : client.query(`INSERT INTO t VALUES (${id})`);
+    const answer = written.then(
       () => 'committed',
       (error: unknown) => (isUnknown(error) ? 'unknown' : 'failed'),
     );
@@ -135,6 +167,9 @@ export function testCrashes(cases: readonly Case[]): void {
     const there = await places(id);
     expect(new Set(there).size).toBe(1);
     if (reported !== 'unknown') expect(there[0]).toBe(reported === 'committed');
+    if (isLarge && role === 'participant') expect(reported).toBe('committed');
+    for (const node of NODES)
+      await waitFor('no replay is open', async () => (await onServer(node, OPEN_REPLAYS)) === 0);
     await client.end().catch(() => undefined);
   });
 }

@@ -60,6 +60,7 @@ export interface ClientCommitsOptions {
     | 'unregisterUnprepared'
     | 'notificationsOf'
     | 'standIns'
+    | 'headStarts'
     | 'openLocks'
     | 'lockSchema'
     | 'resolveLocks'

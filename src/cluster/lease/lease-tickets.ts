@@ -32,7 +32,7 @@ export interface LeaseObserver {
 export interface LeaseTicketsOptions extends MigrationWaitsOptions, WaitSearchOptions {
   readonly isDefault: () => boolean;
   readonly replica: MigrationWaitsOptions['replica'] &
-    Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'lockSchema' | 'abortBackend'>;
+    Pick<Replica, 'standIns' | 'headStarts' | 'openLocks' | 'lockWaits' | 'lockSchema' | 'abortBackend'>;
   readonly observer: LeaseObserver;
 }
 
@@ -58,6 +58,10 @@ interface LeaseTransaction {
   askedAt: number;
   /** The first table in the transaction's latest request for scopes. */
   table: string;
+  /** The tables of that request whose locks the statement does not wait for. */
+  impatient?: readonly string[];
+  /** While notices are delayed, resolves when the last of them has been delivered. */
+  delayed?: Promise<unknown> | undefined;
   ticket?: LeaseTicket & { state: TicketState };
   wake?: (() => void) | undefined;
   listener?: (notice: ClaimNotice) => void;
@@ -131,7 +135,10 @@ export class LeaseTickets implements Lease, Claims {
     tracked.listener = listener;
     return {
       step: (step) => {
-        if (step.type === 'ask') [tracked.askedAt, tracked.table] = [performance.now(), step.scopes[0].table];
+        if (step.type === 'ask') {
+          [tracked.askedAt, tracked.table] = [performance.now(), step.scopes[0].table];
+          tracked.impatient = step.scopes.filter(({ policy }) => policy !== undefined).map(({ table }) => table);
+        }
         this.#node.step({ type: 'claim', transaction, step });
       },
       end: () => this.#end(transaction.gid),
@@ -227,7 +234,7 @@ export class LeaseTickets implements Lease, Claims {
     switch (effect.type) {
       case 'claim-notice':
         if (effect.notice.type === 'granted') observer.waited(seconds, effect.notice.isHeld);
-        return void this.#callbacks.push(() => tracked.listener?.(effect.notice));
+        return void this.#callbacks.push(() => this.#notify(tracked, effect.notice));
       case 'lease-granted':
         observer.waited(seconds, effect.isHeld);
         return this.#change(tracked, 'granted');
@@ -244,6 +251,18 @@ export class LeaseTickets implements Lease, Claims {
           if (ended) observer.event('deadlock');
         });
     }
+  }
+
+  /** Delivers notices in order. The grant for NOWAIT or SKIP LOCKED waits until head starts have freed its tables. */
+  #notify(tracked: LeaseTransaction, notice: ClaimNotice): void {
+    const { request, impatient = [] } = tracked;
+    const mustFree = notice.type === 'granted' && impatient.length > 0;
+    const freed = mustFree ? this.#options.replica.headStarts.reserve(request.database, impatient) : undefined;
+    if (freed === undefined && tracked.delayed === undefined) return tracked.listener?.(notice);
+    const delayed = (tracked.delayed = Promise.all([tracked.delayed, freed]).then(() => {
+      if (tracked.delayed === delayed) tracked.delayed = undefined;
+      if (this.#transactions.get(request.gid) === tracked) tracked.listener?.(notice);
+    }));
   }
 
   #change(tracked: LeaseTransaction, state: TicketState): void {

@@ -5,13 +5,20 @@ import type { CommitHelper } from '../commit/commit-connection.ts';
 import type { GroupMembers } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
-import { ApplySession, type ApplyResult, type ApplySessionOptions, type NextAttempt } from './apply-session.ts';
+import type { HeadStart } from '../head-start/head-start.ts';
+import {
+  ApplySession,
+  type Adopted,
+  type ApplyResult,
+  type ApplySessionOptions,
+  type NextAttempt,
+} from './apply-session.ts';
 import type { RecordSource } from './pieces.ts';
 import { StandInSessions } from './locks/stand-in-sessions.ts';
 import type { StandIns } from './locks/stand-ins.ts';
 
 export interface ApplyPoolOptions extends ApplySessionOptions {
-  readonly standIns: Pick<StandIns, 'take' | 'forget'>;
+  readonly standIns: Pick<StandIns, 'has' | 'take' | 'forget'>;
   /** How many more connections stand-ins may open. */
   readonly roomForStandIns: () => Promise<number>;
   /** The maximum number of sessions. Session n uses the replication origin `originPrefix` + n. */
@@ -33,6 +40,18 @@ interface Queued {
   readonly gid: Gid;
   readonly source: RecordSource;
   readonly next?: NextAttempt;
+  readonly adopted?: Adopted | undefined;
+}
+
+/** A head start that has a session. `finished` resolves when it has rolled back, or has stopped for its adoption. */
+export interface HeadStartRun extends Adopted {
+  readonly pid: number;
+}
+
+interface Cancellable {
+  readonly gid: Gid;
+  readonly finished?: Promise<unknown>;
+  done: boolean;
 }
 
 interface Running {
@@ -73,6 +92,8 @@ const GROW_RETRY_DELAY = 5000;
 const RESUME_INTERVAL = 50;
 /** Milliseconds for which a replay counts as blocked after `markWaiting`. */
 const STILL_WAITING = 1000;
+/** Milliseconds for which replays wait for a session before a head start gives up its own. */
+const SESSION_PATIENCE = 100;
 
 /** The apply sessions of one database. Replays run in parallel, and start in the order in which they became ready. */
 export class ApplyPool {
@@ -80,8 +101,11 @@ export class ApplyPool {
   readonly #options: ApplyPoolOptions;
   #sessions: ApplySession[] = [];
   readonly #running = new Map<ApplySession, Running>();
-  /** The sessions that the committer is using to run COMMIT PREPARED. */
+  /** The sessions that the committer is using to run COMMIT PREPARED, and those of head starts. */
   readonly #lent = new Set<ApplySession>();
+  readonly #headStarts = new Map<ApplySession, HeadStartRun>();
+  /** When the queue last ceased to be empty. */
+  #queuedSince = 0;
   /** All open sessions: those in `#sessions`, and those that serve stand-ins or are kept as spares for them. */
   readonly #connected = new Set<ApplySession>();
   #queue: Queued[] = [];
@@ -179,9 +203,66 @@ export class ApplyPool {
     return undefined;
   }
 
-  apply(gid: Gid, source: RecordSource): void {
+  apply(gid: Gid, source: RecordSource, headStart?: HeadStart): void {
+    if (headStart !== undefined && this.#adopt(gid, source, headStart)) return;
+    headStart?.abandon('yielded', 'the replay cannot continue it');
+    if (this.#queue.length === 0) this.#queuedSince = performance.now();
     this.#queue.push({ gid, source });
     this.#next();
+  }
+
+  /** Continues a head start in its session, unless the replay needs another session or other options. */
+  #adopt(gid: Gid, source: RecordSource, headStart: HeadStart): boolean {
+    const [session, adopted] = this.#headStarts.entries().find(([, run]) => run.headStart === headStart) ?? [];
+    if (session === undefined || !headStart.is('running')) return false;
+    if (source.type !== 'remote' || source.isDecided === true || this.#options.standIns.has(gid)) return false;
+    session.cachedTypes.beforeReplay(gid);
+    if (session.cachedTypes.needsNewSession) return false;
+    headStart.adopt();
+    this.#headStarts.delete(session);
+    this.#lent.delete(session);
+    void this.#run(session, { gid, source, adopted });
+    return true;
+  }
+
+  /** The head starts that may hold locks, including those that are being rolled back. */
+  get headStarts(): HeadStartRun[] {
+    return [...this.#headStarts.values()];
+  }
+
+  /** Whether replays have been waiting for a session for some time. */
+  get lacksSessions(): boolean {
+    return this.#queue.length > 0 && performance.now() - this.#queuedSince > SESSION_PATIENCE;
+  }
+
+  /** Starts a head start if a session is free. Head starts get at most half of the sessions. */
+  beginHeadStart(headStart: HeadStart): void {
+    if (this.#stopping || this.#changePending || this.queued > 0) return;
+    if (2 * (this.#headStarts.size + 1) > this.#sessions.length) return void this.#grow();
+    const session = this.#sessions.findLast(
+      (one) => !this.#running.has(one) && !this.#lent.has(one) && !one.cachedTypes.needsNewSession,
+    );
+    if (session !== undefined) void this.#runHeadStart(session, headStart);
+  }
+
+  async #runHeadStart(session: ApplySession, headStart: HeadStart): Promise<void> {
+    headStart.begin();
+    const finished = session.replayEarly(headStart);
+    this.#lent.add(session);
+    this.#headStarts.set(session, { headStart, pid: session.pid, finished });
+    await headStart.over;
+    if (headStart.is('adopted')) return;
+    const rollback: Cancellable = { gid: headStart.gid, done: false, finished };
+    void finished.then(() => (rollback.done = true));
+    await pTimeout(finished, { milliseconds: FIRST_PAUSE, message: false });
+    await this.#cancelBackend(session.pid, rollback);
+    this.#headStarts.delete(session);
+    this.#lent.delete(session);
+    this.#next();
+  }
+
+  #abandonHeadStarts(reason: string): void {
+    for (const { headStart } of this.#headStarts.values()) headStart.abandon('yielded', reason);
   }
 
   /** Cancels a replay unless it has finished. The `applied` callback is called in either case. */
@@ -209,7 +290,7 @@ export class ApplyPool {
    * Repeats the cancel request until the replay ends, because a backend ignores requests that arrive between
    * statements.
    */
-  async #cancelBackend(pid: number, running: Running): Promise<void> {
+  async #cancelBackend(pid: number, running: Cancellable): Promise<void> {
     let hasFailed = false;
     for (let pause = FIRST_PAUSE; !running.done; pause = Math.min(pause * 2, LONGEST_PAUSE)) {
       await this.#options.cancelBackend(pid).catch((error: unknown) => {
@@ -223,15 +304,18 @@ export class ApplyPool {
   /** Invalidates the cached table definitions of every session; see ApplySession.schemaChanged. */
   schemaChanged(pending = false): void {
     this.#changePending = pending;
+    this.#abandonHeadStarts('the schema changes');
     for (const session of this.#connected) session.schemaChanged(pending);
   }
 
   /** Cancels the queued and postponed replays, and waits for the running replays to finish. */
   async quiesce(): Promise<void> {
     this.#stopping = true;
+    this.#abandonHeadStarts('replays are stopped');
     for (const { gid } of [...this.#queue.splice(0), ...this.#postponed.splice(0)])
       this.#options.applied(gid, cancelledResult());
     if (this.#running.size > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
+    await Promise.all(this.headStarts.map(({ finished }) => finished));
     this.#stopping = false;
   }
 
@@ -349,7 +433,7 @@ export class ApplyPool {
     }
   }
 
-  async #run(idle: ApplySession, { gid, source, next }: Queued): Promise<void> {
+  async #run(idle: ApplySession, { gid, source, next, adopted }: Queued): Promise<void> {
     for (const { cachedTypes } of this.#sessions) cachedTypes.beforeReplay(gid);
     const standIn = this.#options.standIns.take(gid);
     const successor = idle.cachedTypes.needsNewSession
@@ -373,7 +457,7 @@ export class ApplyPool {
       session.end();
       this.#options.closed(new PgError('08006', 'could not replace an apply session whose type cache is outdated'));
     }
-    running.finished = session.apply(gid, source, next);
+    running.finished = session.apply(gid, source, next, adopted);
     if (running.isCancelled) this.cancel(gid);
     let result = await running.finished;
     running.done = true;
@@ -411,6 +495,7 @@ export class ApplyPool {
 
   end(): void {
     this.#stopping = this.#ended = true;
+    this.#abandonHeadStarts('the database is disconnected');
     for (const session of this.#connected) session.end();
   }
 }

@@ -3,12 +3,15 @@ import { isChecksumFailure } from '../../commit/checksum.ts';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import { formatGidList } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
+import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { CommitStatements, type GroupMembers } from '../commit/commit-statements.ts';
 import type { ReplicaEvents } from '../events.ts';
+import { EarlyChanges } from '../head-start/early-changes.ts';
+import type { HeadStart } from '../head-start/head-start.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
 import { CachedTypes, NewTypes } from './schema/new-types.ts';
@@ -22,7 +25,7 @@ import type { SignedStatements } from './schema/signed-statements.ts';
 import type { TableCache } from './rows/statements.ts';
 import { PLAN_LOOKUP } from './rows/table-info.ts';
 import { divergence, TransactionReplay } from './transaction-replay.ts';
-import { VerifiedChanges } from './verified-changes.ts';
+import { VerifiedChanges, type ReadChanges } from './verified-changes.ts';
 import { WaivedChecks } from './rows/waived-checks.ts';
 
 /** The state with which another session continues the attempts to replay a transaction. */
@@ -31,6 +34,19 @@ export interface NextAttempt {
   readonly at: number;
   readonly waived: WaivedChecks;
   readonly expectsSessions: boolean;
+}
+
+/** The open transaction of an adopted head start. */
+export interface BegunReplay {
+  readonly replay: TransactionReplay;
+  readonly waived: WaivedChecks;
+  readonly changes: ReadChanges;
+}
+
+/** A head start that a replay has adopted, and the result of its `replayEarly`. */
+export interface Adopted {
+  readonly headStart: HeadStart;
+  readonly finished: Promise<BegunReplay | undefined>;
 }
 
 export type ApplyResult =
@@ -92,6 +108,10 @@ const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transact
 
 const ERROR_REPLACED = 'a replay failed, and the rest of its changes could not be verified';
 
+const DAMAGED_HEAD_START = 'the changes of a head start were damaged, so they are fetched again';
+
+const SCHEMA_IN_HEAD_START = new PgError('40001', 'a transaction with a head start has changed the schema');
+
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
 /**
@@ -109,6 +129,12 @@ const QUERY_CANCELED = '57014';
 const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
 /** The minimum size of a transaction, in bytes, for combining its row changes into multi-row statements. */
 const BULK_SIZE = 4096;
+
+/**
+ * The lock_timeout of a head start, in milliseconds. It allows for momentary locks, such as that for extending a table,
+ * and ends long before a client's backend would look for a deadlock.
+ */
+const HEAD_START_LOCK_TIMEOUT = 50;
 
 const slotOf = (origin: string | undefined): string =>
   origin === undefined ? 'standin' : `apply${/\d*$/.exec(origin)?.[0]}`;
@@ -197,7 +223,7 @@ export class ApplySession {
     const role = this.#role;
     role.begin([], ATTEMPTS[0].writer);
     const mode = { careful: false, large: false, batching: undefined, isDecided: false };
-    const replay = this.#replayOf(gid, new WaivedChecks(role.asProxy, false), mode);
+    const replay = this.#replayOf({ gid }, new WaivedChecks(role.asProxy, false), mode);
     const hasLocks = this.#isHolding;
     try {
       replay.begin(hasLocks);
@@ -274,9 +300,62 @@ export class ApplySession {
     this.#cancelled ??= new PgError('57014', 'replay was cancelled');
   }
 
+  /**
+   * Replays a running transaction until its head start is adopted, and leaves the transaction open. Returns undefined
+   * after a rollback, if the head start is abandoned or fails. Never rejects.
+   */
+  async replayEarly(headStart: HeadStart): Promise<BegunReplay | undefined> {
+    if (this.#slotChanges > 0) await this.#changeSlot();
+    if (this.#stale) this.#clearCaches();
+    const role = this.#role;
+    const [{ careful, batching, writer }] = ATTEMPTS;
+    role.begin([], writer);
+    const waived = new WaivedChecks(role.asProxy, false);
+    const replay = this.#replayOf(headStart, waived, { careful, large: true, batching, isDecided: false }, true);
+    try {
+      replay.begin(false);
+      role.asProxy.once(`SET LOCAL lock_timeout = ${HEAD_START_LOCK_TIMEOUT}`);
+      // If a cancel request hit BEGIN, rows that were sent without waiting would be committed.
+      await replay.completeBatches();
+      const changes = await new EarlyChanges(headStart, replay, this.#pipeline, this.#connection).feed();
+      if (headStart.is('adopted')) return { replay, waived, changes };
+    } catch (error) {
+      const { sqlstate, message } = error as PgError;
+      const outcome = sqlstate === LOCK_NOT_AVAILABLE ? 'yielded' : 'failed';
+      if (headStart.is('adopted')) headStart.hooks.ended(outcome, message);
+      else headStart.abandon(outcome, message);
+    }
+    await this.#pipeline.settle();
+    // A failed rollback means a lost connection, which the close listener reports.
+    await this.#tryQuery(ROLLBACK);
+    this.#clearCaches();
+    return undefined;
+  }
+
+  /**
+   * Continues a head start as one additional attempt. Returns undefined if the ordinary attempts must follow, so that
+   * an error of the head start is never reported.
+   */
+  async #continue(gid: Gid, source: RecordSource, { headStart, finished }: Adopted): Promise<ApplyResult | undefined> {
+    const begun = await finished;
+    if (begun !== undefined) {
+      faultPoint('participant.head-start.adopted');
+      this.#role.asProxy.once('SET LOCAL lock_timeout = 0');
+      const changes = new VerifiedChanges(gid, source, true, begun.changes);
+      const outcome = await this.#complete(gid, changes, ATTEMPTS[0], begun);
+      if (outcome.type === 'prepared') headStart.hooks.ended('used', undefined);
+      else headStart.hooks.ended('failed', outcome.error.message);
+      if (outcome.type === 'prepared' || outcome.type === 'lost') return outcome;
+      if (isChecksumFailure(outcome.error)) this.#options.log?.warn({ err: outcome.error, gid }, DAMAGED_HEAD_START);
+    }
+    return this.#cancelled && { type: 'failed', error: this.#cancelled };
+  }
+
   /** Replays and prepares a transaction, making the attempts that attempts.ts lists. Never rejects. */
-  async apply(gid: Gid, source: RecordSource, next?: NextAttempt): Promise<ApplyResult> {
+  async apply(gid: Gid, source: RecordSource, next?: NextAttempt, adopted?: Adopted): Promise<ApplyResult> {
     this.#cancelled = undefined;
+    const continued = adopted && (await this.#continue(gid, source, adopted));
+    if (continued !== undefined) return continued;
     const waived = next?.waived ?? new WaivedChecks(this.#role.asProxy, source.isNext === true);
     next?.waived.moveTo(this.#role.asProxy);
     this.#expectsSessions ||= next?.expectsSessions === true;
@@ -339,18 +418,31 @@ export class ApplySession {
     if (sessions instanceof PgError) return { type: 'failed', error: sessions };
     const role = this.#role;
     role.begin(sessions, attempt.writer);
-    const replay = this.#replayOf(gid, waived, { careful, large, batching, isDecided: source.isDecided === true });
+    const replay = this.#replayOf({ gid }, waived, { careful, large, batching, isDecided: source.isDecided === true });
+    replay.begin(this.#isHolding);
+    this.#isHolding = false;
+    return await this.#complete(gid, changes, attempt, { replay, waived });
+  }
+
+  /** Replays the changes that are left, and prepares the transaction. */
+  async #complete(
+    gid: Gid,
+    changes: VerifiedChanges,
+    attempt: Attempt,
+    { replay, waived }: Pick<BegunReplay, 'replay' | 'waived'>,
+  ): Promise<ApplyResult | RetryableFailure> {
+    const { source } = changes;
+    const role = this.#role;
     let error: PgError | undefined;
     try {
-      replay.begin(this.#isHolding);
-      this.#isHolding = false;
       await changes.feed(replay, () => this.#onPiece(gid));
       await replay.finish(formatGidList(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
       // In these cases, wait for the results of all changes before sending PREPARE. Otherwise save that round trip, and
       // check the results after PREPARE.
-      if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
-      if (error === undefined && role.missedSession) {
+      if (attempt.careful || source.type === 'remote' || replay.changesSchema) error = await this.#pipeline.settle();
+      // A head start cannot know the client's settings, so it must not be lost to a message that no row needs.
+      if (error === undefined && role.missedSession && (!changes.isContinued || (await replay.needsSession()))) {
         this.#expectsSessions = true;
         return await this.#undo(ROLLBACK, SESSION_UNKNOWN, 'same');
       }
@@ -385,21 +477,26 @@ export class ApplySession {
     return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo(ROLLBACK, error, retry);
   }
 
-  #replayOf(gid: Gid, waived: WaivedChecks, mode: ReplayMode): TransactionReplay {
+  /** A head start gets its `gid` only later, and replays no schema statement. */
+  #replayOf(of: { readonly gid: Gid }, waived: WaivedChecks, mode: ReplayMode, isEarly = false): TransactionReplay {
+    const statements = (): ApplySessionOptions['statements'] => {
+      if (isEarly) throw SCHEMA_IN_HEAD_START;
+      return this.#options.statements;
+    };
     return new TransactionReplay(
       {
         role: this.#role,
         pipeline: this.#pipeline,
         waived,
         cache: this.#cache,
-        types: new NewTypes(gid, this.cachedTypes),
-        ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal, mode.isDecided),
-        nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
-        sequences: (content) => this.#options.statements.sequences(gid, content, mode.isDecided),
-        notifies: (transactions) => this.#options.notifications.addReplayed(gid, transactions),
-        schemaChanged: (mayRename) => this.#options.onDdl(gid, mayRename),
-        rolesChanged: () => this.#options.onRoles(gid),
-        analyzed: () => this.#options.onAnalyzed?.(gid),
+        types: new NewTypes(of.gid, this.cachedTypes),
+        ddl: (content, ordinal) => statements().ddl(of.gid, content, ordinal, mode.isDecided),
+        nestedDdl: (body, ordinal) => statements().nestedDdl(of.gid, body, ordinal),
+        sequences: (content) => this.#options.statements.sequences(of.gid, content, mode.isDecided),
+        notifies: (transactions) => this.#options.notifications.addReplayed(of.gid, transactions),
+        schemaChanged: (mayRename) => this.#options.onDdl(of.gid, mayRename),
+        rolesChanged: () => this.#options.onRoles(of.gid),
+        analyzed: () => this.#options.onAnalyzed?.(of.gid),
       },
       mode,
     );

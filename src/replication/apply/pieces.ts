@@ -24,7 +24,7 @@ export const isPlaceholder = (source: RecordSource): boolean => source.type === 
  * The sizes in bytes of the pieces in which a transaction's changes are fetched. Large pieces mean less work for sender
  * and receiver, but on a slow link one piece could take longer than the vote timeout.
  */
-const PIECE = 256 * 1024;
+export const PIECE = 256 * 1024;
 const LARGE_PIECE = 1024 * 1024;
 /** If a piece arrives within this many milliseconds, the next request asks for a large piece. */
 const FAST_READ_TIME = 100;

@@ -2,6 +2,7 @@ import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { cancelledResult } from './apply-pool.ts';
 import type { ApplyResult } from './apply-session.ts';
 import type { DatabasesInUse } from '../databases/databases-in-use.ts';
+import type { HeadStart } from '../head-start/head-start.ts';
 import { HotRows, type RowConflict } from './locks/hot-rows.ts';
 import type { Replay } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
@@ -14,6 +15,7 @@ export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheck
   /** The replays that the core has requested and whose results it has not yet received. */
   readonly open: Map<Gid, Replay>;
   readonly databases: DatabasesInUse;
+  readonly headStartOf: (gid: Gid) => HeadStart | undefined;
   readonly isUp: () => boolean;
   /** A counter that changes whenever the proxy reconnects to PostgreSQL. */
   readonly generation: () => number;
@@ -108,7 +110,7 @@ export class Replays {
       if (isUp()) this.#fail(gid, `database "${database}" is not replicated on this node`);
       return;
     }
-    replica.pool.apply(gid, source);
+    replica.pool.apply(gid, source, this.#options.headStartOf(gid));
     this.#watch.begin();
   }
 

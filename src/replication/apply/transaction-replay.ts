@@ -38,6 +38,7 @@ import { mayRename } from '../decode/object-names.ts';
 import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { ReplayRole } from './roles/role.ts';
+import { dependsOnSession } from './roles/session-dependence.ts';
 import type { ReplayMode, ReplayContext, ReplayedDdl } from './replay-context.ts';
 import { copyToWal, ReplayedNotifications } from './replayed-notifications.ts';
 import { RowChanges } from './rows/row-changes.ts';
@@ -202,6 +203,26 @@ export class TransactionReplay {
     cache.isTentative = false;
     this.#context.waived.begin();
     if (!isOpen) this.#role.asProxy.prepared(BEGIN);
+  }
+
+  /** Whether the tables that the replay has used need the client's settings. Wait for the pipeline first. */
+  needsSession(): Promise<boolean> {
+    return dependsOnSession(this.#role.catalog, this.#tables.values());
+  }
+
+  /** Returns the local table for a relation of the origin, if the replay has looked it up. */
+  tableOf(id: number): TableStatements | undefined {
+    return this.#tables.get(id);
+  }
+
+  /**
+   * Writes the batched rows and checks their foreign keys, in the middle of the replay. A delayed DELETE stays, because
+   * the next record may show that its row has moved.
+   */
+  async completeBatches(): Promise<void> {
+    this.changes.bulk?.flush();
+    if (this.#checks.isWorthChecking) await this.#checkPendingKeys();
+    await this.#settled();
   }
 
   #onRelation(bytes: Buffer): Promise<void> | undefined {

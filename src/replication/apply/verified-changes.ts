@@ -11,16 +11,30 @@ import type { TransactionReplay } from './transaction-replay.ts';
  */
 const INDEPENDENT_OF_CHANGES = /^(08|40|5[378])/;
 
+/** The state after a head start has read the first changes. `records` are read, but not yet replayed. */
+export interface ReadChanges {
+  readonly verifier: ChecksumVerifier;
+  readonly reader: RecordReader;
+  readonly records: Iterable<Buffer>;
+}
+
 /** Reads a transaction's changes for one replay attempt, and verifies their checksum while passing them on. */
 export class VerifiedChanges {
   readonly source: RecordSource;
   readonly #verifier: ChecksumVerifier;
+  readonly #begun: ReadChanges | undefined;
   #isRead = false;
 
-  constructor(gid: Gid, source: RecordSource, requiresChecksum: boolean) {
+  /** With `begun`, the source must be remote. */
+  constructor(gid: Gid, source: RecordSource, requiresChecksum: boolean, begun?: ReadChanges) {
     this.source = source;
+    this.#begun = begun;
     const isRequired = requiresChecksum && !(source.isDecided === true && isPlaceholder(source));
-    this.#verifier = new ChecksumVerifier({ gid, members: source.members, isRequired });
+    this.#verifier = begun?.verifier ?? new ChecksumVerifier({ gid, members: source.members, isRequired });
+  }
+
+  get isContinued(): boolean {
+    return this.#begun !== undefined;
   }
 
   /**
@@ -30,14 +44,15 @@ export class VerifiedChanges {
    */
   async feed(replay: TransactionReplay, onPiece: () => void): Promise<void> {
     const { source } = this;
-    const reader = new RecordReader();
+    const reader = this.#begun?.reader ?? new RecordReader();
     if (source.type === 'inline') {
       const bytes = bufferOf(source.data);
       this.#verifier.push(bytes);
       this.#finish();
       await replayAll(replay, reader.push(bytes, replay.takeRun));
     } else {
-      for await (const bytes of pieces(source)) {
+      await replayAll(replay, this.#begun?.records ?? []);
+      for await (const bytes of pieces(source, this.#verifier.received)) {
         this.#verifier.push(bytes);
         onPiece();
         await replayAll(replay, reader.push(bytes, replay.takeRun));

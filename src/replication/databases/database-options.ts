@@ -8,6 +8,7 @@ import type { ApplyResult } from '../apply/apply-session.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { ReplicaEvents } from '../events.ts';
+import type { Offers } from '../head-start/offers.ts';
 import type { SlotUser } from '../slots/database-slots.ts';
 import type { Retention } from '../history/history-slot.ts';
 import type { UnpreparedTransactions } from '../commit/unprepared-transactions.ts';
@@ -36,6 +37,7 @@ export interface DatabaseReplicaOptions {
   /** The number of parallel committers if the commit order is "relaxed". */
   readonly committers: number;
   readonly spool: TransactionSpool;
+  readonly offers: Offers;
   readonly notifications: Notifications;
   readonly unprepared: UnpreparedTransactions;
   readonly walIndex: SharedWalIndex;

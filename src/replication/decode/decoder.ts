@@ -48,6 +48,10 @@ export interface DecoderOptions extends WalsenderOptions {
   readonly isQuiet?: boolean;
   /** Called repeatedly while the changes of a transaction in `Decoder.large` arrive. */
   readonly onLargeStream?: () => void;
+  /** Called after each block of a streamed transaction. */
+  readonly onBlock?: (streamed: Streamed) => void;
+  /** Whether peers may have bytes of the transaction that a rollback to a savepoint can still undo. */
+  readonly isTentative?: (streamed: Streamed) => boolean;
 }
 
 /** The number of decoded bytes between two calls of `handlers.decoding`. */
@@ -233,11 +237,12 @@ export class Decoder {
   /**
    * Supplies the gid of a streamed transaction, so that peers can already fetch its first changes. pgoutput itself
    * sends the gid only at the end. Returns false if the transaction is not wanted, is no longer being streamed, or may
-   * have to be decoded again.
+   * have to be decoded again. Also returns false while a replay could continue a head start that is later undone.
    */
   offer(xid: number, gid: Gid): boolean {
     const streamed = this.#streamed.find(xid);
     if (streamed === undefined || this.#options.schemaChangedSince(streamed.snapshotLoss.since)) return false;
+    if (this.#options.isTentative?.(streamed) === true) return false;
     return this.#streamed.offer(xid, gid, (name) => this.#wants(name));
   }
 
@@ -323,7 +328,10 @@ export class Decoder {
     if (isLargeStream(streamed)) this.#options.onLargeStream?.();
     if (bytes[at] === Message.streamStop) {
       streamed.snapshotLoss.onBlockEnd(position);
-      return this.#streamed.stop();
+      this.#streamed.stop();
+      // An unprepared transaction ends within a block.
+      if (this.#streamed.find(streamed.xid) === streamed) this.#options.onBlock?.(streamed);
+      return;
     }
     streamed.snapshotLoss.onMessage(position);
     if (bytes[at] === Message.origin) {

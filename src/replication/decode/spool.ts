@@ -140,6 +140,12 @@ export class TransactionSpool {
     else this.#write(gid, t);
   }
 
+  /** Writes the bytes that are in memory to the file, so that they can be read before the transaction is complete. */
+  spill(gid: Gid): void {
+    const t = this.#transactions.get(gid);
+    if (t !== undefined) this.#write(gid, t);
+  }
+
   /**
    * Discards a transaction whose decoding was interrupted, so that it can be decoded again. But if readers may already
    * have part of it, marks it as failed: a second decoding may produce different bytes, which would not fit that part.
@@ -174,6 +180,7 @@ export class TransactionSpool {
     t.writing = t.writing.then(() => {
       t.written = Math.min(t.written, length);
       t.rewinding -= 1;
+      this.#wake(t);
     });
   }
 

@@ -7,6 +7,7 @@ import type { ConnectionOptions } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { UnpreparedTransactions } from '../commit/unprepared-transactions.ts';
 import type { ReplicaEvents } from '../events.ts';
+import type { Offers } from '../head-start/offers.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from '../databases/known-schema.ts';
 import type { Notifications } from '../notifications.ts';
@@ -26,6 +27,7 @@ export interface SpoolingDecoderOptions extends Pick<
   readonly slot: string;
   readonly control: ControlClient;
   readonly spool: TransactionSpool;
+  readonly offers: Offers;
   readonly schema: KnownSchema;
   readonly locks: LockCompletion;
   readonly notifications: Notifications;
@@ -46,7 +48,7 @@ const QUERY_INTERVAL = 100;
 
 /** Creates a decoder that writes one database's local transactions to the spool, where other nodes fetch them. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
-  const { connection, slot, spool, schema, locks } = options;
+  const { connection, slot, spool, offers, schema, locks } = options;
   const { key, own, events, closed, log } = options;
   let nextQueryAt = 0;
   const offerIfPrepared = async (xid: number): Promise<void> => {
@@ -66,7 +68,9 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     statusInterval: 1000,
     isQuiet: options.isQuiet,
     needsReplacement: replacementTest(options.control, slot, log),
-    streams: spool,
+    streams: offers.store,
+    onBlock: (streamed) => offers.onBlock(streamed, key),
+    isTentative: (streamed) => offers.isTentative(streamed),
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),
     secrets: options.secrets,

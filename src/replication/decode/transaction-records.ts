@@ -231,7 +231,7 @@ export class TransactionRecords {
 
   /** Emits the remaining records, and returns the changed tables. */
   end(): ChangedTables {
-    this.#flush();
+    this.flush();
     this.#copier = undefined;
     this.#described = undefined;
     return this.#changed;
@@ -373,7 +373,7 @@ export class TransactionRecords {
     if (!apart) this.#copy(bytes, at, end);
     this.#length = needed;
     this.#count += 1;
-    if (apart || needed >= CHUNK) this.#flush();
+    if (apart || needed >= CHUNK) this.flush();
     if (!apart) return;
     const body = bytes.subarray(at, end);
     this.#checksum = extendChecksum(this.#checksum, body, 0);
@@ -386,7 +386,8 @@ export class TransactionRecords {
     else (this.#copier ??= new Copier()).copy(bytes, at, end, this.#buffer, this.#length + 4);
   }
 
-  #flush(): void {
+  /** Emits the buffered records. */
+  flush(): void {
     if (this.#length === 0) return;
     this.#updateChecksum();
     const records = this.#buffer.subarray(0, this.#length);

@@ -88,7 +88,7 @@ it("a group's transactions are committed by idle apply sessions, all at the time
     connection: options,
     sessions: 2,
     statementCache: 1,
-    standIns: { take: () => undefined, forget: () => undefined },
+    standIns: { has: () => false, take: () => undefined, forget: () => undefined },
     roomForStandIns: () => Promise.resolve(0),
     originPrefix: 'pgmm_apply_1_',
     holdOrigin: (session, origin) => holdOrigin(session, control, origin),

@@ -367,7 +367,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         connection: pair.connection(pair.target),
         sessions: 3,
         statementCache: 50,
-        standIns: { take: () => undefined, forget: () => undefined },
+        standIns: { has: () => false, take: () => undefined, forget: () => undefined },
         roomForStandIns: () => Promise.resolve(0),
         originPrefix: 'pgmm_pool_',
         holdOrigin: (connection, name) => holdOrigin(connection, pair.control, name),

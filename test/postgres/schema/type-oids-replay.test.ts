@@ -19,7 +19,7 @@ beforeAll(async () => {
     ...pair.sessionOptions,
     sessions: 1,
     originPrefix: 'pgmm_pool_',
-    standIns: { take: () => undefined, forget: () => undefined },
+    standIns: { has: () => false, take: () => undefined, forget: () => undefined },
     roomForStandIns: () => Promise.resolve(0),
     cancelBackend: () => Promise.resolve(),
     applied: (gid, result) => onApplied(gid, result),

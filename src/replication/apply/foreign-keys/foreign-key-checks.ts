@@ -93,6 +93,11 @@ export class ForeignKeyChecks {
     return this.#checks.size > MAX_PENDING_KEYS + 2 * this.#left;
   }
 
+  /** Whether most keys have not been checked yet. */
+  get isWorthChecking(): boolean {
+    return this.#checks.size > 2 * this.#left;
+  }
+
   get size(): number {
     return this.#checks.size;
   }

@@ -22,6 +22,8 @@ export interface Blocked {
 /** Matches the start of a statement that replays rows, and captures the quoted table name. */
 const REPLAYS_ROWS = String.raw`^(?:UPDATE|DELETE FROM|INSERT INTO|COPY) (?:ONLY )?((?:"[^"]*")+\.(?:"[^"]*")+) `;
 
+const WAITS_FOR_LOCK = `a.wait_event_type = 'Lock' AND a.wait_event NOT IN ('extend', 'page', 'frozenid', 'spectoken')`;
+
 /**
  * Returns the blockers of each backend in $1 that waits for a lock. PID 0 means a prepared transaction.
  *
@@ -40,11 +42,18 @@ FROM (
     THEN pg_catalog.substring(a.query, '${REPLAYS_ROWS}') END OFFSET 0
 ) t (quoted)
 WHERE pg_catalog.cardinality(b.blockers) > 0
-  AND a.wait_event_type = 'Lock' AND a.wait_event NOT IN ('extend', 'page', 'frozenid', 'spectoken')`;
+  AND ${WAITS_FOR_LOCK}`;
 
 const ALL_WAITS = `
 SELECT w.pid, pg_catalog.pg_blocking_pids(w.pid) AS blockers
 FROM (SELECT DISTINCT pid FROM pg_catalog.pg_locks WHERE NOT granted) w`;
+
+/** Returns the backends in $1 for which another backend waits, except for a momentary lock. */
+const AWAITED = `
+SELECT DISTINCT b.pid FROM (
+  SELECT a.pid FROM pg_catalog.pg_stat_get_activity(NULL) a WHERE ${WAITS_FOR_LOCK} OFFSET 0
+) w, pg_catalog.unnest(pg_catalog.pg_blocking_pids(w.pid)) b (pid)
+WHERE b.pid = ANY ($1::pg_catalog.int4[])`;
 
 /**
  * Returns the gids of the prepared transactions that block the backends in $1. The locks of a prepared transaction have
@@ -101,6 +110,11 @@ export async function findBlockers(client: ControlClient, pids: readonly number[
 export async function readAllWaits(client: ControlClient): Promise<Map<number, readonly number[]>> {
   const { rows } = await client.ask<{ pid: number; blockers: number[] }>({ name: 'pgmm_waits', text: ALL_WAITS });
   return new Map(rows.map(({ pid, blockers }) => [pid, blockers]));
+}
+
+export async function readAwaited(client: ControlClient, pids: readonly number[]): Promise<number[]> {
+  const { rows } = await client.ask<{ pid: number }>({ name: 'pgmm_awaited', text: AWAITED, values: [pids] });
+  return rows.map(({ pid }) => pid);
 }
 
 /** Removes the prefix `public.` from a table name for errors and metrics, as PostgreSQL does by default. */

@@ -5,17 +5,19 @@ import type { Gid } from '../../../runtime/ids.ts';
 import { readDecoderBlockers, type DecoderBlocker } from '../../decode/decoder-blockers.ts';
 import type { ApplyPool } from '../apply-pool.ts';
 import { BackendProgress } from './backend-progress.ts';
-import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
+import { findBlockers, readAllWaits, readAwaited, type Blocked } from './blockers.ts';
 import { PROCESS_KIND, readProcessKinds, type ProcessKind } from './process-kinds.ts';
 import { findUsers, resolveLocks, type ResolvedLocks } from './table-users.ts';
 
-type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf'>;
+type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf' | 'headStarts'>;
 
 /**
  * The settings of the connection for LockQueries. Planning its prepared queries takes longer than running them, and the
  * cached plans must stay fast while the catalogs grow.
  */
 export const LOCK_QUERY_SETTINGS = { plan_cache_mode: 'force_generic_plan', enable_seqscan: 'off' };
+
+const BACKEND_OF = 'SELECT pid FROM pg_catalog.pg_stat_get_activity(NULL) WHERE backend_xid = $1::pg_catalog.xid';
 
 /** Queries PostgreSQL for the lock waits and the progress of one database's replays. */
 export class LockQueries {
@@ -33,8 +35,16 @@ export class LockQueries {
   async blocked(age: number, isDue: (gid: Gid) => boolean): Promise<{ gid: Gid; blocked: Blocked }[]> {
     const running = new Map([...this.#pool.runningSince(performance.now() - age)].filter(([, gid]) => isDue(gid)));
     if (running.size === 0) return [];
+    const before = this.#pool.headStarts;
     const found = await findBlockers(this.#client, [...running.keys()]);
+    // A head start conflicts with nothing. Its session may have begun a replay during the query.
+    const headStarts = [...before, ...this.#pool.headStarts];
     return found.flatMap((blocked) => {
+      const { holder, between } = blocked;
+      const pids = holder.type === 'backend' ? [...between, holder.pid] : between;
+      const inTheWay = headStarts.filter(({ pid }) => pids.includes(pid));
+      for (const { headStart } of inTheWay) headStart.abandon('yielded', 'a replay waits for its locks');
+      if (inTheWay.length > 0) return [];
       // The apply session may have begun another transaction during the query.
       const gid = this.#pool.gidOf(blocked.pid);
       return gid !== undefined && gid === running.get(blocked.pid) ? [{ gid, blocked }] : [];
@@ -52,6 +62,16 @@ export class LockQueries {
   /** Returns the backends of the whole server that wait for a lock, each with its blockers. */
   allWaits(): Promise<ReadonlyMap<number, readonly number[]>> {
     return readAllWaits(this.#client);
+  }
+
+  /** Returns those of these backends for whose locks another backend waits. */
+  blockersAmong(pids: readonly number[]): Promise<number[]> {
+    return readAwaited(this.#client, pids);
+  }
+
+  /** Returns the backend that is running a transaction. */
+  async backendOf(xid: number): Promise<number | undefined> {
+    return (await this.#client.ask<{ pid: number }>(BACKEND_OF, [String(xid)])).rows.at(0)?.pid;
   }
 
   processKinds(pids: readonly number[]): Promise<ReadonlyMap<number, ProcessKind>> {

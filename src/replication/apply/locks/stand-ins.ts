@@ -107,6 +107,10 @@ export class StandIns {
     for (const gid of this.#all.keys()) this.drop(gid);
   }
 
+  has(gid: Gid): boolean {
+    return this.#all.has(gid);
+  }
+
   /** Hands the stand-in's session, if any, to the replay of its transaction. */
   take(gid: Gid): Promise<ApplySession | undefined> | undefined {
     const standIn = this.#all.get(gid);

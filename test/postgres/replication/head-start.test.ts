@@ -1,0 +1,342 @@
+/** The other nodes replay a large transaction of node 1 while it runs. */
+import type pg from 'pg';
+import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { openClient } from '../../support/clients.ts';
+import { useCluster } from '../../support/fixture.ts';
+import { FLUSH, headStartsOf, OPEN_REPLAYS, type HeadStartCounts } from '../../support/head-starts.ts';
+import { BOTH_VERSIONS } from '../../support/postgres.ts';
+import { NO_LEASE } from '../../support/running-cluster.ts';
+import { waitFor } from '../../support/wait-for.ts';
+
+const PEERS = [2, 3];
+const LIMIT = { timeoutMs: 60_000 };
+
+/** Inserts 1 kB for each ID. 2,000 rows are enough for a head start. */
+const rows = (first: number, last: number, table = 't'): string =>
+  `INSERT INTO ${table} (id, s) SELECT i, repeat('x', 1000) FROM generate_series(${first}, ${last}) i`;
+
+const SCHEMA = `
+  CREATE TABLE t (id int PRIMARY KEY, s text);
+  CREATE TABLE small (id int PRIMARY KEY, s text);
+  CREATE TABLE other (id int PRIMARY KEY, s text);
+  CREATE TABLE child (id int PRIMARY KEY, s text, parent int DEFAULT 1 REFERENCES small DEFERRABLE);
+  CREATE TABLE keyless (id int, s text);
+  CREATE TABLE parts (id int PRIMARY KEY, s text) PARTITION BY RANGE (id);
+  CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (10000);
+  CREATE TABLE high PARTITION OF parts DEFAULT;
+  CREATE FUNCTION zone(int) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN current_setting('TimeZone'); END $$;
+  CREATE TABLE zoned (id int PRIMARY KEY, s text, zone text GENERATED ALWAYS AS (zone(id)) STORED)`;
+
+describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin }) => {
+  const c = useCluster({ postgresBin, asSuperuser: true, settings: { apply: { sessions: 4 } } });
+  let servers: pg.Client[];
+  let before: HeadStartCounts[];
+  let batch: pg.Client;
+
+  beforeAll(() => c.on(1, SCHEMA));
+  beforeEach(async () => {
+    await c.on(1, 'TRUNCATE t, small, other, child, keyless, parts, zoned', rows(1, 3, 'small'));
+    servers = await Promise.all([1, 2, 3].map((node) => c.direct(node)));
+    before = await Promise.all([1, 2, 3].map((node) => headStartsOf(c.cluster, node)));
+    batch = await c.connect(1);
+  });
+  afterEach(() => c.expectSame());
+
+  /** Returns the increase of a node's metrics during this test. */
+  async function counts(node: number): Promise<HeadStartCounts> {
+    const now = Object.entries(await headStartsOf(c.cluster, node)) as [keyof HeadStartCounts, number][];
+    return Object.fromEntries(now.map(([name, value]) => [name, value - before[node - 1][name]])) as HeadStartCounts;
+  }
+
+  async function reach(name: keyof HeadStartCounts, least: number, nodes = PEERS): Promise<void> {
+    await servers[0].query(FLUSH);
+    for (const node of nodes) {
+      const options = { ...LIMIT, describe: () => counts(node) };
+      await waitFor(`node ${node} has ${least} ${name}`, async () => (await counts(node))[name] >= least, options);
+    }
+  }
+
+  /** Begins the batch with these statements and 2,000 rows, and waits until both peers have replayed most of that. */
+  async function begin(first = ''): Promise<void> {
+    await batch.query(`BEGIN; ${first}; ${rows(1, 2000)}`);
+    await reach('rows', 1000);
+  }
+
+  async function commit(expected: Partial<HeadStartCounts> = { used: 1, failed: 0 }, nodes = PEERS): Promise<void> {
+    await batch.query('COMMIT');
+    for (const node of nodes) expect(await counts(node)).toMatchObject(expected);
+  }
+
+  async function nothingIsOpen(): Promise<void> {
+    for (const server of servers)
+      await waitFor('no replay is open', async () => (await server.query(OPEN_REPLAYS)).rowCount === 0, LIMIT);
+  }
+
+  const count = async (from: string): Promise<number> => Number((await c.rows(`SELECT count(*) FROM ${from}`))[0][0]);
+
+  it('replays rows before COMMIT, and shows them only afterwards', async () => {
+    const listener = await c.connect(2);
+    const payloads: unknown[] = [];
+    await listener.on('notification', ({ payload }) => payloads.push(payload)).query('LISTEN news');
+    await begin(`NOTIFY news, 'early'`);
+    await batch.query('UPDATE t SET s = upper(s) WHERE id > 500; DELETE FROM t WHERE id <= 100');
+    await reach('rows', 3000);
+    expect([await count('t'), payloads]).toEqual([0, []]);
+    await commit();
+    expect([await count('t'), await count(`t WHERE s LIKE 'X%'`)]).toEqual([1900, 1500]);
+    await waitFor('the notification arrives', () => payloads.length > 0);
+    expect(payloads).toEqual(['early']);
+  });
+
+  it('replays COPY, a script of small statements, and a table without a key', async () => {
+    await batch.query('BEGIN');
+    for (let id = 1; id <= 1050; id++) await batch.query(`INSERT INTO keyless VALUES (${id % 7}, repeat('x', 1800))`);
+    await reach('rows', 600);
+    await batch.query(`DELETE FROM keyless WHERE id = 1; COPY t FROM PROGRAM 'seq -f "%.0f,x" 1 100000' (FORMAT csv)`);
+    await reach('rows', 80_000);
+    await commit();
+    expect([await count('keyless'), await count('t')]).toEqual([900, 100_000]);
+  });
+
+  it('is not offered by a node that replays it, or for a session that bypasses the proxy', async () => {
+    // The setting makes the changes begin with a logical message.
+    await batch.query('BEGIN; UPDATE other SET s = s');
+    await batch.query(`SET LOCAL TimeZone = 'UTC'`);
+    await batch.query(rows(1, 3000, 'keyless'));
+    await servers[2].query(`BEGIN; ${rows(1, 3000, 'other')}`);
+    await reach('rows', 2000);
+    // These commits follow the open transactions in the WAL of nodes 2 and 3.
+    for (const node of PEERS) await c.on(node, rows(10 + node, 10 + node, 'small'));
+    await commit({ used: 1, withdrawn: 0, yielded: 0, failed: 0 });
+    await servers[2].query('ROLLBACK');
+    expect(await counts(1)).toEqual({ rows: 0, used: 0, withdrawn: 0, yielded: 0, failed: 0 });
+  });
+
+  it('replays a procedure that commits', async () => {
+    await servers[0].query('BEGIN; LOCK other');
+    const call = batch.query(`DO $$ BEGIN ${rows(1, 2000)}; PERFORM FROM other; COMMIT; END $$`);
+    const holder = servers[0];
+    servers[0] = await c.direct(1);
+    await reach('rows', 1000);
+    await holder.query('ROLLBACK');
+    await call;
+    expect([await count('t'), (await counts(2)).used]).toEqual([2000, 1]);
+  });
+
+  it('replays in a database whose decoder was suspended', async () => {
+    await c.on(1, 'CREATE DATABASE idle');
+    batch = await openClient(new URL('/idle', c.cluster.node(1).uri).href);
+    await batch.query('CREATE TABLE t (id int PRIMARY KEY, s text)');
+    const decoders = `SELECT FROM pg_stat_activity WHERE datname = 'idle' AND application_name LIKE '%decoder'`;
+    await waitFor('the decoder is suspended', async () => (await servers[0].query(decoders)).rowCount === 0);
+    await batch.query(`BEGIN; ${rows(1, 2000)}`);
+    // A suspension lasts for at least 15 seconds.
+    const resumed = async (): Promise<boolean> => (await servers[0].query(decoders)).rowCount === 1;
+    await waitFor('the decoder is resumed', resumed, { timeoutMs: 12_000 });
+    await reach('rows', 1000);
+    await commit();
+  });
+
+  it.each([
+    ['ROLLBACK', () => batch.query('ROLLBACK')],
+    ['an error', () => expect(batch.query('SELECT 1 / 0')).rejects.toThrow('division by zero')],
+    ['a disconnection', () => batch.end()],
+  ])('leaves nothing after %s', async (_name, end) => {
+    await begin();
+    await end();
+    await reach('withdrawn', 1);
+    await nothingIsOpen();
+    await c.on(2, rows(1, 10));
+    expect(await count('t')).toBe(10);
+  });
+
+  it('replays subtransactions, and keeps its work after a small rollback', async () => {
+    await begin('SAVEPOINT a');
+    await batch.query(`DO $$ BEGIN FOR i IN 1990..4000 LOOP
+      BEGIN INSERT INTO keyless VALUES (i); INSERT INTO t VALUES (i, repeat('y', 1000));
+      EXCEPTION WHEN unique_violation THEN END;
+    END LOOP; END $$; RELEASE a`);
+    await reach('rows', 4500);
+    await commit({ used: 1, withdrawn: 0, failed: 0 });
+    expect([await count('t'), await count('keyless')]).toEqual([4000, 2000]);
+  });
+
+  it.each([
+    ['many rows', rows(2001, 4000), 3000],
+    // PostgreSQL does not report the abort of a subtransaction with so many TOAST chunks.
+    [
+      'a large value',
+      `INSERT INTO t SELECT 2001, string_agg(md5(i::text), '') FROM generate_series(1, 300000) i`,
+      2000,
+    ],
+  ])('starts again after a rollback of %s that it has received', async (_name, undone, replayed) => {
+    await begin();
+    await batch.query(`SAVEPOINT a; ${undone}`);
+    await reach('rows', replayed);
+    await batch.query(`ROLLBACK TO a; RELEASE a; ${rows(3001, 6000)}`);
+    await reach('withdrawn', 1);
+    await reach('rows', replayed + 1900);
+    await commit({ used: 1, withdrawn: 1, failed: 0 });
+    expect(await c.rows('SELECT count(*), sum(id) FROM t')).toEqual([['5000', '15502500']]);
+  });
+
+  it('commits no row that is rolled back just before COMMIT', async () => {
+    await begin();
+    await batch.query(`SAVEPOINT a; ${rows(2001, 4000)}`);
+    await reach('rows', 3000);
+    await batch.query('ROLLBACK TO a');
+    await commit({ withdrawn: 1, failed: 0 });
+    expect(await count('t')).toBe(2000);
+  });
+
+  it('waits for the commits on which later changes depend', async () => {
+    await begin();
+    // Node 2 cannot commit while the backend of its committer is stopped.
+    const committers = `SELECT pid FROM pg_stat_activity
+      WHERE application_name = 'pgmm committer' AND datname = current_database()`;
+    const pids = (await servers[1].query<{ pid: number }>(committers)).rows.map(({ pid }) => pid);
+    const writer = await c.connect(1);
+    await writer.query('SET synchronous_commit = local');
+    for (const pid of pids) process.kill(pid, 'SIGSTOP');
+    const written = writer.query(rows(1, 5, 'other'));
+    try {
+      await waitFor('node 1 has the rows', async () => (await servers[0].query('TABLE other')).rowCount === 5);
+      await batch.query(`UPDATE other SET s = 'seen'; ${rows(2001, 4000)}`);
+      await reach('rows', 3000, [3]);
+      expect((await counts(2)).rows).toBeLessThanOrEqual(2000);
+    } finally {
+      for (const pid of pids) process.kill(pid, 'SIGCONT');
+    }
+    await written;
+    await reach('rows', 3000);
+    await commit();
+    expect(await count(`other WHERE s = 'seen'`)).toBe(5);
+  });
+
+  it('checks foreign keys early, and accepts a parent that comes later', async () => {
+    await begin(`SET CONSTRAINTS ALL DEFERRED; ${rows(1, 5, 'child')}; INSERT INTO child VALUES (6, '', 9)`);
+    const locked = servers[1].query('SELECT FROM small WHERE id = 1 FOR UPDATE NOWAIT');
+    await expect(locked).rejects.toMatchObject({ code: '55P03' });
+    await batch.query(rows(9, 9, 'small'));
+    await commit();
+    expect(await count('child')).toBe(6);
+  });
+
+  it('continues beside writers of other rows and tables on all nodes', async () => {
+    let id = 100_000;
+    const writers = await c.writers([1, 2, 3], (client) => client.query(rows(++id, id, id % 2 ? 't' : 'other')));
+    await begin();
+    await writers.advance(5);
+    await batch.query(rows(2001, 4000));
+    await reach('rows', 3000);
+    await commit();
+    await writers.stop();
+  });
+
+  it('yields to a session that waits for its lock', async () => {
+    await begin(`UPDATE small SET s = 'batch' WHERE id = 1`);
+    await servers[1].query('SELECT FROM small WHERE id = 1 FOR UPDATE');
+    await commit({ used: 0, yielded: 1 }, [2]);
+    expect([await count('t'), (await counts(3)).used]).toEqual([2000, 1]);
+  });
+
+  it('yields instead of waiting for a lock, and aborts nobody', async () => {
+    const local = await c.connect(2);
+    await local.query(`${NO_LEASE}; BEGIN; UPDATE small SET s = 'local' WHERE id = 1`);
+    await batch.query(`BEGIN; UPDATE small SET s = 'batch' WHERE id = 1; ${rows(1, 2000)}`);
+    await reach('yielded', 1, [2]);
+    await batch.query('ROLLBACK');
+    await local.query('COMMIT');
+    expect(await c.rows('SELECT s FROM small WHERE id = 1')).toEqual([['local']]);
+  });
+
+  it('has no priority in a conflict with a writer of another node', async () => {
+    await batch.query(NO_LEASE);
+    await begin(`UPDATE small SET s = 'batch' WHERE id = 1`);
+    await (await c.connect(2)).query(`UPDATE small SET s = 'local' WHERE id = 1`);
+    await expect(batch.query('COMMIT')).rejects.toMatchObject({ code: '40001' });
+    await nothingIsOpen();
+    expect([await count('t'), await count(`small WHERE s = 'local'`)]).toEqual([0, 1]);
+  });
+
+  it('lets a writer of the same row wait for the transaction, as on one server', async () => {
+    await begin(`UPDATE small SET s = 'batch' WHERE id = 1`);
+    const waiter = (await c.connect(2)).query(`BEGIN; UPDATE small SET s = s || '+' WHERE id = 1; COMMIT`);
+    await reach('yielded', 1);
+    await commit({ used: 0, failed: 0 });
+    await waiter;
+    expect([await count('t'), await count(`small WHERE s = 'batch+'`)]).toEqual([2000, 1]);
+  });
+
+  it.each([
+    ['NOWAIT', 'SELECT FROM small FOR UPDATE NOWAIT', 3],
+    ['SKIP LOCKED', 'SELECT FROM small FOR UPDATE SKIP LOCKED', 3],
+    ['LOCK TABLE', 'LOCK small NOWAIT', null],
+  ])('is not noticed by %s after a rollback that the decoder has not read', async (_name, sql, found) => {
+    await begin(`UPDATE small SET s = 'batch'`);
+    const idle = `SELECT pid FROM pg_stat_activity
+      WHERE application_name LIKE '%decoder' AND datname = current_database() AND wait_event ILIKE '%WaitForWal'`;
+    const { pid } = await waitFor('the walsender is idle', async () =>
+      (await servers[0].query<{ pid: number }>(idle)).rows.at(0),
+    );
+    const client = await c.connect(2);
+    process.kill(pid, 'SIGSTOP');
+    try {
+      await batch.query('ROLLBACK');
+      await client.query('BEGIN');
+      expect((await client.query(sql)).rowCount).toBe(found);
+      await client.query('ROLLBACK');
+    } finally {
+      process.kill(pid, 'SIGCONT');
+    }
+    // Let the reservation of `small` end, which would deny later tests their head starts.
+    await waitFor('a head start may use the table', async () => {
+      const { used } = await counts(2);
+      await c.on(1, `UPDATE small SET s = ''`, rows(1, 6000), 'DELETE FROM t');
+      return (await counts(2)).used > used;
+    });
+  });
+
+  it('yields to a schema change of another session', async () => {
+    await begin();
+    await c.on(1, 'ALTER TABLE other ALTER s SET DEFAULT 1');
+    await commit({ used: 0, yielded: 1 });
+    expect(await count('t')).toBe(2000);
+  });
+
+  it('is withdrawn when its transaction changes the schema', async () => {
+    await begin();
+    await batch.query(`CREATE TABLE late (LIKE t); ${rows(1, 1000, 'late')}`);
+    await reach('withdrawn', 1);
+    await commit({ used: 0, failed: 0 });
+    expect([await count('t'), await count('late')]).toEqual([2000, 1000]);
+  });
+
+  it('takes at most half of the apply sessions', async () => {
+    const batches = [batch, await c.connect(1), await c.connect(1)];
+    for (const [at, client] of batches.entries()) await client.query(`BEGIN; ${rows(at * 2000, at * 2000 + 1999)}`);
+    await reach('rows', 3000);
+    await c.on(1, rows(1, 1, 'other'));
+    expect((await servers[1].query(OPEN_REPLAYS)).rowCount).toBe(2);
+    for (const client of batches) await client.query('COMMIT');
+    expect(await count('t')).toBe(6000);
+  });
+
+  it('leaves a move between partitions until COMMIT, because its replay can lock a partition', async () => {
+    await begin(rows(1, 500, 'parts'));
+    await batch.query(`UPDATE parts SET id = id + 10000; ${rows(2001, 4000)}`);
+    await reach('rows', 2501);
+    expect((await counts(2)).rows).toBe(2501);
+    await commit();
+    expect([await count('low'), await count('high'), await count('t')]).toEqual([0, 500, 4000]);
+  });
+
+  it("replays a table that depends on the client's settings only with those settings", async () => {
+    await begin(`SET LOCAL TimeZone = 'Asia/Tokyo'`);
+    await batch.query(rows(1, 1000, 'zoned'));
+    await reach('rows', 2000);
+    expect((await counts(2)).rows).toBe(2000);
+    await commit({ used: 0, failed: 1 });
+    expect(await count(`zoned WHERE zone = 'Asia/Tokyo'`)).toBe(1000);
+  });
+});
