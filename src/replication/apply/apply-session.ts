@@ -441,8 +441,8 @@ export class ApplySession {
       // In these cases, wait for the results of all changes before sending PREPARE. Otherwise save that round trip, and
       // check the results after PREPARE.
       if (attempt.careful || source.type === 'remote' || replay.changesSchema) error = await this.#pipeline.settle();
-      // A head start cannot know the client's settings, so it must not be lost to a message that no row needs.
-      if (error === undefined && role.missedSession && (!changes.isContinued || (await replay.needsSession()))) {
+      // Avoid a needless rollback, which would lose a head start's work or a stand-in's locks.
+      if (error === undefined && role.missedSession && (await replay.needsSession())) {
         this.#expectsSessions = true;
         return await this.#undo(ROLLBACK, SESSION_UNKNOWN, 'same');
       }

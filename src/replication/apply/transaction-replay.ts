@@ -38,7 +38,7 @@ import { mayRename } from '../decode/object-names.ts';
 import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { ReplayRole } from './roles/role.ts';
-import { dependsOnSession } from './roles/session-dependence.ts';
+import { arePlain } from './roles/plain-tables.ts';
 import type { ReplayMode, ReplayContext, ReplayedDdl } from './replay-context.ts';
 import { copyToWal, ReplayedNotifications } from './replayed-notifications.ts';
 import { RowChanges } from './rows/row-changes.ts';
@@ -205,9 +205,9 @@ export class TransactionReplay {
     if (!isOpen) this.#role.asProxy.prepared(BEGIN);
   }
 
-  /** Whether the tables that the replay has used need the client's settings. Wait for the pipeline first. */
-  needsSession(): Promise<boolean> {
-    return dependsOnSession(this.#role.catalog, this.#tables.values());
+  /** Whether the replay may have needed the client's settings. Wait for the pipeline first. */
+  async needsSession(): Promise<boolean> {
+    return this.changesSchema || !(await arePlain(this.#role.catalog, [...this.#tables.values()]));
   }
 
   /** Returns the local table for a relation of the origin, if the replay has looked it up. */

@@ -33,10 +33,6 @@ export class VerifiedChanges {
     this.#verifier = begun?.verifier ?? new ChecksumVerifier({ gid, members: source.members, isRequired });
   }
 
-  get isContinued(): boolean {
-    return this.#begun !== undefined;
-  }
-
   /**
    * Passes all records to the replay. If all changes are in memory, their checksum is verified first. A large
    * transaction arrives in pieces, and is verified only after the last piece. `onPiece` is called for each piece, and

@@ -11,7 +11,7 @@ import {
 import { faultPoint } from '../../runtime/fault-points.ts';
 import { RecordReader } from '../apply/record-reader.ts';
 import type { RolePipeline } from '../apply/roles/role-pipeline.ts';
-import { dependsOnSession } from '../apply/roles/session-dependence.ts';
+import { arePlain } from '../apply/roles/plain-tables.ts';
 import type { TableStatements } from '../apply/rows/statements.ts';
 import type { TransactionReplay } from '../apply/transaction-replay.ts';
 import type { ReadChanges } from '../apply/verified-changes.ts';
@@ -37,14 +37,6 @@ WITH RECURSIVE r (oid) AS (
   SELECT ${oid}::pg_catalog.oid UNION SELECT confrelid FROM pg_catalog.pg_constraint WHERE conrelid = ${oid}
   UNION SELECT i.inhparent FROM r JOIN pg_catalog.pg_inherits i ON i.inhrelid = r.oid)
 SELECT c.relname FROM r JOIN pg_catalog.pg_class c ON c.oid = r.oid`;
-
-/** Whether a replay of the table's rows calls no user-defined code, whose result could depend on when it runs. */
-const isPlain = ({ info }: TableStatements): boolean =>
-  !info.isView &&
-  !info.hasTriggers &&
-  !info.access.hasCode &&
-  info.evaluatesCode !== true &&
-  info.foreignKeys.every(({ parentAccess }) => !parentAccess.hasCode);
 
 /**
  * Passes the records of a running transaction to its replay. It stops for good at the first record that could have
@@ -111,8 +103,7 @@ export class EarlyChanges {
     if (type !== Message.insert && type !== Message.update && type !== Message.delete) return false;
     const table = this.#replay.tableOf(readRelationId(record, 0));
     if (table === undefined) return false;
-    if (!this.#tables.has(table))
-      return isPlain(table) && this.#use(table).then((may) => may && this.#mayReplay(record));
+    if (!this.#tables.has(table)) return this.#use(table).then((may) => may && this.#mayReplay(record));
     const { root, columns } = table.info;
     // The replay of a move between partitions can lock the whole source partition.
     if (typeof root === 'string' && type === Message.delete) this.#hasDeletedFromPartition = true;
@@ -124,8 +115,8 @@ export class EarlyChanges {
   async #use(table: TableStatements): Promise<boolean> {
     const error = await this.#pipeline.settle();
     if (error !== undefined) throw error;
-    // The client's settings are sent only after the rows.
-    if (await dependsOnSession(this.#catalog, [table])) return false;
+    // Code could read other rows, and the client's settings are sent only after the rows.
+    if (!(await arePlain(this.#catalog, [table]))) return false;
     const names = await this.#catalog.query(relatives(table.info.oid));
     this.#headStart.use(names.map(([name]) => name ?? ''));
     this.#tables.add(table);

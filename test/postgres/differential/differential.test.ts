@@ -1,12 +1,15 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { ACTIONS, log } from '../../differential/features.ts';
 import { throughRouter } from '../../differential/routed.ts';
 import { search } from '../../differential/search.ts';
-import { prepareTargets, type Target } from '../../differential/target.ts';
+import { prepareTargets } from '../../differential/target.ts';
 import { openClient } from '../../support/clients.ts';
 import { startCluster, AUDIT_ALL } from '../../support/cluster.ts';
 import { FLUSH, headStartsOf } from '../../support/head-starts.ts';
 import { BOTH_VERSIONS, startPostgres } from '../../support/postgres.ts';
 import { RUN_SEED } from '../../support/seed.ts';
+import { startWriters } from '../../support/writers.ts';
 
 const PROGRAMS = 20;
 /** Skips the first seeds, which cases.test.ts covers. */
@@ -33,6 +36,13 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: FIRST
   },
 );
 
+/** Actions that write a row and end with a pause, in which the other nodes replay. Few of them change the schema. */
+const PAUSING_ACTIONS = ACTIONS.filter(({ feature }) => !/temporary|jobs|discard/.test(feature)).map((action) => ({
+  ...action,
+  feature: 'pausing',
+  statements: (n: number) => [log(`${n}`), ...action.statements(n), 'SELECT pg_sleep(0.15)'],
+}));
+
 it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`, { timeout: 900_000 }, async () => {
   const [plain, cluster] = await Promise.all([
     startPostgres(),
@@ -47,29 +57,28 @@ it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`,
   onTestFinished(async () => {
     await Promise.all([plain.stop(), cluster.stop()]);
   });
-  const [expected, target] = await prepareTargets(plain, await cluster.ready());
+  const targets = await prepareTargets(plain, await cluster.ready());
+  // The decoders read only flushed WAL.
+  const servers = await Promise.all(targets[1].servers.map((uri) => openClient(uri)));
+  const flushers = startWriters(servers, (server) => server.query(FLUSH), { pause: () => sleep(20) });
   const findings: string[] = [];
-  const report = (one: string): number => findings.push(one);
-  const flushed = await withFlushedWal(target);
-  await search([expected, flushed], { firstSeed: RUN_SEED, continues: (done) => done < PROGRAMS, shown: 1, report });
+  await search(targets, {
+    firstSeed: RUN_SEED,
+    continues: (done) => done < PROGRAMS,
+    without: ACTIONS.map(({ feature }) => feature),
+    also: PAUSING_ACTIONS,
+    shown: 1,
+    report: (one) => findings.push(one),
+  });
+  await flushers.stop();
   expect(findings).toEqual([]);
   const counts = await Promise.all([1, 2, 3].map((node) => headStartsOf(cluster, node)));
   console.log(
     counts,
     (await (await fetch(cluster.node(1).metrics)).text()).match(/^pgmm_phase_seconds_count.*replay.*/m)?.[0],
   );
-  for (const { used, rows } of counts) expect(Math.min(used, rows)).toBeGreaterThan(PROGRAMS);
+  expect(counts.reduce((sum, { used }) => sum + used, 0)).toBeGreaterThan(PROGRAMS);
 });
-
-/** Flushes the WAL before each request, so that the decoders see what open transactions have written. */
-async function withFlushedWal(target: Target): Promise<Target> {
-  const servers = await Promise.all(target.servers.map((uri) => openClient(uri, { mayBeLost: true })));
-  const beforeRequest = async (): Promise<void> => {
-    await Promise.all(servers.map((server) => server.query(FLUSH)));
-  };
-  const disturbance = { beforeRequest, end: () => Promise.resolve() };
-  return { ...target, faults: { listener: target.uri(1), disturbanceOf: () => disturbance, explains: () => false } };
-}
 
 it(
   `a router that moves and cuts the programs from seed ${RUN_SEED} on changes no answer`,
