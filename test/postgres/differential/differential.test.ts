@@ -73,10 +73,6 @@ it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`,
   await flushers.stop();
   expect(findings).toEqual([]);
   const counts = await Promise.all([1, 2, 3].map((node) => headStartsOf(cluster, node)));
-  console.log(
-    counts,
-    (await (await fetch(cluster.node(1).metrics)).text()).match(/^pgmm_phase_seconds_count.*replay.*/m)?.[0],
-  );
   expect(counts.reduce((sum, { used }) => sum + used, 0)).toBeGreaterThan(PROGRAMS);
 });
 

@@ -38,6 +38,8 @@ describe('metrics', () => {
       ],
       ...[
         'pgmm_group_transactions',
+        'pgmm_head_start_rows_total',
+        'pgmm_head_starts_total',
         'pgmm_in_doubt_seconds',
         'pgmm_in_doubt_transactions',
         'pgmm_intercepted_statements_total',
@@ -64,8 +66,6 @@ describe('metrics', () => {
         'pgmm_referee_seconds',
         'pgmm_referee_up',
         'pgmm_replay_rows_total',
-        'pgmm_head_start_rows_total',
-        'pgmm_head_starts_total',
         'pgmm_retention_wal_bytes',
         'pgmm_sequence_turns_total',
         'pgmm_sequence_unordered_total',

@@ -91,7 +91,7 @@ describe('the offers of an origin', () => {
     expect(withdrawn).toEqual([offered[1].name]);
     expect(offers.read(offered[1].name, 0, 1)).toBeUndefined();
     expect(offered[2].length).toBe(5 * RECORD);
-    expect((await offers.read(offered[2].name, 0, 1 << 20))?.bytes).toHaveLength(5 * RECORD);
+    expect((await offers.read(offered[2].name, 3 * RECORD, 1 << 20))?.bytes).toHaveLength(2 * RECORD);
   });
 
   it('are not made for a transaction that no client runs', async () => {

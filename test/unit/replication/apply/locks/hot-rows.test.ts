@@ -82,6 +82,7 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
   const replays = new Replays({
     open,
     conflictCheckAfter: 1,
+    headStartOf: () => undefined,
     isUp: () => true,
     generation: () => 1,
     victim: () => undefined,
