@@ -1,7 +1,7 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { ComparisonStatus } from '../features/comparison/types.ts';
-import { HEAD_START_OUTCOMES, type HeadStartOutcome } from '../replication/head-start/head-start.ts';
+import type { HeadStartOutcome } from '../replication/head-start/head-start.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
 import { registerProcessMetrics } from './process-metrics.ts';
@@ -19,6 +19,8 @@ import type { Build } from '../cluster/build.ts';
  */
 export const PHASES = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay'] as const;
 export type Phase = (typeof PHASES)[number];
+
+const HEAD_START_OUTCOMES: readonly HeadStartOutcome[] = ['used', 'withdrawn', 'yielded', 'failed'];
 
 /** How a transaction can end. `read_only` means that it reached COMMIT without having written anything. */
 const OUTCOMES = ['committed', 'aborted', 'unknown', 'read_only'] as const;

@@ -10,8 +10,7 @@ import type { Offer } from './offers.ts';
  * - `yielded`: it gave way to a lock, a waiter, a schema change or another replay.
  * - `failed`: it had an error, before or after the replay continued it.
  */
-export const HEAD_START_OUTCOMES = ['used', 'withdrawn', 'yielded', 'failed'] as const;
-export type HeadStartOutcome = (typeof HEAD_START_OUTCOMES)[number];
+export type HeadStartOutcome = 'used' | 'withdrawn' | 'yielded' | 'failed';
 
 /** The node that offers a transaction. */
 export interface OfferingNode {
@@ -49,7 +48,7 @@ export class HeadStart {
   #ready: Offer | undefined;
   #awaited: Offer;
   #state: 'offered' | 'running' | 'adopted' | 'abandoned' = 'offered';
-  readonly #over = Promise.withResolvers<void>();
+  readonly #over: PromiseWithResolvers<void> = Promise.withResolvers();
   #wake: (() => void) | undefined;
 
   constructor(offer: Offer, origin: OfferingNode, hooks: HeadStartHooks) {

@@ -24,7 +24,8 @@ const SCHEMA = `
   CREATE TABLE parts (id int PRIMARY KEY, s text) PARTITION BY RANGE (id);
   CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (10000);
   CREATE TABLE high PARTITION OF parts DEFAULT;
-  CREATE FUNCTION zone(int) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN current_setting('TimeZone'); END $$;
+  CREATE FUNCTION zone(int) RETURNS text IMMUTABLE LANGUAGE plpgsql
+    AS $$ BEGIN RETURN current_setting('TimeZone'); END $$;
   CREATE TABLE zoned (id int PRIMARY KEY, s text, zone text GENERATED ALWAYS AS (zone(id)) STORED)`;
 
 describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin }) => {
@@ -269,11 +270,13 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
   });
 
   it.each([
-    ['NOWAIT', 'SELECT FROM small FOR UPDATE NOWAIT', 3],
-    ['SKIP LOCKED', 'SELECT FROM small FOR UPDATE SKIP LOCKED', 3],
-    ['LOCK TABLE', 'LOCK small NOWAIT', null],
-  ])('is not noticed by %s after a rollback that the decoder has not read', async (_name, sql, found) => {
-    await begin(`UPDATE small SET s = 'batch'`);
+    ['NOWAIT', 'seats', 'SELECT FROM seats FOR UPDATE NOWAIT', 3],
+    ['SKIP LOCKED', 'jobs', 'SELECT FROM jobs FOR UPDATE SKIP LOCKED', 3],
+    ['LOCK TABLE', '"a.B"', 'LOCK "a.B" NOWAIT', null],
+  ])('is not noticed by %s after a rollback that the decoder has not read', async (_name, table, sql, found) => {
+    // Each case has its own table, because head starts avoid it afterwards.
+    await c.on(1, `CREATE TABLE ${table} (LIKE t INCLUDING ALL)`, rows(1, 3, table));
+    await begin(`UPDATE ${table} SET s = 'batch'`);
     const idle = `SELECT pid FROM pg_stat_activity
       WHERE application_name LIKE '%decoder' AND datname = current_database() AND wait_event ILIKE '%WaitForWal'`;
     const { pid } = await waitFor('the walsender is idle', async () =>
@@ -289,12 +292,6 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     } finally {
       process.kill(pid, 'SIGCONT');
     }
-    // Let the reservation of `small` end, which would deny later tests their head starts.
-    await waitFor('a head start may use the table', async () => {
-      const { used } = await counts(2);
-      await c.on(1, `UPDATE small SET s = ''`, rows(1, 6000), 'DELETE FROM t');
-      return (await counts(2)).used > used;
-    });
   });
 
   it('yields to a schema change of another session', async () => {
