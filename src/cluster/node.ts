@@ -542,8 +542,8 @@ export class ClusterNode implements LocalNode {
     this.step(event);
   }
 
-  #onProposed(command: LogCommand): void {
-    if (command.type !== 'commit' && command.type !== 'park') return;
+  #onProposed(command: LogCommand | undefined): void {
+    if (command?.type !== 'commit' && command?.type !== 'park') return;
     this.#options.commits?.mark(command, 'proposed');
     faultPoint('coordinator.proposal.before-send');
   }

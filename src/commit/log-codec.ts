@@ -34,8 +34,9 @@ const COMMIT_GROUP = 20;
  */
 const packCopy = (value: unknown): Buffer => Buffer.from(packr.pack(value));
 
-export function encodeCommand(command: LogCommand): Uint8Array {
-  return packCopy(toArray(command));
+/** An entry without a command is a no-op, and has an empty payload. */
+export function encodeCommand(command: LogCommand | undefined): Uint8Array {
+  return command === undefined ? new Uint8Array(0) : packCopy(toArray(command));
 }
 
 function toArray(command: LogCommand): unknown[] {

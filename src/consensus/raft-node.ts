@@ -6,6 +6,7 @@
  * The core itself buffers the messages that must wait for durability.
  */
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
+import type { Floor } from './core/floor.ts';
 import type { LogPosition } from './core/log-position.ts';
 import type { Message } from './core/messages.ts';
 import { RaftCore } from './core/raft-core.ts';
@@ -215,8 +216,16 @@ export class RaftNode {
     return this.#core.isBelowFloor;
   }
 
-  setFloor(position: LogPosition | null): void {
-    this.#step({ type: 'floor', position });
+  get isFloorPartial(): boolean {
+    return this.#core.isFloorPartial;
+  }
+
+  get awaitsEntry(): boolean {
+    return this.#core.awaitsEntry;
+  }
+
+  setFloor(floor: Floor | null): void {
+    this.#step({ type: 'floor', floor });
   }
 
   get status(): RaftStatus {

@@ -3,7 +3,7 @@ import type { Refusal } from '../cluster/identity/identity.ts';
 import type { PresentedLog } from '../cluster/identity/peer-logs.ts';
 import { VolatilePosition } from '../cluster/identity/volatile-position.ts';
 import type { ClusterNode } from '../cluster/node.ts';
-import { furthest } from '../consensus/core/log-position.ts';
+import { floorOf } from '../consensus/core/floor.ts';
 import { REFEREE } from '../consensus/core/referee.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
 import type { LogStore } from '../consensus/log-store.ts';
@@ -44,6 +44,12 @@ export class LogConfirmation {
 
   onConfirmed(peer: NodeId, log: PresentedLog): void {
     this.#confirmed.set(peer, log);
+    if (this.#parts.raft.isFloorPartial) this.#setFloor();
+  }
+
+  #setFloor(): void {
+    const positions = this.#confirmed.entries().map(([peer, { position }]) => [peer, position] as const);
+    this.#parts.raft.setFloor(floorOf(new Map(positions)));
   }
 
   /** Reads the position each time, because `pgmm confirm-log` writes it while the proxy runs. */
@@ -79,14 +85,13 @@ export class LogConfirmation {
 
   /** Called when Raft has started. The peers' records of this log can be behind, but their own logs are not. */
   accept(): void {
-    const { log, raft } = this.#parts;
+    const { log } = this.#parts;
     const doubt = this.#doubt;
     if (doubt === 'copied') log.info('data_dir is a copy, and no voter knows a later state of it');
     this.#accepted = { doubt };
     // The log can pass the recorded position before it reaches the floor, and the process can end in between.
     if (doubt === 'copied') this.#usePosition(() => this.#position.write(Number.MAX_SAFE_INTEGER));
-    const positions = [...this.#confirmed.values()].flatMap(({ position }) => position ?? []);
-    if (doubt !== undefined && positions.length > 0) raft.setFloor(positions.reduce(furthest));
+    if (doubt !== undefined) this.#setFloor();
     this.poll();
   }
 

@@ -143,6 +143,7 @@ export class Voter {
   poll(): void {
     if (this.#isStarted) this.#confirmation.poll();
     else if (this.#isStartDue) this.start();
+    if (this.raft.awaitsEntry) this.#options.node().step({ type: 'append-no-op' });
     this.#nodes.poll();
     const { disagreement } = this.#nodes;
     if (disagreement !== undefined) this.#options.failed(new Error(disagreement));

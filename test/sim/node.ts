@@ -391,14 +391,18 @@ export class SimNode implements Endpoint {
 
   #append({ term, index, command }: Extract<NodeEffect, { type: 'append' }>): boolean {
     if (
-      command.type === 'exclude' &&
+      command?.type === 'exclude' &&
       command.reason === PROXY_STOPPED &&
       this.world.nodes[command.node - 1].process.alive
     )
       this.world.oracle.freshness.refused(command.epoch);
     const unlogged = { attempt: undefined, serializable: undefined, committed: undefined };
-    const logged = 'attempt' in command ? { ...command, ...unlogged } : command;
-    const { proposal } = this.stepRaft({ type: 'propose', payload: encode(logged), expectedTerm: term });
+    const logged = command && 'attempt' in command ? { ...command, ...unlogged } : command;
+    const { proposal } = this.stepRaft({
+      type: 'propose',
+      payload: logged ? encode(logged) : new Uint8Array(0),
+      expectedTerm: term,
+    });
     if (proposal?.accepted !== true) {
       this.world.record(`n${this.id}`, `raft refuses entry ${index}: ${proposal?.reason ?? 'no answer'}`);
       this.world.count('appends refused');

@@ -49,7 +49,7 @@ export function missingConfirmations(facts: CopyFacts): NodeId[] {
   const reached = Math.max(last, ...peers.map((peer) => peer.last));
   const hasRefereeConfirmed = refereeIndex !== undefined && refereeIndex <= reached;
   const voting = peers.filter(({ votes }) => votes).length;
-  // Every majority then includes one of these peers. They need not be in `voters`, which may be outdated.
-  if (voting > voters.length - majority(voters.length)) return [];
+  // These peers can decide a floor entry (consensus/core/floor.ts). `voters` may be outdated, and omit some of them.
+  if (voting >= majority(voters.length)) return [];
   return voters.filter((id) => id !== self && !(id === REFEREE ? hasRefereeConfirmed : confirmations.has(id)));
 }

@@ -118,10 +118,10 @@ export class LeaderDuties {
    * Records the command as the next entry, and returns its index. The index is known in advance, because only this
    * leader appends in its term.
    */
-  append(command: LogCommand, now: number): LogIndex {
+  append(command: LogCommand | undefined, now: number): LogIndex {
     const index = (this.#overlay.index + 1) as LogIndex;
     // The heartbeat timeout of a new member starts at its admission.
-    if (command.type === 'admit') this.#lastHealthyAt.set(command.node, now);
+    if (command?.type === 'admit') this.#lastHealthyAt.set(command.node, now);
     this.#overlay.apply(index, command);
     return index;
   }

@@ -202,6 +202,8 @@ export class NodeCore {
         return this.#onLinkUp(event.peer);
       case 'change-voters':
         return proposals.changeVoters(event.voters);
+      case 'append-no-op':
+        return proposals.appendNoOp();
       case 'peer-stopped':
         return this.#parts.exclusions.onStopped(event.peer);
       case 'leadership-confirmed':

@@ -182,6 +182,12 @@ export class Proposals {
     this.#proposeAsLeader({ type: 'voters', voters });
   }
 
+  appendNoOp(): void {
+    if (this.#duties === undefined) return;
+    const index = this.#duties.append(undefined, this.#view.now());
+    this.#view.emit({ type: 'append', term: this.#duties.term, index, command: undefined });
+  }
+
   /** Runs the leader's periodic work: raises the log's protocol version, and frees expired advisory locks. */
   tick(now: number): void {
     this.#upgrade();

@@ -75,6 +75,8 @@ export type NodeEvent =
   | { readonly type: 'link-up'; readonly peer: NodeId }
   /** Appends a VOTERS entry, if this node is the leader. node-list.ts decides on the list. */
   | { readonly type: 'change-voters'; readonly voters: readonly NodeId[] }
+  /** Appends a no-op, if this node is the leader. It serves as a floor entry (consensus/core/floor.ts). */
+  | { readonly type: 'append-no-op' }
   /**
    * The peer's proxy is not running. The event is repeated while that lasts. A false report loses no data. It causes
    * the peer's exclusion, after which the peer's reads can be stale until its membership proof ends.
@@ -177,7 +179,12 @@ export type NodeEffect =
    * Appends an entry at exactly `index`, as the leader of `term`. If Raft refuses the entry, the remaining `append`
    * effects of the same step must be skipped.
    */
-  | { readonly type: 'append'; readonly term: number; readonly index: LogIndex; readonly command: LogCommand }
+  | {
+      readonly type: 'append';
+      readonly term: number;
+      readonly index: LogIndex;
+      readonly command: LogCommand | undefined;
+    }
   /**
    * Runs COMMIT PREPARED after all earlier `commit` effects. For an unprepared transaction, its session runs COMMIT
    * instead. A group may be prepared locally as several transactions; its entry counts as committed once they all are.

@@ -181,9 +181,14 @@ const RAFT: Variants<Message, 'type'> = {
   voteReply: { term: count, granted: flag },
   append: { ...before, entries: z.array(entry) },
   commit: before,
-  heartbeat: { term: count, commit: count, round: count },
+  heartbeat: {
+    term: count,
+    commit: count,
+    round: count,
+    floorEntry: z.object({ memory: text, index: count }).optional(),
+  },
   snapshot: { term: count, snapshot },
-  learner: { term: count, memory: text, reply: closedUnion(REPLIES) },
+  learner: { term: count, memory: text, reply: closedUnion(REPLIES), needsFloorEntry: flag.optional() },
   timeoutNow: ofTerm,
   stale: ofTerm,
 };

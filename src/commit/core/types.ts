@@ -198,7 +198,7 @@ export type Rejection =
   /** An EXCLUDE that would leave fewer members than `minimumMembers`. */
   | { readonly type: 'too-few-members' };
 
-/** One entry of the log. An entry without a command is the no-op with which a leader begins its term. */
+/** One entry of the log. An entry without a command is a leader's no-op, such as the first of its term. */
 export interface LogEntry {
   readonly index: LogIndex;
   readonly command: LogCommand | undefined;

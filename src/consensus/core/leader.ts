@@ -67,6 +67,11 @@ export class Leader {
     return this.#reads.length;
   }
 
+  /** Whether a follower's floor entry has yet to be appended. Any entry serves. */
+  get awaitsEntry(): boolean {
+    return this.#followers.values().some(({ floorEntry }) => (floorEntry?.index ?? 0) > this.#log.lastIndex);
+  }
+
   progress(of: NodeId): Progress | undefined {
     return this.#followers.get(of);
   }
@@ -104,11 +109,13 @@ export class Leader {
    * `memory` is the random name of the learner's log. If the name is new, the node may have lost entries that it
    * acknowledged, so its progress is reset.
    */
-  learnerReplied(from: NodeId, { memory, reply }: Learner): void {
+  learnerReplied(from: NodeId, { memory, reply, needsFloorEntry }: Learner): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
     if (progress.learner !== memory) progress.restart(at(this.#log.lastIndex + 1));
     progress.learner = memory;
+    if (needsFloorEntry === true && progress.floorEntry?.memory !== memory)
+      progress.floorEntry = { memory, index: at(this.#log.lastIndex + 1) };
     // A follower can infer that an entry is committed if its own copy and the leader's make a majority. This follower
     // has no voting right, so its copy does not count.
     progress.infers = false;
@@ -196,7 +203,9 @@ export class Leader {
   heartbeat(): void {
     for (const [to, progress] of this.#followers) {
       const commit = at(Math.min(progress.match, this.#log.commit));
-      this.#send(to, { type: 'heartbeat', term: this.#term, commit, round: this.#round });
+      const { floorEntry, learner } = progress;
+      const isDue = floorEntry?.memory === learner && floorEntry.index <= this.#log.commit;
+      this.#send(to, { type: 'heartbeat', term: this.#term, commit, round: this.#round, ...(isDue && { floorEntry }) });
     }
   }
 

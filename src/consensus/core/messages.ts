@@ -101,6 +101,8 @@ export interface Heartbeat {
   readonly term: number;
   readonly commit: LogIndex;
   readonly round: number;
+  /** The committed floor entry (floor.ts) for which the receiver has asked under the name `memory`. */
+  readonly floorEntry?: { readonly memory: string; readonly index: LogIndex };
 }
 
 export interface HeartbeatReply {
@@ -129,6 +131,8 @@ export interface Learner {
   readonly term: number;
   readonly memory: string;
   readonly reply: AppendAccepted | AppendRejected | HeartbeatReply;
+  /** Asks for a floor entry (floor.ts). */
+  readonly needsFloorEntry?: true;
 }
 
 /** Asks the receiver to campaign at once, in order to transfer the leadership to it (section 3.10). */

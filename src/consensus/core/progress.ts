@@ -8,6 +8,7 @@
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
+import type { Heartbeat } from './messages.ts';
 
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 
@@ -56,6 +57,8 @@ export class Progress {
    * loses its log gets a new ID.
    */
   learner: string | null = null;
+  /** The last floor entry (floor.ts) for which the follower has asked, and the name under which it did. */
+  floorEntry: Heartbeat['floorEntry'];
 
   constructor(next: LogIndex, maxInflight: number) {
     this.#next = next;

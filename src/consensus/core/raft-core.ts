@@ -6,6 +6,7 @@
  * leader writes to disk in parallel with its followers (10.2).
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { floorAtEntry, isPartial, type Floor } from './floor.ts';
 import { Follower } from './follower.ts';
 import { invariant } from './invariant.ts';
 import { Leader } from './leader.ts';
@@ -58,7 +59,7 @@ export class RaftCore {
   /** Null if this voter has its voting right. Otherwise the random name that identifies its log to the leader. */
   #learner: string | null;
   /** See the `floor` event. Null once this node's disk has reached it. */
-  #floor: LogPosition | null = null;
+  #floor: Floor | null = null;
   /**
    * Ticks since the last message from a leader or the last granted vote. A leader uses this counter to time out a
    * leadership transfer.
@@ -139,6 +140,13 @@ export class RaftCore {
   get isBelowFloor(): boolean {
     return this.#floor !== null;
   }
+  get isFloorPartial(): boolean {
+    return this.#floor !== null && isPartial(this.#floor, this.#others());
+  }
+  /** Whether this node is the leader, and the driver must propose an entry because a follower waits for one. */
+  get awaitsEntry(): boolean {
+    return this.#lead?.awaitsEntry === true;
+  }
   get snapshot(): Snapshot | null {
     return this.#log.snapshot;
   }
@@ -189,7 +197,7 @@ export class RaftCore {
     this.#broken = true;
     this.#handle(event);
     this.#adoptVoters();
-    if (this.#floor !== null && this.#hasStored(this.#floor)) this.#floor = null;
+    if (this.#floor !== null && !this.isFloorPartial && this.#hasStored(this.#floor)) this.#floor = null;
     const effects = this.#finish();
     this.#broken = false;
     return effects;
@@ -230,7 +238,7 @@ export class RaftCore {
         this.#learner = null;
         return;
       case 'floor':
-        this.#setFloor(event.position);
+        this.#setFloor(event.floor);
         return;
       case 'observers':
         this.#reconfigure({ observers: event.observers });
@@ -382,16 +390,19 @@ export class RaftCore {
 
   /** Null unless this node may have lost entries. The leader forgets its acknowledgements when it sees a new name. */
   get #logName(): string | null {
-    return this.#learner ?? (this.#floor === null ? null : `floor ${this.#config.seed}`);
+    return this.#floor === null ? this.#learner : `floor ${this.#config.seed}`;
   }
 
   #toLeader(reply: Learner['reply']): Message {
     const memory = this.#logName;
-    return memory === null ? reply : { type: 'learner', term: this.#term, memory, reply };
+    if (memory === null) return reply;
+    return { type: 'learner', term: this.#term, memory, reply, ...(this.isFloorPartial && { needsFloorEntry: true }) };
   }
 
   #heartbeat(from: NodeId, message: Heartbeat): void {
     this.#follow(from);
+    if (this.isFloorPartial && message.floorEntry?.memory === this.#logName)
+      this.#setFloor(floorAtEntry(message.term, message.floorEntry.index));
     // If this node may have lost entries, ignore the heartbeat's commit index. The leader may not know of the loss, and
     // could send an index that refers to those entries.
     if (this.#logName === null) {
@@ -446,10 +457,10 @@ export class RaftCore {
 
   /** Whether a log with this end has every committed entry that this node has acknowledged. */
   #mayLead(log: LogEnd): boolean {
-    return reaches(log, this.#log) && (this.#floor === null || reaches(log, this.#floor));
+    return reaches(log, this.#log) && (this.#floor === null || (!this.isFloorPartial && reaches(log, this.#floor)));
   }
 
-  #setFloor(floor: LogPosition | null): void {
+  #setFloor(floor: Floor | null): void {
     this.#floor = floor;
     if (floor === null) return;
     if (floor.term > this.#term) this.#becomeFollower(floor.term, null);
@@ -547,7 +558,6 @@ export class RaftCore {
   // ---- requests from the driver
 
   #propose(payload: Uint8Array, expectedTerm: number): void {
-    invariant(payload.length > 0, 'a proposal is empty, which is reserved for no-op entries');
     const reason = this.#refusal() ?? this.#refuseProposal(expectedTerm) ?? this.#refuseVoters(payload);
     if (reason === null) {
       const { index, term } = this.#log.append(this.#term, payload);

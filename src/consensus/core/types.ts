@@ -6,7 +6,7 @@
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Entry, Snapshot } from './entries.ts';
-import type { LogPosition } from './log-position.ts';
+import type { Floor } from './floor.ts';
 import type { Message } from './messages.ts';
 import type { VoterCodec } from './voter-lists.ts';
 
@@ -100,10 +100,11 @@ export type RaftEvent =
   /** This voter has gained its voting right, and has persisted that fact. */
   | { readonly type: 'counts' }
   /**
-   * This voter's disk may have been rolled back, and `position` covers what it may have forgotten. It takes that term,
-   * and helps to elect only a node whose log reaches that end. Null withdraws the floor.
+   * This voter's disk may have been rolled back, and `floor` covers what it may have forgotten. It takes that term, and
+   * helps to elect only a node whose log reaches that end. If the floor omits a voter, it elects nobody, and asks the
+   * leader for a floor entry. Null withdraws the floor.
    */
-  | { readonly type: 'floor'; readonly position: LogPosition | null }
+  | { readonly type: 'floor'; readonly floor: Floor | null }
   | { readonly type: 'observers'; readonly observers: readonly NodeId[] }
   /**
    * Appends `payload`, which lists only this node as a voter, without a majority. Every entry that two voters have

@@ -171,7 +171,7 @@ test("a member's silence begins when its heartbeat arrives, not at the leader's 
   const beat = { t: 'beat', ...HEARTBEAT, epoch: epoch(2) } as const;
   story.core.step({ type: 'message', from: two, message: beat }, 400);
   const excludes = (after: number) =>
-    story.tick(after).some((effect) => effect.type === 'append' && effect.command.type === 'exclude');
+    story.tick(after).some((effect) => effect.type === 'append' && effect.command?.type === 'exclude');
   expect([300, 300, 300, 300, 100].map(excludes)).toEqual([false, false, false, false, true]);
 });
 
@@ -355,7 +355,7 @@ test('a leader that is no working member of its own cluster is excluded as any o
   const excluded = (story: Story) =>
     [0, 300, 300, 300, 300]
       .flatMap((milliseconds) => story.tick(milliseconds))
-      .filter((effect) => effect.type === 'append' && effect.command.type === 'exclude');
+      .filter((effect) => effect.type === 'append' && effect.command?.type === 'exclude');
   const leads: NodeEvent = { type: 'leadership', leader: one, term: 2, ready: true };
   // The leader's log has its admission from an earlier run, and no donor has the transactions that it lacks.
   const story = new Story(2);

@@ -72,7 +72,7 @@ describe('node 1 with a copied log that ends at entry 10', () => {
     { voters: [1, 2, 3], voting: [], waiting: [2], expected: [3] },
     { voters: [1, 2, 3], voting: [], waiting: [2, 3], expected: [] },
     { voters: [1, 2, 3], voting: [2, 4], waiting: [], expected: [] },
-    { voters: [1, 2, 3, 4], voting: [2, 3], waiting: [], expected: [] },
+    { voters: [1, 2, 3, 4], voting: [2, 3], waiting: [], expected: [4] },
     { voters: [1, 2, 3, 4, 5], voting: [2, 3, 4], waiting: [], expected: [] },
     { voters: [1, 2, 3, 4, 5], voting: [2, 3], waiting: [4], expected: [5] },
   ])('of $voters waits for $expected after $voting and the copies $waiting', (row) => {

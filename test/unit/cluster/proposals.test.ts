@@ -25,7 +25,7 @@ function newCluster(...versions: number[]) {
           rejected: () => expect.unreachable(),
           emit: (effect) => {
             if (effect.type === 'send' && effect.message.t === 'propose') all[0].onProposal(self, effect.message);
-            if (effect.type !== 'append') return;
+            if (effect.type !== 'append' || effect.command === undefined) return;
             const { index, command } = effect;
             log.apply(index, command);
             appended.push(command.type === 'upgrade' ? `upgrade ${command.version}` : command.type);

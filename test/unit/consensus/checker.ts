@@ -67,7 +67,7 @@ export class Checker {
   }
 
   refused(core: RaftCore, payload: string): void {
-    if (this.#payloads.has(payload)) return;
+    if (payload === '' || this.#payloads.has(payload)) return;
     for (const entry of core.entries(core.firstIndex, core.lastIndex)) if (text(entry.payload) === payload) return;
     this.#dead.add(payload);
   }

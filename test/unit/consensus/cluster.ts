@@ -3,7 +3,8 @@
  * wasn't synced. Everything follows from one seed.
  */
 import { missingConfirmations } from '../../../src/cluster/core/copied-log.ts';
-import { furthest, type LogPosition } from '../../../src/consensus/core/log-position.ts';
+import { floorOf } from '../../../src/consensus/core/floor.ts';
+import type { LogPosition } from '../../../src/consensus/core/log-position.ts';
 import {
   leadRequest,
   REFEREE,
@@ -111,6 +112,8 @@ interface Node {
   readonly reads: Map<number, LogIndex>;
   /** Whether the machine has restarted, and its log has not reached the floor since. */
   isInDoubt?: boolean;
+  /** The positions of the peers that have confirmed its log since it stopped. */
+  readonly confirmed: Map<NodeId, LogPosition | undefined>;
 }
 
 interface Packet extends Outgoing {
@@ -132,10 +135,7 @@ export interface Statistics {
 }
 
 /** The rules for a machine that may have been restored. A test replaces them with faulty ones. */
-export const RESTORE_RULES = {
-  missingConfirmations,
-  floorOf: (positions: readonly LogPosition[]): LogPosition => positions.reduce(furthest),
-};
+export const RESTORE_RULES = { missingConfirmations, floorOf };
 
 export class Cluster {
   readonly #rules: typeof RESTORE_RULES | undefined;
@@ -151,6 +151,8 @@ export class Cluster {
   #proposals: { readonly payload: string; readonly expectedTerm: number }[] = [];
   /** Ordered pairs that can't talk now, as `from>to`. */
   #cut = new Set<string>();
+  /** While this is not null, it collects the packets between such pairs, which are otherwise lost. */
+  #held: Packet[] | null = null;
   #next = 1;
   /** The kind of fault that this run injects more often than other runs do. */
   readonly #theme:
@@ -200,7 +202,7 @@ export class Cluster {
     // One entry per append lets logs differ in more ways. A no-op has size zero, so the limit must be smaller than any
     // proposal.
     this.#batchBytes = this.#pick([1, 24]);
-    const size = withReferee ? 2 : this.#pick(rules ? [3, 3, 5] : [1, 2, 3, 3, 3, 4, 5, 5]);
+    const size = withReferee ? 2 : this.#pick(rules ? [3, 3, 4, 5, 5] : [1, 2, 3, 3, 3, 4, 5, 5]);
     this.#nodes = Array.from({ length: size }, (_, i) => ({
       id: nodeId(i + 1),
       disk: new MemoryDisk(),
@@ -208,6 +210,7 @@ export class Cluster {
       incarnation: 0,
       voterState: { name: `m${i + 1}`, counts: true },
       reads: new Map(),
+      confirmed: new Map(),
     }));
     this.referee = withReferee ? new RefereeVoter(nodeId(1), this.#pick([0, 0, 100])) : null;
     this.#voters = [...this.#nodes.map((one) => one.id), ...(withReferee ? [REFEREE] : [])];
@@ -274,7 +277,9 @@ export class Cluster {
         this.#emptyDisk(node);
         return;
       case 'restored disks':
-        this.#restoreDisk(node);
+        if (this.#nodes.some(({ isInDoubt }) => isInDoubt)) return;
+        if (this.#prng.below(2) === 0) this.#restoreDisk(node);
+        else this.#restoreBesideSuspended(node);
         return;
       case 'none':
         return;
@@ -355,7 +360,6 @@ export class Cluster {
 
   /** Lets a bare majority commit, and restores one of its disks. The nodes that know better are often off then. */
   #restoreDisk(node: Node): void {
-    if (this.#nodes.some(({ isInDoubt }) => isInDoubt)) return;
     const snapshot = node.disk.durable;
     const others = this.#shuffled(this.#nodes.filter((one) => one !== node));
     const few = others.slice(0, Math.floor(this.#nodes.length / 2));
@@ -366,9 +370,8 @@ export class Cluster {
     this.#crash(node);
     node.disk.restore(snapshot);
     node.isInDoubt = true;
-    // No message is in transit for as long as a machine needs to restart.
-    this.#network = [];
     for (const one of few) if (this.#prng.below(2) === 0) this.#crash(one);
+    this.#cut.clear();
     this.#start(node);
     const candidate = this.#pick([node, others.at(-1)!]);
     this.#cut = this.#between(this.#prng.below(3) > 0 ? few : []);
@@ -376,13 +379,60 @@ export class Cluster {
     this.#busy(candidate, this.#prng.below(80));
   }
 
-  /** Every running peer confirms, as if its record of the node's log were too old to show the loss. */
-  #floorFor({ id, disk }: Node): LogPosition | undefined {
-    const peers = this.#nodes.flatMap(({ core }) => core ?? []);
-    const confirmations = new Map(peers.map((peer) => [peer.id, { votes: true, last: peer.durableIndex }]));
+  /**
+   * Suspends a candidate or leader that has counted a vote or an acknowledgement of `node`, and restores that node's
+   * disk. The suspended node then resumes with one partner, while the others elect a rival.
+   */
+  #restoreBesideSuspended(node: Node): void {
+    const [suspended, rival, partner = rival] = this.#shuffled(this.#nodes.filter((one) => one !== node));
+    this.#cut.clear();
+    for (const one of this.#nodes) this.#restart(one);
+    this.#quiesce();
+    const snapshot = node.disk.durable;
+    this.#elect(suspended);
+    if (this.#prng.below(2) === 0) this.#quiesce();
+    else while (suspended.core?.role !== 'candidate' && this.#network.length > 0) this.#deliver();
+    this.#cut = this.#between([suspended, node]);
+    this.#held = [];
+    this.#busy(suspended, this.#prng.below(60));
+    this.#crash(node);
+    node.disk.restore(snapshot);
+    node.isInDoubt = true;
+    this.#cut = this.#between([suspended]);
+    this.#start(node);
+    if (this.#prng.below(3) === 0) this.#busy(rival, this.#prng.below(80));
+    this.#network.push(...this.#held);
+    this.#held = null;
+    this.#cut = this.#between([suspended, partner]);
+    this.#busy(suspended, this.#prng.below(120));
+    this.#elect(rival);
+    this.#busy(rival, this.#prng.below(120));
+  }
+
+  /**
+   * Every running peer that reaches the node confirms, as if its record of the node's log were too old to show the
+   * loss. Its new connection ends the old one. Returns whether any peer was new.
+   */
+  #confirm({ id, confirmed }: Node): boolean {
+    const before = confirmed.size;
+    for (const peer of this.#nodes) {
+      if (peer.id === id || peer.core === null || confirmed.has(peer.id) || this.#cut.has(`${peer.id}>${id}`)) continue;
+      confirmed.set(peer.id, peer.core.position);
+      const isKept = ({ from, to }: Packet): boolean => from !== id || to !== peer.id;
+      this.#network = this.#network.filter(isKept);
+      this.#held &&= this.#held.filter(isKept);
+    }
+    return confirmed.size > before;
+  }
+
+  #isConfirmed({ id, disk, confirmed }: Node): boolean {
+    const confirmations = new Map([...confirmed].map(([peer, at]) => [peer, { votes: true, last: at!.lastIndex }]));
     const facts = { self: id, voters: this.#voters, last: disk.last.index, confirmations };
-    if (this.#rules!.missingConfirmations(facts).length > 0) return undefined;
-    return this.#rules!.floorOf(peers.map((peer) => peer.position!));
+    return this.#rules!.missingConfirmations(facts).length === 0;
+  }
+
+  #setFloor(node: Node): void {
+    this.#step(node, { type: 'floor', floor: this.#rules!.floorOf(node.confirmed) });
   }
 
   /** All pairs of which one is in `side` and the other is not. */
@@ -408,8 +458,9 @@ export class Cluster {
     }
   }
 
-  /** Makes every leader, including stale leaders, propose the voting right for each running node that lacks it. */
+  /** Makes every leader, even a stale one, propose floor entries, and the voting right for nodes that lack it. */
   #letSomeIn(): void {
+    for (const node of this.#nodes) if (node.core?.awaitsEntry === true) this.#offer(node, '', node.core.term);
     for (const { core, voterState: memory } of this.#nodes) {
       if (memory.counts || core === null) continue;
       for (const leader of this.#nodes) {
@@ -462,7 +513,7 @@ export class Cluster {
       }
       const last = this.#checker.lastCommitted;
       const done = this.#nodes.every((node) => node.core?.deliveredIndex === last);
-      const allCount = this.#nodes.every(({ voterState: memory }) => memory.counts);
+      const allCount = this.#nodes.every(({ voterState, isInDoubt }) => voterState.counts && isInDoubt !== true);
       if (payload !== null && this.#checker.isDelivered(payload) && done && allCount) return;
     }
     throw new SafetyViolation('no progress after all faults ended');
@@ -485,7 +536,8 @@ export class Cluster {
     const packet = this.#network[position];
     const fate = this.#prng.below(100);
     if (fate >= 4) this.#network.splice(position, 1);
-    if (fate < 90 && !this.#cut.has(`${packet.from}>${packet.to}`)) this.#arrive(packet);
+    if (this.#cut.has(`${packet.from}>${packet.to}`)) this.#held?.push(packet);
+    else if (fate < 90) this.#arrive(packet);
     if (this.#network.length > 400) this.#network.splice(0, 200);
   }
 
@@ -579,17 +631,20 @@ export class Cluster {
     this.statistics.crashes++;
     node.core = null;
     node.reads.clear();
+    node.confirmed.clear();
     this.referee?.crash(node.id);
     node.disk.crash(this.#prng);
   }
 
   #restart(node: Node): void {
     if (node.core === null) this.#start(node);
+    else if (node.core.isFloorPartial && this.#prng.below(2) === 0 && this.#confirm(node)) this.#setFloor(node);
   }
 
   #start(node: Node): void {
-    const floor = node.isInDoubt === true ? this.#floorFor(node) : null;
-    if (floor === undefined) return;
+    const isInDoubt = node.isInDoubt === true;
+    if (isInDoubt) this.#confirm(node);
+    if (isInDoubt && !this.#isConfirmed(node)) return;
     node.incarnation++;
     node.core = new RaftCore(
       {
@@ -608,7 +663,7 @@ export class Cluster {
       },
       node.disk.durable,
     );
-    if (floor !== null) this.#step(node, { type: 'floor', position: floor });
+    if (isInDoubt) this.#setFloor(node);
   }
 
   #partition(): void {

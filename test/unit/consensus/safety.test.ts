@@ -1,6 +1,6 @@
 /** Random runs. `SEEDS=20000 npx vitest run safety` runs more; `SEED=17` runs one again. */
 import { expect, test } from 'vitest';
-import { logIndex } from '../../../src/runtime/ids.ts';
+import { floorOf } from '../../../src/consensus/core/floor.ts';
 import { Cluster, RESTORE_RULES, type Statistics } from './cluster.ts';
 
 const only = process.env['SEED'];
@@ -60,12 +60,18 @@ test('runs in which disks are restored from snapshots are safe, and make progres
   expect(() => runWithRestoredDisks(RESTORE_RULES)).not.toThrow();
 });
 
+const withoutEntry: typeof floorOf = (positions) => ({ ...floorOf(positions), peers: 'all' });
+
 test.each<[string, Partial<typeof RESTORE_RULES>]>([
   [
     'trusts one peer',
-    { missingConfirmations: ({ confirmations, voters }) => (confirmations.size > 0 ? [] : [...voters]) },
+    {
+      missingConfirmations: ({ confirmations, voters }) => (confirmations.size > 0 ? [] : [...voters]),
+      floorOf: withoutEntry,
+    },
   ],
-  ['has no floor', { floorOf: () => ({ term: 0, lastTerm: 0, lastIndex: logIndex(0) }) }],
+  ['has no floor', { floorOf: () => withoutEntry(new Map()) }],
+  ['trusts a majority of its peers without a floor entry', { floorOf: withoutEntry }],
 ])('a restored node that %s is caught', (_, fault) => {
   expect(() => runWithRestoredDisks({ ...RESTORE_RULES, ...fault })).toThrow(/^SEED=/);
 });
