@@ -113,6 +113,23 @@ describe.each(BOTH_VERSIONS)('the rows of a temporary table, on $name,', ({ post
     ]);
   });
 
+  it.each(['reader', 'maker', 'DEFAULT'])('keep their keys if a session of %s calls setval()', async (role) => {
+    await own.query('CREATE TEMP TABLE numbered (n serial PRIMARY KEY); INSERT INTO numbered DEFAULT VALUES');
+    const oid = String((await rowsOf(own, `SELECT 'numbered_n_seq'::regclass::oid`))[0]);
+    const direct = await c.direct(1);
+    await direct.query(`SET SESSION AUTHORIZATION ${role}`);
+    for (const other of [await sessionOf(role), direct])
+      for (const sql of [
+        `SELECT setval(${oid}, 1, false)`,
+        `SELECT setval(oid, 50) FROM pg_class WHERE oid = ${oid}`,
+        `DO $$ BEGIN PERFORM setval('${schema}.numbered_n_seq', 1, false); END $$`,
+        `SET LOCAL search_path = ${schema}; SELECT setval('numbered_n_seq', 1, false)`,
+      ])
+        await expect(other.query(sql), sql).rejects.toMatchObject(OTHER_SESSIONS);
+    expect(await rowsOf(own, 'INSERT INTO numbered DEFAULT VALUES RETURNING n')).toEqual([2]);
+    expect(await rowsOf(own, `SELECT setval(${oid}, 7)`)).toEqual(['7']);
+  });
+
   it('are in the statistics views only of their own session', async () => {
     await own.query(`CREATE TEMP TABLE sampled AS SELECT 'secret' AS a, 1 AS b FROM generate_series(1, 9)`);
     await own.query('CREATE STATISTICS pg_temp.pairs ON a, b, upper(a) FROM sampled');

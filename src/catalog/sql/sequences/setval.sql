@@ -64,6 +64,7 @@ pg_catalog.concat(' ', {{sequence}}::pg_catalog.oid, ' ')
 CREATE OR REPLACE FUNCTION pg_catalog.setval{{parameters}} RETURNS bigint
 LANGUAGE plpgsql STRICT AS $function$
 BEGIN
+  {{keep_sequence_private($1)}}
   {{guard_setval}}
   IF NOT {{was_set($1)}} THEN
     PERFORM pg_catalog.set_config('multimaster.set_sequences',

@@ -5,8 +5,9 @@
 --   plans a scan of the table, for every role, and the function fails in other sessions.
 -- - A trigger does the same for INSERT, COPY FROM and TRUNCATE, which plan no scan.
 -- - The event triggers refuse another session's schema statements.
--- - COPY TO and the use of a sequence run no code that SQL could supply, so the proxy checks the names in the statement
---   (sql/temporary/other-sessions.ts).
+-- - The wrapper of setval() refuses another session's sequence.
+-- - COPY TO and the other uses of a sequence run no code that SQL could supply, so the proxy checks the names in the
+--   statement (sql/temporary/other-sessions.ts).
 -- - Another session's ANALYZE cannot be made to skip the table, so pg_stats and its relatives omit it. Autovacuum is
 --   off, as for a true temporary table.
 --
@@ -190,6 +191,13 @@ IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND (
       AND pg_catalog.current_setting('multimaster.ddl', true) OPERATOR(pg_catalog.<>) '')
   THEN
     PERFORM multimaster.refuse_naming_other_temporary(pg_catalog.current_setting('search_path'));
+  END IF;
+
+-- @define keep_sequence_private(sequence)
+IF pg_catalog.pg_is_other_temp_schema(pg_catalog.to_regnamespace(
+    (pg_catalog.pg_identify_object('pg_catalog.pg_class'::pg_catalog.regclass, {{sequence}}, 0)).schema))
+  THEN
+    {{refuse_other_session}}
   END IF;
 
 -- @define refuse_other_session
