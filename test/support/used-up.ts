@@ -13,15 +13,19 @@ export async function useUpConnections(to: string | pg.ClientConfig): Promise<()
   const connectAll = async (): Promise<never> => {
     for (;;) clients.push(await openClient(to));
   };
-  const useUp = (): Promise<void> => expect(connectAll()).rejects.toMatchObject({ code: '53300' });
+  const useUp = async (): Promise<void> => {
+    await expect(connectAll()).rejects.toMatchObject({ code: '53300' });
+  };
   await useUp();
   let isFreed = false;
-  const refilled = waitFor('the connections are freed', async () => isFreed || (await useUp().then(() => false)), {
-    everyMs: 250,
-  });
+  let failure: Error | undefined;
+  // waitFor() would retry after any error, so the first one ends it and is thrown by `stop`.
+  const refill = (): Promise<unknown> => useUp().catch((error: unknown) => (failure = error as Error));
+  const refilled = waitFor('the connections are freed', () => isFreed || refill(), { everyMs: 250 });
   const stop = async (): Promise<void> => {
     isFreed = true;
     await refilled;
+    if (failure !== undefined) throw failure;
   };
   cleanUpLater(stop);
   return async () => {
