@@ -70,6 +70,16 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     await c.expectSame(120_000);
   });
 
+  it('needs no more memory for a COPY of three times the size', { timeout: TIMEOUT * 3 }, async () => {
+    const before = peaks();
+    await c.run('CREATE TABLE larger (LIKE large INCLUDING ALL)');
+    await c.copyIn(1, 'COPY larger FROM STDIN', copyData(3 * ROWS));
+    expect(await c.rows('SELECT count(*) FROM larger')).toEqual([[String(3 * ROWS)]]);
+    // A proxy that kept the changes would grow by twice SIZE.
+    for (const [i, peak] of peaks().entries()) expect(peak - before[i], `node ${i + 1}`).toBeLessThan(0.8 * SIZE);
+    await c.run('DROP TABLE larger');
+  });
+
   it('replays INSERT … SELECT into a table without a key', { timeout: TIMEOUT }, async () => {
     const rows = Math.round(ROWS / 2);
     const sql = `INSERT INTO large_bag SELECT i % 1000, repeat('y', ${ROW_BYTES - 20}) FROM generate_series(1, ${rows}) i`;
