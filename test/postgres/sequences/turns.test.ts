@@ -303,6 +303,20 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, options: at === 
       expect(await take(nodes[2])).toBe(501);
     });
 
+    it('move a server past the committed values after its turn, and after a value that it took without', async () => {
+      const on = async (node: number, sql: string): Promise<number> =>
+        (await queryOnce<{ n: number }>(cluster.node(node).postgresUri, sql))[0].n;
+      const position = (node: number) => () => on(node, 'SELECT last_value::int AS n FROM t_id_seq');
+      await take(nodes[0]);
+      for (const node of [2, 3]) await expect.poll(position(node), PATIENT).toBe(100);
+      // These values need no new reservation.
+      expect([await take(nodes[1]), await take(nodes[0]), await take(nodes[0])]).toEqual([2, 3, 4]);
+      await expect.poll(position(2), PATIENT).toBeGreaterThanOrEqual(4);
+      await on(3, `SELECT nextval('t_id_seq')::int AS n`);
+      await nodes[0].query('INSERT INTO t (v) SELECT 0 FROM generate_series(1, 500)');
+      await expect.poll(position(3), PATIENT).toBeGreaterThanOrEqual(504);
+    });
+
     it('do not wait for a role that may not use the sequence', async () => {
       await nodes[0].query('DROP ROLE IF EXISTS ann; CREATE ROLE ann LOGIN; GRANT USAGE ON SCHEMA public TO ann');
       const running = await sessionOn(cluster.node(1), 'ann');

@@ -6,12 +6,15 @@ import { CACHED, OIDS } from './server.ts';
 
 /**
  * - calm: short statements. No value may be skipped or repeated, even after a rollback.
+ * - quiet: as calm, but with long pauses, so that the last values need no new reservation.
  * - blocked: some statements run for long, but take few values. No commit may fail.
  * - bulk: long statements take many values, and some statements are unforeseen.
  * - faults: as bulk, with crashes, lost messages, failed reservations and locked sequences.
  */
-export const SCENES = ['calm', 'blocked', 'bulk', 'faults'] as const;
+export const SCENES = ['calm', 'quiet', 'blocked', 'bulk', 'faults'] as const;
 type Scene = (typeof SCENES)[number];
+
+export const isCalm = (scene: Scene): boolean => scene === 'calm' || scene === 'quiet';
 
 const [DURATION, GRACE] = [2500, 30_000];
 
@@ -28,9 +31,10 @@ class Run {
   readonly taken = new Map<number, Position[]>(OIDS.map((oid) => [oid, []]));
   /** The number of clients of each node that are in a transaction. */
   readonly active = new Map<Node, number>();
+  /** The highest committed position of each sequence. */
+  readonly highest = new Map(OIDS.map((oid) => [oid, 0n]));
   readonly #scene: Scene;
   readonly #rng: Rng;
-  readonly #highest = new Map(OIDS.map((oid) => [oid, 0n]));
 
   constructor(seed: number, scene: Scene) {
     [this.#scene, this.#rng] = [scene, new Rng(seed)];
@@ -76,7 +80,7 @@ class Run {
   #begin(node: Node): void {
     const { loop } = this.cluster;
     if (loop.now > DURATION) return void this.active.set(node, this.active.get(node)! - 1);
-    node.after(this.#rng.wait(4), () => {
+    node.after(this.#rng.wait(this.#scene === 'quiet' ? 1000 : 4), () => {
       const transaction: Transaction = { since: loop.now, locks: new Set(), values: [] };
       node.server.locks.add(transaction.locks);
       this.#statement(node, transaction);
@@ -86,7 +90,7 @@ class Run {
   #statement(node: Node, transaction: Transaction): void {
     const [rng, isWild] = [this.#rng, this.#scene === 'bulk' || this.#scene === 'faults'];
     const oids = OIDS.filter(() => rng.chance(0.5));
-    const isLong = this.#scene !== 'calm' && rng.chance(0.02);
+    const isLong = !isCalm(this.#scene) && rng.chance(0.02);
     const [isMany, isUnforeseen] = [isWild && rng.chance(isLong ? 0.7 : 0.02), isWild && rng.chance(0.005)];
     const isAll = !isUnforeseen && rng.chance(0.05);
     const need: Need = {
@@ -95,7 +99,7 @@ class Run {
       isExact: isAll || isMany,
       isBulk: isMany && rng.chance(0.3),
     };
-    const above = new Map(this.#highest);
+    const above = new Map(this.highest);
     const step = (left: number): void =>
       node.after(isLong ? rng.wait(40) : rng.wait(0.4), () => {
         const mayTake = !oids.some((oid) => node.server.blocked.has(oid));
@@ -151,7 +155,7 @@ class Run {
         throw new Error(`order: ${position} of sequence ${oid} follows ${above}`);
       if (position > (this.cluster.reservations.get(oid)?.position ?? 0n))
         throw new Error(`reserved: ${position} of sequence ${oid} has committed beyond the reservation`);
-      if (position > this.#highest.get(oid)!) this.#highest.set(oid, position);
+      if (position > this.highest.get(oid)!) this.highest.set(oid, position);
     }
   }
 }
@@ -163,7 +167,7 @@ export interface Outcome {
 }
 
 export function runSeed(seed: number, scene: Scene): Outcome {
-  const { cluster, active, taken } = new Run(seed, scene);
+  const { cluster, active, taken, highest } = new Run(seed, scene);
   const { loop, counts } = cluster;
   const outcome = (broken?: string): Outcome => ({ broken, counts });
   try {
@@ -173,13 +177,12 @@ export function runSeed(seed: number, scene: Scene): Outcome {
   }
   if ([...active.values()].some((clients) => clients > 0)) return outcome('progress: a client still waits');
   if (loop.now >= DURATION + GRACE) return outcome('rest: the nodes keep working without a client');
-  if ((scene === 'calm' || scene === 'blocked') && counts.lost > 0) return outcome('commits: a commit has failed');
-  for (const oid of scene === 'calm' ? OIDS.filter((one) => one !== CACHED) : [])
+  if ((isCalm(scene) || scene === 'blocked') && counts.lost > 0) return outcome('commits: a commit has failed');
+  for (const oid of isCalm(scene) ? OIDS.filter((one) => one !== CACHED) : [])
     if (taken.get(oid)!.some((position, at) => position !== 3n + 2n * BigInt(at)))
       return outcome('gapless: a value is missing');
   for (const { server } of cluster.nodes)
-    for (const [oid, { position }] of scene === 'faults' ? [] : cluster.reservations)
-      if (oid !== CACHED && position > server.positions.get(oid)! + 200n)
-        return outcome(`follows: sequence ${oid} lags`);
+    for (const [oid, position] of scene === 'faults' ? [] : highest)
+      if (oid !== CACHED && position > server.positions.get(oid)!) return outcome(`follows: sequence ${oid} lags`);
   return outcome();
 }

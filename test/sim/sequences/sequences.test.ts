@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { compile } from '../compile.ts';
 import type { Mutation } from '../mutations.ts';
-import { SCENES, type runSeed } from './run.ts';
+import { isCalm, SCENES, type runSeed } from './run.ts';
 
 const SEEDS = Number(process.env['SEEDS'] ?? 12);
 const CORE = 'src/features/sequences/core';
@@ -17,7 +17,7 @@ describe('turns at sequences', () => {
     const run = await load();
     const outcomes = Array.from({ length: SEEDS }, (_, at) => ({ seed: at + 1, ...run(at + 1, scene) }));
     expect(outcomes.filter(({ broken }) => broken !== undefined)).toEqual([]);
-    expect(outcomes.some(({ counts }) => counts.parked > 0)).toBe(scene !== 'calm');
+    expect(outcomes.some(({ counts }) => counts.parked > 0)).toBe(!isCalm(scene));
   });
 
   it.each([
@@ -72,6 +72,7 @@ describe('turns at sequences', () => {
       'if (now < this.#syncAt) return;',
       'if (now < this.#syncAt || this.#round) return;',
     ],
+    ['a former holder stays behind', 'quiet', /^follows/, 'mover.ts', 'this.#followLater([...releasable.keys()]);', ''],
   ] as const)('are found wrong if %s', async (name, scene, rule, file, from, to) => {
     const run = await load({ name, edits: [[`${CORE}/${file}`, from, to]] });
     let seed = 1;

@@ -7,6 +7,8 @@ import type { NodeId } from '../../../runtime/ids.ts';
 
 /** The most sequences at which a node parks at once for a statement that may use any. */
 const MAX_PARKED = 16;
+/** Following is delayed by this many milliseconds for each turn of a release, which limits its share of the work. */
+const FOLLOW_DELAY_PER_TURN = 10;
 
 /** The actions on the local server and the peer links. Each answer is undefined after a failure. */
 export interface MoverEffects {
@@ -56,7 +58,8 @@ export class TurnMover {
   /** The sequences that must begin an era, each with whether it is to reserve no further value. */
   readonly #eras = new Map<LocalSequence, boolean>();
   readonly #parked = new Map<LocalSequence, number>();
-  readonly #toFollow = new Set<LocalSequence>();
+  /** The sequences whose server may be behind the cluster, each with the earliest time for the move. */
+  readonly #toFollow = new Map<LocalSequence, number>();
   #followAt = Infinity;
   #releaseAt = Infinity;
   #eraAt = -Infinity;
@@ -257,6 +260,14 @@ export class TurnMover {
       this.#users.count('parked');
     }
     this.#sendRelease({ records, locked });
+    // The others can now take the values up to the reservation, which this node would not learn.
+    this.#followLater([...releasable.keys()]);
+  }
+
+  #followLater(sequences: readonly LocalSequence[]): void {
+    const at = this.#node.now() + Math.max(TURN_TIMES.follow, FOLLOW_DELAY_PER_TURN * sequences.length);
+    for (const sequence of sequences) this.#toFollow.set(sequence, Math.min(at, this.#toFollow.get(sequence) ?? at));
+    if (sequences.length > 0) this.#followAt = Math.min(this.#followAt, at);
   }
 
   *#beginEras(): Work {
@@ -270,13 +281,21 @@ export class TurnMover {
 
   *#follow(): Work {
     const moves = new Map<LocalSequence, Move>();
-    for (const sequence of this.#toFollow) {
+    const now = this.#node.now();
+    this.#followAt = Infinity;
+    for (const [sequence, at] of this.#toFollow) {
+      if (at > now) {
+        this.#followAt = Math.min(this.#followAt, at);
+        continue;
+      }
+      this.#toFollow.delete(sequence);
       const move = this.#catalog.byKey(sequence.key) === sequence ? sequence.beginFollowing() : undefined;
       if (move !== undefined) moves.set(sequence, move);
     }
-    this.#toFollow.clear();
-    this.#followAt = Infinity;
-    for (const [sequence, moved] of yield* this.#move(moves)) if (moved !== undefined) sequence.followed(moved);
+    const unfinished: LocalSequence[] = [];
+    for (const [sequence, moved] of yield* this.#move(moves))
+      if (moved === undefined || !sequence.followed(moved)) unfinished.push(sequence);
+    this.#followLater(unfinished);
   }
 
   *#describe(): Work {
@@ -297,7 +316,7 @@ export class TurnMover {
     if (this.#followAt === Infinity) return;
     for (const [oid] of answer ?? []) {
       const sequence = this.#catalog.lastKnown(oid);
-      if (sequence !== undefined) this.#toFollow.add(sequence);
+      if (sequence !== undefined) this.#toFollow.set(sequence, -Infinity);
     }
   }
 

@@ -344,10 +344,15 @@ export class LocalSequence {
       : undefined;
   }
 
-  followed({ before, after, isInUse }: Result): void {
-    if (before === after) return;
+  /** Returns false if the server is still behind, because a session has taken values without the turn. */
+  followed({ before, after, isInUse }: Result): boolean {
+    const hasMoved = before !== after;
+    if (!hasMoved && before >= this.reservations.committed!.position) return true;
+    // The values of an open transaction may still prove valid.
+    if (!hasMoved && isInUse) return false;
     if (before !== this.#expected && (isInUse || this.isCached)) this.lostAt = this.#node.now();
     this.#expected = after;
+    return hasMoved;
   }
 
   /** Whether a probe may have read its position just before the server moved back, so that no value lies there. */
