@@ -92,15 +92,86 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     await c.on(1, ...causing, 'SET CONSTRAINTS ALL IMMEDIATE');
   });
 
-  it.each(['INSERT', 'INSERT OR UPDATE OF id', 'INSERT OR UPDATE'])('may number its rows after %s', async (events) => {
-    await c.run(`CREATE TABLE outbox (id int PRIMARY KEY, n int);
-      CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
-        'BEGIN UPDATE outbox SET n = (SELECT count(n) FROM outbox) WHERE id = new.id AND n IS NULL; RETURN NULL; END';
-      CREATE CONSTRAINT TRIGGER number AFTER ${events} ON outbox INITIALLY DEFERRED
-      FOR EACH ROW EXECUTE FUNCTION number()`);
-    await c.run(UNPREPARED, 'INSERT INTO outbox VALUES (1), (2)');
-    expect(await c.rows('SELECT n FROM outbox ORDER BY id')).toEqual([['0'], ['1']]);
-    await c.run('DROP TABLE outbox; DROP FUNCTION number');
+  describe('if it updates its own table', () => {
+    const NUMBER = 'UPDATE outbox SET n = (SELECT count(n) FROM outbox) WHERE id = new.id AND n IS NULL';
+    const COUNT = `IF tg_op = 'UPDATE' THEN INSERT INTO seen SELECT count(n) FROM outbox; END IF`;
+    const TWO_ROWS = 'INSERT INTO outbox VALUES (1), (2)';
+
+    async function define(events: string, condition: string, body: string, more = ''): Promise<void> {
+      await c.run(`CREATE TABLE outbox (id int PRIMARY KEY, n int, "Kind" varchar); CREATE TABLE seen (n bigint);
+        CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN ${body}; RETURN NULL; END$$;
+        CREATE CONSTRAINT TRIGGER number AFTER ${events} ON outbox INITIALLY DEFERRED
+        FOR EACH ROW ${condition && `WHEN (${condition})`} EXECUTE FUNCTION number(); ${more}`);
+      onTestFinished(() => c.each('DROP TABLE outbox, seen CASCADE; DROP FUNCTION IF EXISTS number, other'));
+    }
+
+    it.each([
+      ['is unprepared', [UNPREPARED, TWO_ROWS], ''],
+      ['takes an advisory lock', [TWO_ROWS], 'PERFORM pg_advisory_xact_lock(9);'],
+    ])('is refused rather than fired again too early in a transaction that %s', async (_, statements, lock) => {
+      await define('INSERT OR UPDATE', '', `${lock} ${COUNT}; ${NUMBER}`);
+      expect(await c.refusal(1, ...statements)).toMatchObject({ code: '0A000', constraint: 'number' });
+      expect(await c.rows('TABLE seen')).toEqual([]);
+    });
+
+    it.each([TWO_ROWS, `DO $$BEGIN ${TWO_ROWS}; COMMIT; END$$`])('fires again in its turn after %s', async (sql) => {
+      await define('INSERT OR UPDATE', '', `${COUNT}; ${NUMBER}`);
+      await c.run(sql);
+      expect(await c.rows('TABLE seen')).toEqual([['2'], ['2']]);
+    });
+
+    it.each([
+      ['INSERT', ''],
+      ['INSERT OR UPDATE OF id', ''],
+      ['INSERT OR UPDATE', 'pg_trigger_depth() = 0'],
+      ['INSERT OR UPDATE', '(new.id > 0 OR new.n > 0) AND pg_trigger_depth() < 1'],
+    ])('may number its rows after %s %s', async (events, condition) => {
+      await define(events, condition, NUMBER);
+      await c.run(UNPREPARED, TWO_ROWS);
+      expect(await c.rows('SELECT n FROM outbox ORDER BY id')).toEqual([['0'], ['1']]);
+    });
+
+    it('may fire again for the only row that it changes', async () => {
+      await define('INSERT OR UPDATE', '', NUMBER);
+      await c.run(UNPREPARED, 'INSERT INTO outbox VALUES (1)');
+      expect(await c.rows('SELECT n FROM outbox')).toEqual([['0']]);
+    });
+
+    const other = (when: string, body: string): string =>
+      `CREATE FUNCTION other() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN ${body}; RETURN new; END$$;
+      CREATE TRIGGER other ${when} FOR EACH ROW EXECUTE FUNCTION other()`;
+    const RENAME = `UPDATE outbox SET "Kind" = 'b' WHERE id = new.id AND "Kind" = 'a'`;
+    const CHANGED = 'old."Kind" IS DISTINCT FROM new."Kind"';
+
+    it.each([
+      [undefined, 'UPDATE OF "Kind"', '', `${NUMBER} AND "Kind" = 'a'`, ''],
+      [undefined, 'UPDATE', `${CHANGED} OR new.id <> old.id`, NUMBER, ''],
+      [undefined, 'UPDATE', `new.id > 0 AND ${CHANGED}`, NUMBER, ''],
+      ['0A000', 'UPDATE', `new.id > 0 OR ${CHANGED}`, NUMBER, ''],
+      ['0A000', 'UPDATE', 'NOT (pg_trigger_depth() = 0) OR new.n IS NULL', NUMBER, ''],
+      ['0A000', 'UPDATE', CHANGED, RENAME, ''],
+      ['0A000', 'UPDATE', CHANGED, NUMBER, other('BEFORE UPDATE OF n ON outbox', `new."Kind" := 'b'`)],
+      ['0A000', 'UPDATE OF "Kind"', '', RENAME.replace('SET', 'SET n = 1, -- also\n'), ''],
+      ['0A000', 'UPDATE OF "Kind"', '', RENAME.replace(`"Kind" = 'b'`, `(n, "Kind") = (1, 'b')`), ''],
+      [
+        '0A000',
+        'UPDATE OF "Kind"',
+        '',
+        'INSERT INTO seen VALUES (new.id)',
+        other('AFTER INSERT ON seen', RENAME.replace('new.id', 'new.n')),
+      ],
+      [
+        '0A000',
+        'UPDATE OF "Kind"',
+        '',
+        `UPDATE shown SET sort = 'b' WHERE id = new.id AND sort = 'a'`,
+        'CREATE VIEW shown AS SELECT id, "Kind" AS sort FROM outbox',
+      ],
+    ])('gets error %s after %s %s with %s %s', async (code, events, condition, body, more) => {
+      await define(events, condition, body, more);
+      await c.run(TWO_ROWS);
+      expect((await c.refusal(1, UNPREPARED, `UPDATE outbox SET "Kind" = 'a'`))?.code).toBe(code);
+    });
   });
 
   it("fails a batch at its Sync, after its statement's CommandComplete", async () => {

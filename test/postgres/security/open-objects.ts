@@ -55,6 +55,8 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'fire_deferred()',
     'deferred_events(text)',
     'changed_user_rows()',
+    'unassigned_columns(oid)',
+    'may_be_caused(oid,boolean)',
     'refuse_caused(text,jsonb,numeric)',
     'fire_listed(text)',
     'record_advisory_locks()',
