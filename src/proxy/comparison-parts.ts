@@ -39,6 +39,7 @@ export function createComparison(
     databases: () => replica.databases,
     unguardedWrites: (key) => (replica.hasJobs(key) ? undefined : replica.database(key)?.unguardedWrites),
     ownRole: config.postgres.user,
+    comparesTypeOids: () => config.typeOids === 'cluster',
     peers: () => {
       const { members } = node.core.logState;
       if (node.core.refusal !== undefined) return [];

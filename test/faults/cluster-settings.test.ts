@@ -85,6 +85,8 @@ describe.each([
   });
 
   it('change back', async () => {
+    // The servers have chosen this type's OIDs, which would raise a finding of its own.
+    await queryOnce(uriOf(1, 'postgres'), 'DROP TYPE mood');
     for (const node of [2, 1]) await restart(node, { ...original, databases: LAX.databases });
     expect(await bothGetLock()).toBe(false);
     expect(await hasTypeTrigger(2)).toBe(true);

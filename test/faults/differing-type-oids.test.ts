@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { CheckResult } from '../../src/cli/check.ts';
 import { checkTypeOids } from '../../src/cli/check/type-oids.ts';
+import { askStatus } from '../../src/cli/status/ask.ts';
 import { targetsOfConfig, verify } from '../../src/cli/verify.ts';
 import { loadConfig } from '../../src/config/load.ts';
 import { freePort } from '../support/free-ports.ts';
@@ -9,6 +10,7 @@ import { installedBin } from '../support/postgres.ts';
 import { makeTempDir, ON_DISK, removeTempDir } from '../support/temp-dir.ts';
 
 const DIRECT = { direct: true };
+const PATIENCE = { timeout: 60_000, interval: 500 };
 
 describe.skipIf(installedBin === undefined)('a cluster whose servers created their types separately', () => {
   let all: Machine[];
@@ -45,6 +47,19 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
   const reclonesIn = (text = ''): string[][] =>
     [...text.matchAll(/on node (\d) run "pgmm (.*?) --config/g)].map(([, node, words]) => [node, ...words.split(' ')]);
 
+  const oidFindings = async (machine: Machine) =>
+    (await askStatus(machine.admin)).findings.filter(({ code }) => code.endsWith('type-oids-differ'));
+
+  it('says so in the status and the log of every node', async () => {
+    for (const machine of all) {
+      await expect.poll(() => oidFindings(machine), PATIENCE).toMatchObject([{ code: 'type-oids-differ' }]);
+      const [{ explanation, commands }] = await oidFindings(machine);
+      expect(explanation).toContain('concerns public.citext of database postgres, public.mood of database postgres.');
+      expect(commands[0].line).toContain('pgmm verify');
+      await expect.poll(() => machine.log).toContain('Some types have other OIDs');
+    }
+  });
+
   it('gets no suggested donor while the nodes have other differences', async () => {
     await all[2].values('CREATE ROLE extra', { ...DIRECT, database: 'template1' });
     const { warnings, cures } = await verify(targetsOfConfig(all[0].config), { waitMs: 0 });
@@ -79,6 +94,7 @@ describe.skipIf(installedBin === undefined)('a cluster whose servers created the
     expect(await check()).toMatchObject({ status: 'ok' });
     const binary = await Promise.all(all.map((machine) => machine.values('SELECT array_send(m)::text FROM t')));
     expect(new Set(binary.flat()).size).toBe(1);
+    for (const machine of all) await expect.poll(() => oidFindings(machine), PATIENCE).toEqual([]);
   });
 
   it('passes check without a warning while another server is down', async () => {

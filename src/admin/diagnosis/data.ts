@@ -59,6 +59,41 @@ export function diagnoseStoredXids(status: ClusterStatus): Finding[] {
   ];
 }
 
+/** The reclones that correct other types also correct the row types, so at most one finding is returned. */
+export function diagnoseTypeOids(status: ClusterStatus): Finding[] {
+  const differences = status.comparison?.typeOids ?? [];
+  if (differences.length === 0) return [];
+  const ofTypes = differences.filter(({ types }) => types.length > 0);
+  const isOfRowTypes = ofTypes.length === 0;
+  const shown = isOfRowTypes ? differences : ofTypes;
+  const others = named([...new Set(shown.map(({ node }) => node))]);
+  const objects = new Set(
+    shown.flatMap(({ database, types }) =>
+      isOfRowTypes ? `database ${database}` : types.map((type) => `${type} of database ${database}`),
+    ),
+  );
+  const concerns = `This concerns ${[...objects].slice(0, 3).join(', ')}${objects.size > 3 ? ' and more' : ''}.`;
+  const fix =
+    'Connect each such pool to one node, until you have recloned the other nodes from one node. See ' +
+    'docs/reference/type-oids.md.';
+  return [
+    isOfRowTypes
+      ? finding(
+          'row-type-oids-differ',
+          [status.node],
+          `The row types of some tables or views have other OIDs on node ${status.node} than on ${others}`,
+          `${concerns} It matters only if a driver caches OIDs for a pool, and decodes whole rows as values. ${fix}`,
+        )
+      : finding(
+          'type-oids-differ',
+          [status.node],
+          `Some types have other OIDs on node ${status.node} than on ${others}`,
+          `${concerns} A driver that caches OIDs for a pool can misread their values without an error. ${fix}`,
+          [runHere(status, 'verify', 'to list the types and print the reclone commands')],
+        ),
+  ];
+}
+
 export const diagnoseDifferences = (status: ClusterStatus): Finding[] => [
   ...diagnoseData(status),
   ...diagnoseRoles(status),

@@ -10,6 +10,7 @@ import {
   PASSWORDS,
   ROLES,
   SERVER_OBJECTS,
+  TYPE_OIDS,
   type Chunk,
   type Range,
 } from './chunk.ts';
@@ -32,6 +33,7 @@ const OF_ROLES = 'SELECT multimaster.digest_roles($1) AS chunk';
 const OF_PASSWORDS = 'SELECT multimaster.digest_passwords($1, $2) AS chunk';
 const OF_SERVER_OBJECTS = 'SELECT multimaster.digest_server_objects() AS chunk';
 const OF_OWNERS = 'SELECT multimaster.digest_owners() AS chunk';
+const OF_TYPE_OIDS = 'SELECT multimaster.digest_type_oids() AS chunk';
 const OF_LARGE_OBJECTS = 'SELECT multimaster.digest_large_object_ids($1, $2, $3) AS chunk';
 
 function queryFor({ table, after, through }: Range, maxRows: number | null): [sql: string, values: unknown[]] {
@@ -39,6 +41,7 @@ function queryFor({ table, after, through }: Range, maxRows: number | null): [sq
   if (table === PASSWORDS) return [OF_PASSWORDS, [after?.[0], after?.[1]]];
   if (table === SERVER_OBJECTS) return [OF_SERVER_OBJECTS, []];
   if (table === OWNERS) return [OF_OWNERS, []];
+  if (table === TYPE_OIDS) return [OF_TYPE_OIDS, []];
   if (table === LARGE_OBJECT_IDS) return [OF_LARGE_OBJECTS, [after, through, maxRows]];
   return table === null ? [SCHEMA, [after, through, maxRows]] : [ROWS, [after, through, maxRows, table]];
 }

@@ -25,6 +25,9 @@ export const SERVER_OBJECTS = 'pg_catalog.server_objects_1';
 /** Likewise for the lists of a database's objects that each role owns. */
 export const OWNERS = 'pg_catalog.owners_1';
 
+/** Likewise for the OIDs of the types that did not get theirs from the cluster. */
+export const TYPE_OIDS = 'pg_catalog.type_oids_1';
+
 /** Likewise for the OIDs of the large objects, because an empty one has no row in pg_largeobject. */
 export const LARGE_OBJECT_IDS = 'pg_catalog.large_objects_1';
 

@@ -4,6 +4,7 @@ import type { ChunkStart } from './bookmark.ts';
 import { LARGE_OBJECT_IDS, type Chunk, type Range } from './chunk.ts';
 import { compareChunk, type RangeReaders } from './compare-chunk.ts';
 import { RoleComparison } from './role-comparison.ts';
+import { TypeOidComparison } from './type-oid-comparison.ts';
 import type { ComparisonOptions, ComparisonStatus, Difference } from './types.ts';
 
 /** A read covers up to ROWS rows or DEFINITIONS schema objects. After a failure, that limit is divided by DIVISOR. */
@@ -24,6 +25,7 @@ export class Comparison {
   readonly #options: ComparisonOptions;
   readonly #readers: RangeReaders;
   readonly #roles: RoleComparison;
+  readonly #typeOids: TypeOidComparison;
   readonly #stop = new AbortController();
   /** The known differences, by database and table. */
   readonly #found = new Map<string, readonly Difference[]>();
@@ -40,11 +42,13 @@ export class Comparison {
       other: (node, range) => options.digests.ask(node, range),
     };
     this.#roles = new RoleComparison(options, this.#readers, this.#stop.signal);
+    this.#typeOids = new TypeOidComparison(options, this.#readers, this.#stop.signal);
   }
 
   get status(): ComparisonStatus {
     const differences = [...this.#found.values(), this.#roles.differences].flat();
-    return { differences: differences.slice(0, MAX_STATUS_ENTRIES), ...this.#last };
+    const typeOids = this.#typeOids.differences.slice(0, MAX_STATUS_ENTRIES);
+    return { differences: differences.slice(0, MAX_STATUS_ENTRIES), typeOids, ...this.#last };
   }
 
   /** Removes a table's differences from the given nodes, if they were found before the table was proven equal. */
@@ -63,7 +67,7 @@ export class Comparison {
 
   start(): void {
     const watches = ['pg_largeobject', LARGE_OBJECT_IDS].map((table) => this.#watchLargeObjects(table));
-    Promise.all([this.#run(), this.#roles.run(), ...watches]).catch((err: unknown) => {
+    Promise.all([this.#run(), this.#roles.run(), this.#typeOids.run(), ...watches]).catch((err: unknown) => {
       if (!this.#stop.signal.aborted) this.#options.log.error({ err }, 'the comparison of the nodes has stopped');
     });
   }

@@ -20,8 +20,18 @@ export interface Difference {
   readonly concernsRoles?: true;
 }
 
+/** The types of a database that have other OIDs on another node. */
+export interface TypeOidDifference {
+  readonly database: string;
+  readonly node: number;
+  /** The qualified names of the first few types. Empty if only the row types of relations differ. */
+  readonly types: readonly string[];
+}
+
 export interface ComparisonStatus {
   readonly differences: readonly Difference[];
+  /** Absent in the status of an older proxy. */
+  readonly typeOids?: readonly TypeOidDifference[];
   /** The objects that could not be read during the last pass over all databases, with the reasons. */
   readonly skipped: readonly { readonly database: string; readonly object: string; readonly reason: string }[];
   /** When the last pass over all databases ended; null before the first. */
@@ -35,6 +45,8 @@ export interface ComparisonOptions {
   readonly unguardedWrites: (database: string) => UnguardedWrites | undefined;
   /** The role of this proxy, whose password may differ between the nodes. */
   readonly ownRole: string;
+  /** False with `type_oids: local`, which intends the OIDs of types to differ. */
+  readonly comparesTypeOids: () => boolean;
   readonly nameOf: (database: string) => string;
   /** Returns the other members. Empty while this node is not a member, or while a proxy is too old to send digests. */
   readonly peers: () => readonly NodeId[];

@@ -78,6 +78,16 @@ describe('nodes that compare their data in the background', () => {
     await c.on(1, 'DROP TABLE model');
   });
 
+  it('say that a row type has another OID, until its table is dropped', async () => {
+    const codes = async (): Promise<string[]> => (await status(3)).findings.map(({ code }) => code);
+    await damage(3, 'CREATE TYPE uses_oids AS ENUM (); DROP TYPE uses_oids');
+    await c.run('EXPLAIN ANALYZE CREATE TABLE explained AS SELECT 1 AS n');
+    await expect.poll(codes, { timeout: 60_000, interval: 500 }).toContain('row-type-oids-differ');
+    expect(await codes()).not.toContain('type-oids-differ');
+    await c.run('DROP TABLE explained');
+    await expect.poll(codes, { timeout: 60_000, interval: 500 }).not.toContain('row-type-oids-differ');
+  });
+
   it('refuse a permanent object that would depend on a temporary one', async () => {
     await c.on(1, 'CREATE TEMP TABLE passing (id int)');
     await c.on(1, `CREATE FUNCTION pg_temp.h(int) RETURNS int LANGUAGE sql AS 'SELECT $1'`);

@@ -28,6 +28,7 @@ describe('the comparison after a restart', () => {
       nameOf: String,
       unguardedWrites: () => undefined,
       ownRole: 'postgres',
+      comparesTypeOids: () => false,
       peers: () => [nodeId(2)],
       digests: { ask: () => Promise.resolve({}) },
       reader: {
@@ -70,6 +71,7 @@ describe('the comparison after a restart', () => {
       nameOf: String,
       unguardedWrites: () => undefined,
       ownRole: 'postgres',
+      comparesTypeOids: () => false,
       peers: () => [nodeId(2)],
       digests: { ask: (_, { table, after }) => Promise.resolve(table === 't' && after === null ? { 1: 'x' } : {}) },
       reader: {

@@ -163,6 +163,22 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = o
   ) o (name, digests) HAVING NOT EXISTS (SELECT FROM multimaster.job WHERE NOT ended)
 $function$;
 
+-- Returns the OIDs that this server has chosen for types, in the format of digest_schema(). An array type counts under
+-- the name of its element, because generated names can differ between servers. All row types of relations share the
+-- bucket with the empty name.
+CREATE OR REPLACE FUNCTION multimaster.digest_type_oids() RETURNS json
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT json_build_object('through', NULL, 'buckets', coalesce(json_object_agg(o.name, o.digests), '{}')) FROM (
+    SELECT CASE WHEN c.relkind <> 'c' THEN '' ELSE format('%I.%I', n.nspname, t.typname) END,
+      ARRAY[sum(hashtextextended(concat_ws(' ', n.nspname, t.typname, t.oid, t.typarray) COLLATE "C", 0))::text,
+        sum(hashtextextended(t.xmin::text, 0))::text]
+    FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace LEFT JOIN pg_class c ON c.oid = t.typrelid
+    WHERE t.oid >= 16384 AND t.typarray <> 0 AND {{is_user_schema}}
+      AND t.oid::bigint - {{first_type_oid}} NOT BETWEEN 0 AND {{type_oid_count}}
+    GROUP BY 1
+  ) o (name, digests) HAVING NOT EXISTS (SELECT FROM multimaster.job WHERE NOT ended)
+$function$;
+
 -- Returns the digests of a range of the large objects' OIDs, in the format of digest_rows().
 CREATE OR REPLACE FUNCTION multimaster.digest_large_object_ids(after text[], through text[], most int) RETURNS json
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
