@@ -11,6 +11,11 @@ const MAY_NOTIFY = /\bnotify\b/i;
 const MAY_HOLD_NOTIFY = ['notify', 'execute', 'do', 'create'];
 /** Matches the start of a PL/pgSQL EXECUTE whose dynamic SQL is a NOTIFY. */
 const BUILDS_NOTIFY = /^execute\s*(?:(?:format|concat)?\s*\(\s*)?(?:e?'|\$\w*\$)\s*notify\s/i;
+/** Matches the start of a string that begins with NOTIFY, and may reach EXECUTE through a variable. */
+const QUOTED_NOTIFY = /(?:'|\$\w*\$)\s*notify\s+(?:['$%"]|\w+\s*[',;$%])/i;
+/** Matches the start of an EXECUTE whose dynamic SQL begins with a constant, or that is already rewritten. */
+const BUILDS_FROM_CONSTANT =
+  /^execute\s*(?:(?:(?:format|concat)?\s*\(\s*)?(?:e?'|\$\w*\$)|pg_catalog\.regexp_replace\()/i;
 /**
  * The arguments of regexp_replace() that turn a dynamic NOTIFY into a call of pg_notify() at run time. The channel is
  * inserted as a column alias, so PostgreSQL still parses it as an identifier. The payload remains a string literal.
@@ -68,22 +73,32 @@ export const RULE_COLUMN = 'pgmm: in the place of NOTIFY';
  */
 const asAction = (node: NotifyStmt): string => `SELECT 1 AS "${RULE_COLUMN}" WHERE (SELECT ${callOf(node)}) IS NULL`;
 
+const NO_ACTION = `SELECT 1 AS "${RULE_COLUMN}" WHERE false`;
+
 function ruleWithoutNotify(node: RuleStmt, statement: string): Rewrite | undefined {
   // PostgreSQL refuses NOTIFY in conditional and ON SELECT rules. A rewrite would hide that error.
   if (!MAY_NOTIFY.test(statement) || node.whereClause !== undefined || node.event === 'CMD_SELECT') return undefined;
-  // Do not rewrite a rule whose only action is INSTEAD NOTIFY. PostgreSQL raises an error if such a rule applies inside
-  // WITH or COPY. Replacing NOTIFY with a SELECT would hide that error.
-  if (node.instead && node.actions?.length === 1) return undefined;
-  const sql = replaced(statement, notifyActions(scan(statement)), (action) => {
+  const words = scan(statement);
+  const sql = replaced(statement, notifyActions(words), (action) => {
     const parsed = parse(action)?.at(0);
-    return parsed?.name === 'NotifyStmt' ? asAction(parsed.node) : undefined;
+    if (parsed?.name !== 'NotifyStmt') return undefined;
+    if (!node.instead || node.actions?.length !== 1) return asAction(parsed.node);
+    // PostgreSQL raises an error if INSTEAD NOTIFY applies inside WITH or COPY. It does so too for a rule with two
+    // actions, but not for a single SELECT.
+    const actions = `${asAction(parsed.node)}; ${NO_ACTION}`;
+    return wordAt(words, actionsAt(words)) === '(' ? actions : `(${actions})`;
   });
   return sql === statement ? undefined : { sql, tag: 'CREATE RULE' };
 }
 
+/** Returns the position of a rule's only action, or of the parenthesis before its actions. */
+function actionsAt(words: readonly Token[]): number {
+  const next = words.findIndex((_, at) => wordAt(words, at) === 'do' && wordAt(words, at - 1) !== '.') + 1;
+  return ['also', 'instead'].includes(wordAt(words, next)) ? next + 1 : next;
+}
+
 function* notifyActions(words: readonly Token[]): Iterable<Place> {
-  let first = words.findIndex((_, at) => wordAt(words, at) === 'do' && wordAt(words, at - 1) !== '.') + 1;
-  if (['also', 'instead'].includes(wordAt(words, first))) first++;
+  let first = actionsAt(words);
   if (wordAt(words, first) === '(') first++;
   for (let at = first; at < words.length; at++) {
     if (wordAt(words, at) !== 'notify' || (at > first && wordAt(words, at - 1) !== ';')) continue;
@@ -114,17 +129,23 @@ export function withNotifyCalls(body: string, language: string): string {
   const candidates = partsOfBody(body).filter(
     ({ type, firstWord }) => type === 'statement' && MAY_HOLD_NOTIFY.includes(firstWord),
   );
-  return replaced(body, candidates, (statement) => asCall(statement, language));
+  const mayBeInVariable = language === 'plpgsql' && QUOTED_NOTIFY.test(body);
+  return replaced(body, candidates, (statement) =>
+    mayBeInVariable && /^execute\b/i.test(statement) && !BUILDS_FROM_CONSTANT.test(statement)
+      ? executeAsCall(statement)
+      : asCall(statement, language),
+  );
+}
+
+/** Rewrites a PL/pgSQL EXECUTE so that it runs a NOTIFY as pg_notify(), and any other statement unchanged. */
+function executeAsCall(statement: string): string | undefined {
+  if (scan(statement).some((token) => /^(?:using|into)$/i.test(token.text))) return undefined;
+  return `EXECUTE pg_catalog.regexp_replace(${statement.slice('execute'.length)}, ${BUILT_AS_CALL})`;
 }
 
 function asCall(statement: string, language: string): string | undefined {
   if (!MAY_NOTIFY.test(statement)) return undefined;
-  if (BUILDS_NOTIFY.test(statement)) {
-    const hasClauses = scan(statement).some((token) => /^(?:using|into)$/i.test(token.text));
-    return hasClauses
-      ? undefined
-      : `EXECUTE pg_catalog.regexp_replace(${statement.slice('execute'.length)}, ${BUILT_AS_CALL})`;
-  }
+  if (BUILDS_NOTIFY.test(statement)) return executeAsCall(statement);
   if (language === 'plpgsql' && /^execute\b/i.test(statement)) return executeWithoutNotify(statement);
   const parsed = parse(statement)?.at(0);
   if (parsed === undefined) return undefined;

@@ -165,6 +165,32 @@ describe('notifications', () => {
     await all([`jobs it's \\`, `Grüße ');\n\\1`, 'jobs ', 'Grüße ', 'jobs do', 'jobs inner']);
   });
 
+  it('come from a statement in a variable, also if the function is defined again from a dump', async () => {
+    await nodes[0].query(`CREATE FUNCTION varied(payload text) RETURNS void LANGUAGE plpgsql AS $$
+      DECLARE command text := format('NOTIFY jobs, %L', payload);
+        other varchar := 'SELECT 1'; template text := 'notify %I';
+      BEGIN EXECUTE command -- built above
+      ; EXECUTE other; EXECUTE format(template, 'Grüße'); END $$`);
+    const definition = async (): Promise<string> =>
+      (await nodes[0].query<{ sql: string }>(`SELECT pg_get_functiondef('varied'::regproc) AS sql`)).rows[0].sql;
+    const dumped = await definition();
+    await nodes[0].query(dumped);
+    expect(await definition()).toBe(dumped);
+    await nodes[1].query(`SELECT varied('it''s')`);
+    await all([`jobs it's`, 'Grüße ']);
+  });
+
+  it('come from a rule whose only action is INSTEAD NOTIFY', async () => {
+    await nodes[0].query(`CREATE TABLE bell (a int);
+      CREATE RULE i AS ON INSERT TO bell DO INSTEAD NOTIFY jobs, 'insert';
+      CREATE RULE d AS ON DELETE TO bell DO INSTEAD (NOTIFY jobs, 'delete';)`);
+    expect(await nodes[1].query('INSERT INTO bell VALUES (1)')).toMatchObject({ rowCount: 0, fields: [] });
+    expect(await nodes[1].query('DELETE FROM bell WHERE a = $1', [1])).toMatchObject({ rowCount: 0, fields: [] });
+    for (const sql of ['WITH d AS (DELETE FROM bell) SELECT 1', 'COPY (DELETE FROM bell) TO STDOUT'])
+      await expect(nodes[1].query(sql)).rejects.toMatchObject({ code: '0A000' });
+    await all(['jobs insert', 'jobs delete']);
+  });
+
   it('come from functions, rules and blocks that EXECUTE has made from a constant', async () => {
     await nodes[0].query(`DO $do$ BEGIN
       EXECUTE 'CREATE FUNCTION made() RETURNS void LANGUAGE plpgsql AS ''BEGIN NOTIFY jobs, ''''function''''; END''';
@@ -184,6 +210,7 @@ describe('notifications', () => {
     routine(`DECLARE n int; BEGIN IF true THEN /* it's due */ notify "Grüße", 'a'; END IF; END`),
     `PROCEDURE assembled() LANGUAGE sql AS 'NOTIFY jobs'`,
     'RULE assembled AS ON DELETE TO jobs DO ALSO NOTIFY jobs',
+    'RULE assembled AS ON DELETE TO told DO INSTEAD NOTIFY jobs',
   ])('are refused in a definition that is assembled at run time: %s', (rest) =>
     expect(nodes[0].query(assembled(rest))).rejects.toMatchObject({ code: '0A000', hint: 'Use pg_notify().' }),
   );

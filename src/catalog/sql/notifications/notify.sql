@@ -58,7 +58,7 @@ DECLARE
 BEGIN
   FOR created IN SELECT c.classid, c.objid, c.object_type, c.object_identity FROM pg_event_trigger_ddl_commands() c LOOP
     CONTINUE WHEN NOT CASE created.classid WHEN 'pg_rewrite'::regclass THEN EXISTS (
-      SELECT FROM pg_rewrite r WHERE r.oid = created.objid AND NOT r.is_instead AND r.ev_action::text ~ '[{]NOTIFY'
+      SELECT FROM pg_rewrite r WHERE r.oid = created.objid AND r.ev_action::text ~ '[{]NOTIFY'
     ) ELSE EXISTS (
       -- Comments and strings are blanked first. A variable or column can be named notify, and END or a type follows it.
       SELECT FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang, regexp_matches(
