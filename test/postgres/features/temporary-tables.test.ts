@@ -546,6 +546,15 @@ describe('temporary tables', () => {
     ]);
     await run('CREATE VIEW seen AS SELECT a FROM source');
     await run('CREATE OR REPLACE VIEW seen AS SELECT a, b FROM source');
+    for (const again of [
+      `CREATE VIEW seen AS SELECT 'create or replace view seen ' FROM source`,
+      '/* CREATE OR REPLACE VIEW seen */ CREATE VIEW seen AS SELECT a FROM source -- or replace',
+      'DO $$BEGIN CREATE OR REPLACE VIEW seen AS SELECT a, b FROM source; CREATE VIEW seen AS TABLE source; END$$',
+    ])
+      await expect(run(again)).rejects.toMatchObject({ code: '42P07' });
+    await run(`-- CREATE VIEW seen
+      CREATE OR /* it's */ REPLACE VIEW "seen" AS SELECT a, b FROM source`);
+    await run(`DO $$BEGIN EXECUTE 'CREATE OR ' || 'REPLACE VIEW Seen AS SELECT a, b FROM source'; END$$`);
     await expect(run('CREATE VIEW public.elsewhere AS SELECT a FROM source')).rejects.toMatchObject({ code: '42P16' });
     await run('INSERT INTO made SELECT a + 2, b FROM seen');
     expect(await run('SELECT count(*)::int FROM made')).toEqual([4]);

@@ -116,6 +116,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   found_view pg_class;
   place name;
+  statement text;
 BEGIN
   SELECT * INTO found_view FROM pg_class WHERE oid = made;
   IF found_view.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) OR NOT EXISTS (
@@ -140,7 +141,17 @@ BEGIN
       USING ERRCODE = 'invalid_table_definition';
   END IF;
   place := multimaster.enter_temporary_schema();
-  IF current_query_here() ~* '\mor\s+replace\M' THEN
+  -- The call stack has the text of a statement in a function. Comments and strings are blanked.
+  GET DIAGNOSTICS statement = PG_CONTEXT;
+  statement := substring(statement FROM 'on_ddl_statement\(\)[^\n]*\nSQL statement "(.*)');
+  statement := regexp_replace(coalesce(statement, current_query_here()) COLLATE "C",
+    $re$("(?:[^"]|"")*")|--[^\n]*|/\*(?:[^*]|\*+[^*/])*\*+/|'[^']*'$re$, '\1 ', 'g');
+  IF (
+    SELECT bool_and(m[1] IS NOT NULL)
+    FROM regexp_matches(statement, '\mcreate\s+(or\s+replace\s+)?(?:recursive\s+)?view\s*({{name_pattern}})', 'gi') m
+    WHERE lower(m[2] COLLATE "C")::name = found_view.relname
+      OR m[2] = format('"%s"', replace(found_view.relname, '"', '""'))
+  ) THEN
     -- The DROP below runs as a superuser, so check here that the client may replace the old view. The client has just
     -- created the new view, so found_view.relowner is the client's role.
     IF EXISTS (
