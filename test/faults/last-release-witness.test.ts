@@ -72,8 +72,12 @@ describe.runIf(CAN_RUN)('two nodes and a witness that the last release has set u
         await (machine === witness ? machine.startProxy() : startAll([machine]));
       });
     }
-    const upgraded = { voters: [1, 2, 3], links: [{ encrypted: true }, { encrypted: true }], findings: [] };
-    for (const { admin } of all) await expect.poll(() => askStatus(admin)).toMatchObject(upgraded);
+    const upgraded = { voters: [1, 2, 3], links: [{ encrypted: true }, { encrypted: true }] };
+    for (const machine of all) {
+      // The release's logical copy has given the table's row type another OID on node 2.
+      const findings = machine === witness ? [] : [{ code: 'row-type-oids-differ' }];
+      await expect.poll(() => askStatus(machine.admin)).toMatchObject({ ...upgraded, findings });
+    }
 
     await underWrites([two], async () => {
       await one.stopProxy();
