@@ -14,6 +14,7 @@ const FAULTS = [
   'answers aborted too early',
   'forgets the failed block',
   'loses a cancel request',
+  'does not report a lock',
 ] as const;
 type Fault = (typeof FAULTS)[number];
 
@@ -26,6 +27,9 @@ interface Cluster {
   readonly rows: string[];
   /** The outcome by gid, or undefined while the commit is in progress. */
   readonly outcomes: (boolean | undefined)[];
+  /** The messages with rows that a node has produced under a lock, and the node that has committed each row. */
+  readonly guarded: Map<Buffer, { readonly row: string; readonly node: Node }>;
+  readonly origins: Map<string, Node>;
 }
 
 /** Knows BEGIN and COMMIT. Any other text inserts itself, with a random suffix if it ends in ?, and returns that. */
@@ -33,6 +37,7 @@ class Node {
   readonly input: Buffer[] = [];
   readonly output: Buffer[] = [];
   block: string[] | 'failed' | undefined;
+  #holdsLock = false;
   #commit: { gid: number; rows: string[]; reply: Buffer[] } | undefined;
   readonly #cluster: Cluster;
 
@@ -53,6 +58,7 @@ class Node {
     if (this.#commit === undefined) return this.#run(this.input.shift()?.toString('utf8', 5).slice(0, -1));
     if (at < 0 && fault !== 'commits without acknowledgment') return;
     rows.push(...this.#commit.rows);
+    for (const row of this.#commit.rows) this.#cluster.origins.set(row, this);
     outcomes[this.#commit.gid] = true;
     this.output.push(...this.#commit.reply, readyForQuery('I'));
     this.#commit = undefined;
@@ -60,6 +66,16 @@ class Node {
 
   die(): void {
     if (this.#commit !== undefined) this.#cluster.outcomes[this.#commit.gid] = false;
+  }
+
+  /** A statement in a block can take a lock in one run and not in another, as a trigger does. */
+  #mayLock(row: string, message: Buffer): void {
+    const { rng, fault, guarded } = this.#cluster;
+    if (!this.#holdsLock && rng.chance(0.15)) {
+      this.#holdsLock = true;
+      if (fault !== 'does not report a lock') this.output.push(routerMessage({ t: 'hazard', hazard: 'lock' }));
+    }
+    if (this.#holdsLock) guarded.set(message, { row, node: this });
   }
 
   #run(sql: string | undefined): void {
@@ -73,6 +89,8 @@ class Node {
     const long = (row: string) => textRow('', row.padEnd(parseInt(row) % 3 === 0 ? 9000 : 0)).row;
     const reply = [...rows.map(long), commandComplete(sql)];
     block?.push(...rows);
+    if (sql === 'BEGIN') this.#holdsLock = false;
+    if (block !== undefined && rows.length > 0) this.#mayLock(rows[0], reply[0]);
     if (this.block !== undefined) return void this.output.push(...reply, readyForQuery('T'));
     const gid = this.#cluster.outcomes.push(undefined) - 1;
     this.#commit = { gid, reply, rows: block ?? rows };
@@ -98,7 +116,7 @@ function acknowledgedIn(replies: readonly Buffer[]): string[] {
 /** Returns the plans of the moves. Throws unless exactly the acknowledged rows are committed, once and in order. */
 function simulate(seed: number, fault?: Fault): string[] {
   const rng = new Rng(seed);
-  const cluster: Cluster = { rng, fault, rows: [], outcomes: [] };
+  const cluster: Cluster = { rng, fault, rows: [], outcomes: [], guarded: new Map(), origins: new Map() };
   const insert = (n: number) => `${n}${rng.pick(['', '', '?'])}`;
   const script = Array.from({ length: 12 }, (_, n) =>
     rng.chance(0.5) ? insert(2 * n) : ['BEGIN', insert(2 * n), insert(2 * n + 1), 'COMMIT'],
@@ -151,6 +169,8 @@ function simulate(seed: number, fault?: Fault): string[] {
     !cancelled.some((row) => cluster.rows.includes(row)),
     `seed ${seed}: other rows were committed, after a cancel`,
   );
+  for (const { row, node } of toClient.flatMap((reply) => cluster.guarded.get(reply) ?? []))
+    assert((cluster.origins.get(row) ?? node) === node, `seed ${seed}: other rows were committed, after a lost lock`);
   return plans;
 }
 

@@ -27,7 +27,9 @@ function effectsOfCompiled(routine: FunctionDefinition): number {
 
 function effectsOfBody(routine: FunctionDefinition): TextEffects {
   const { language, isCompiled, source } = routine;
-  if (isCompiled) return withEffects(effectsOfCompiled(routine));
+  // The symbol of a built-in function begins with that function's name.
+  const builtIn = language === 'internal' ? builtInEffects(source) : 0;
+  if (isCompiled) return withEffects(effectsOfCompiled(routine) | builtIn);
   if (language !== 'sql' && language !== 'plpgsql') return withEffects(UNKNOWN_CODE);
   if (!bodies.has(routine)) bodies.set(routine, findEffects(Buffer.from(source), true));
   return bodies.get(routine)!;

@@ -358,7 +358,8 @@ export class Conversation {
   /** Without an acknowledgment, a repetition that has gone astray can have no effect. */
   #onHazard(hazard: Hazard): void {
     if (this.#phase.type === 'repeating block' || this.#phase.type === 'checking block') {
-      if (hazard === 'external') this.#interrupt({ type: 'diverged' });
+      // A block with one of these hazards is not repeated, so the first run did not have it.
+      if (hazard === 'external' || hazard === 'lock') this.#interrupt({ type: 'diverged' });
       return;
     }
     this.#journal.addHazard(hazard);

@@ -835,6 +835,95 @@ describe('an open transaction', () => {
   });
 });
 
+describe('a transaction whose code has taken an advisory lock', () => {
+  const ENDED = { code: '57P01', detail: expect.stringContaining('lock') as string };
+  /** No name in this statement or in its trigger leads to the table whose trigger takes the lock. */
+  const relayed = (table: string) => `INSERT INTO code.relay VALUES ('${table}')`;
+
+  beforeAll(async () => {
+    const table = (name: string, body: string) => `CREATE TABLE code.${name} (v text);
+      CREATE FUNCTION code.on_${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NULL; END $$;
+      CREATE TRIGGER t AFTER INSERT ON code.${name} FOR EACH ROW EXECUTE FUNCTION code.on_${name}();`;
+    await direct(`CREATE SCHEMA code; CREATE TABLE code.switch ();
+      ${table('brief', 'PERFORM pg_advisory_xact_lock_shared(1)')}
+      ${table('lasting', 'PERFORM pg_advisory_lock_shared(2)')}
+      ${table('sometimes', 'PERFORM pg_advisory_xact_lock_shared(3) FROM code.switch')}
+      ${table('relay', `EXECUTE format('INSERT INTO code.%I DEFAULT VALUES', new.v)`)}
+      CREATE TABLE code.by_default (got bool DEFAULT pg_try_advisory_xact_lock_shared(4));
+      CREATE FUNCTION code.call(name text) RETURNS void LANGUAGE plpgsql AS
+        $$ BEGIN EXECUTE format('SELECT %I(5)', name); END $$;
+      CREATE FUNCTION code.alias(bigint) RETURNS bool STABLE LANGUAGE internal AS
+        'pg_try_advisory_xact_lock_shared_int8'`);
+    return () => direct('DROP SCHEMA code CASCADE');
+  });
+
+  it.each([
+    `INSERT INTO code.brief VALUES ('')`,
+    'INSERT INTO code.by_default DEFAULT VALUES',
+    relayed('brief'),
+    relayed('by_default'),
+    `SELECT code.call('pg_advisory_xact_lock_shared')`,
+    'SELECT code.alias(6)',
+  ])('ends its session and does not run again: %s', async (sql) => {
+    const client = await router.connect();
+    await client.query('BEGIN');
+    await client.query(sql);
+    expect(await router.heldSessions()).toHaveLength(1);
+    await loseNode();
+    expect(await client.ended).toMatchObject(ENDED);
+  });
+
+  async function begin(sql: string) {
+    const client = await raw();
+    await client.query('BEGIN');
+    expect(await client.query(sql)).toEqual(['C INSERT 0 1', 'Z T']);
+    return client;
+  }
+
+  const cutCommit = () => cutAt((message, to) => to === 'node' && message.includes('COMMIT'));
+
+  it('gets 40001 for a request in progress, and the next transaction can run again', async () => {
+    const client = await begin(relayed('brief'));
+    cutCommit();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+    for (const sql of [relayed('brief'), 'BEGIN', relayed('switch')]) await client.query(sql);
+    await move();
+    expect(await client.query('DELETE FROM code.switch; COMMIT')).toEqual(['C DELETE 1', 'C COMMIT', 'Z I']);
+  });
+
+  it('ends its session during a request if the lock outlasts a rollback', async () => {
+    const client = await begin(relayed('lasting'));
+    cutCommit();
+    expect(await client.query('COMMIT')).toEqual(['E FATAL 57P01']);
+  });
+
+  it('ends its session after a commit in flight if the lock outlasts that', async () => {
+    const client = await router.connect();
+    const cut = cutReply('INSERT 0 1');
+    await client.query(relayed('lasting'));
+    await expect(client.query('SELECT')).rejects.toThrow(/terminat|not queryable/i);
+    expect([cut.isDone, await client.ended]).toMatchObject([true, ENDED]);
+  });
+
+  it('runs again if the node is lost before it reports the lock, as the client then has no reply', async () => {
+    const client = await raw();
+    await client.query('BEGIN');
+    const cut = cutReply('"hazard":"lock"');
+    expect([await client.query(relayed('brief')), cut.isDone]).toEqual([['C INSERT 0 1', 'Z T'], true]);
+    expect(await direct('SELECT pg_try_advisory_xact_lock(1) AS got')).toEqual([{ got: false }]);
+    await restore();
+    cutCommit();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+  });
+
+  it('gets 40001 if only its repetition takes the lock', async () => {
+    const client = await begin(relayed('sometimes'));
+    await direct('INSERT INTO code.switch DEFAULT VALUES');
+    await move();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+  });
+});
+
 it.runIf(has('pgbouncer'))("serves pgbouncer with the manual's configuration", async () => {
   const [dir, port] = [makeTempDir('pgbouncer'), await freePort()];
   onTestFinished(() => removeTempDir(dir));

@@ -19,6 +19,7 @@ const TOO_MANY = refused(
 export function onLockReport(context: Context, notice: string, stack: string): void {
   const { advisory } = context;
   const lock = advisory.reader.read(notice, stack);
+  if (lock !== undefined) context.router?.tookLock(lock.isOfSession);
   if (lock === undefined || advisory.has(lock) || !context.classifier.followsLocks) return;
   if (advisory.isTracking && advisory.unconfirmedCount < MAX_UNCONFIRMED) return advisory.reported(lock);
   const error = advisory.isTracking ? TOO_MANY : untrackedError(context, lock);

@@ -9,6 +9,8 @@ export interface RouterHooks {
   defersReady(): boolean;
   /** Declares that the next commit ends the request, and that `tail` is the rest of the reply if it succeeds. */
   willReply(tail: readonly Buffer[]): void;
+  /** Called when the backend reports an advisory lock, which it does before any reply that the lock protects. */
+  tookLock(isOfSession: boolean): void;
   /** Called before a transaction that wrote nothing commits. */
   willCommitRead(): void;
   /** Called before the coordinator gets a transaction. */

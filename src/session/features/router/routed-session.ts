@@ -60,6 +60,8 @@ export class RoutedSession implements RouterHooks {
   readonly #onMoved: ((formerPid: number) => void) | undefined;
   #tail: readonly Buffer[] | undefined;
   #announced: Gid | undefined;
+  /** The effects of the advisory locks that the router has been told of during the current request. */
+  #lockEffects = 0;
   /** The bytes that the server has sent since the session was last idle. */
   #replyBytes = 0;
   #timer: NodeJS.Timeout | undefined;
@@ -108,6 +110,7 @@ export class RoutedSession implements RouterHooks {
   defersReady(canDefer = true): boolean {
     const { link, advisoryIfUsed } = this.#context;
     this.#tail = undefined;
+    this.#lockEffects = 0;
     const late = this.#recheck();
     if (link.status !== 'I') {
       this.channel.sendHazards(late);
@@ -125,6 +128,13 @@ export class RoutedSession implements RouterHooks {
 
   willReply(tail: readonly Buffer[]): void {
     this.#tail = tail;
+  }
+
+  /** The prediction from names misses the locks that dynamic SQL reaches. */
+  tookLock(isOfSession: boolean): void {
+    const effects = this.#record(isOfSession ? Effect.lock | Effect.lasting | Effect.state : Effect.lock);
+    this.channel.sendHazards(effects & ~this.#lockEffects);
+    this.#lockEffects |= effects;
   }
 
   willCommitRead(): void {
