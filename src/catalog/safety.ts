@@ -1,7 +1,6 @@
 import type { ClientBase } from 'pg';
-import { Multimap } from '../runtime/multimap.ts';
 import { forEachPaced } from '../runtime/pace.ts';
-import { mayDeriveKeyFromOid, mentionsLocks, wordsOf, type HiddenLocks } from '../sql/advisory-locks/advisory.ts';
+import { mentionsLocks, wordsOf, type HiddenLocks } from '../sql/advisory-locks/advisory.ts';
 import { migrates, type Routine } from '../sql/schema/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { DependencyGraph } from './model/dependency-graph.ts';
@@ -123,7 +122,6 @@ const UNSAFE_WORDS = new Set(['execute', 'last_value', 'is_called', ...READS_POS
 /** The calls among user-defined functions, by name. A function counts as called if a body contains its name. */
 interface Calls {
   readonly graph: DependencyGraph<string>;
-  readonly bodies: Multimap<string, string>;
   /** The functions that are unsafe regardless of the user-defined functions that they call. */
   readonly unsafe: string[];
   /** The functions whose own bodies name an advisory lock function. */
@@ -138,18 +136,19 @@ interface Calls {
  */
 async function readCalls(definitions: Definitions): Promise<Calls> {
   const { functions } = definitions;
-  const calls: Calls = { graph: new DependencyGraph(), bodies: new Multimap(), unsafe: [], locking: [], migrating: [] };
+  const calls: Calls = { graph: new DependencyGraph(), unsafe: [], locking: [], migrating: [] };
   const analyzed = [...functions.values()].filter(isUserDefined);
   const names = new Set(analyzed.map(({ name }) => name));
   const nameOf = (oid: number): string => functionOf(definitions, oid)?.name ?? '';
   await forEachPaced(analyzed, (routine) => {
     const { name, support, mayWrite } = routine;
     if (support.length > 0 ? support.some((oid) => functions.get(oid)?.isVolatile) : mayWrite) calls.unsafe.push(name);
+    // A function in the language `internal` can be another name for an advisory lock function.
+    if (routine.isCompiled && mentionsLocks(routine.source)) calls.locking.push(name);
     if (routine.isCompiled) return;
     const called = routine.body?.functions.map(nameOf) ?? [];
     const body = `${called.join(' ')} ${routine.source}`;
     const words = [...called, ...wordsOf(called.join(' ')), ...routine.words];
-    calls.bodies.add(name, body);
     if (!mayWrite && words.some((word) => UNSAFE_WORDS.has(word) || isUnsafeBuiltin(word))) calls.unsafe.push(name);
     if (mentionsLocks(body)) calls.locking.push(name);
     if (migrates({ name, body })) calls.migrating.push({ name, body });
@@ -159,11 +158,10 @@ async function readCalls(definitions: Definitions): Promise<Calls> {
 }
 
 /** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */
-async function findHiddenAdvisory({ graph, bodies, locking }: Calls, users: ObjectUsers): Promise<HiddenLocks> {
+async function findHiddenAdvisory({ graph, locking }: Calls, users: ObjectUsers): Promise<HiddenLocks> {
   const functions = await graph.reaching(locking);
-  const byOid = await graph.reaching([...functions].filter((name) => bodies.get(name).some(mayDeriveKeyFromOid)));
   const { relation: relations } = await users.find(({ name }) => mentionsLocks(name) || functions.has(name));
-  return { functions, relations, byOid, fires: false };
+  return { functions, relations, fires: false };
 }
 
 /**

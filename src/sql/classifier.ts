@@ -97,11 +97,6 @@ export class Classifier {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).functions;
   }
 
-  /** Whether a function of the database may derive advisory lock keys from OIDs. */
-  get hidesLocksByOid(): boolean {
-    return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;
-  }
-
   /** True until the catalogs show otherwise. */
   get hasEventTriggers(): boolean {
     return this.#safety().hasEventTriggers ?? true;

@@ -128,16 +128,8 @@ type Handling =
   | { readonly type: 'savepoint'; readonly command: string }
   /** Takes or releases cluster-wide advisory locks whose keys can be computed in advance. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
-  /**
-   * A statement that may take advisory locks, which the proxy can find only after the statement has run. With `byOid`,
-   * the keys may be derived from OIDs, which differ between nodes.
-   */
-  | {
-      readonly type: 'locking';
-      readonly byOid: boolean;
-      readonly mayCommit?: true;
-      readonly instead?: Rewrite;
-    }
+  /** A statement that may take advisory locks, which the proxy can find only after the statement has run. */
+  | { readonly type: 'locking'; readonly mayCommit?: true; readonly instead?: Rewrite }
   /** A schema statement, which the other nodes replay as SQL text. */
   | { readonly type: 'ddl'; readonly instead?: Rewrite }
   /** Runs outside a transaction, separately on every node. The client waits for all nodes. */

@@ -68,7 +68,8 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
     const error = mayBeLarge(context) ? yield* awaitDecoder(context, style) : undefined;
     if (error !== undefined) return yield* abortWith(context, style, error);
   }
-  let refusal = result.advisoryLocks && (yield* confirmLocks(context, style, result.advisoryLocks));
+  const statement = context.transaction.endedBy?.bytes;
+  let refusal = result.advisoryLocks && (yield* confirmLocks(context, style, result.advisoryLocks, statement));
   if (result.type === 'written') refusal ??= writeRefusal(context, result);
   if (refusal !== undefined) return yield* refuse(context, style, refusal);
   return yield* result.type === 'written' ? commitWrite(context, style, result) : commitRead(context, style);

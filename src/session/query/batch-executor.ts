@@ -130,7 +130,7 @@ export class BatchExecutor {
         return yield* this.#lock(prepared, kind.locks, readExecute(bytes, start, end), forward);
       case 'locking':
         return yield* this.#block.locking(
-          kind.byOid,
+          prepared.source?.text,
           this.#write({ type: 'write', certain: false, copyIn: false }, forward),
         );
       case 'unsupported':
@@ -146,7 +146,7 @@ export class BatchExecutor {
         )
           return yield* this.#contended(bytes.subarray(start, end));
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
-        return yield* this.#block.locking(false, this.#write(kind, forward));
+        return yield* this.#block.locking(prepared.source?.text, this.#write(kind, forward));
       case 'local':
         this.#sender.open().willForget(kind.forgets);
         if (kind.forgets.what === 'everything') this.#context.advisoryIfUsed?.expectRelease();

@@ -278,7 +278,7 @@ export class Block {
    * Runs a statement whose advisory locks are known only after it has run. Its CommandComplete stays buffered until the
    * cluster has confirmed those locks.
    */
-  *locking(byOid: boolean, run: Coroutine): Coroutine {
+  *locking(text: Buffer | undefined, run: Coroutine): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
@@ -288,7 +288,7 @@ export class Block {
       context.advisory.markDirty();
       return;
     }
-    const error = yield* confirmUnforeseen(context, protocol.style, byOid);
+    const error = yield* confirmUnforeseen(context, protocol.style, text);
     if (error === undefined) return;
     protocol.discard();
     if (this.state === 'explicit') yield* abortBlock(context, error);

@@ -162,7 +162,7 @@ const holdsCursor = (kind: StatementKind): boolean => kind.type === 'local' && k
 function refineByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
   if (state.queriesMayLock === true && (kind.type === 'read' || (isPlainWrite(kind) && !kind.copyIn)))
-    return { ...statement, kind: { type: 'locking', byOid: false, ...(mayCommit(kind) && { mayCommit: true }) } };
+    return { ...statement, kind: { type: 'locking', ...(mayCommit(kind) && { mayCommit: true }) } };
   const isCursor = holdsCursor(kind);
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
   const sql = asBuffer(readable(text.subarray(start, end), state.link)).toString('latin1');

@@ -435,7 +435,7 @@ export class Dispatcher {
       case 'serializable':
         return this.#serializable(this.#sql, route.statements);
       case 'locking':
-        return this.#wholeQuery({ type: 'locking', byOid: false }, route.write);
+        return this.#wholeQuery({ type: 'locking' }, route.write);
       case 'check':
         return checkOnly(context, parseOnly(this.#sql));
       case 'refuse':

@@ -273,10 +273,10 @@ export class Script {
       case 'lock':
         return yield* this.#lock(part, kind.locks);
       case 'locking':
-        return yield* this.#locking(part, kind.byOid);
+        return yield* this.#locking(part);
       case 'write':
       case 'read':
-        return yield* this.#mayLockUnseen(kind) ? this.#locking(part, false) : this.#plain(part);
+        return yield* this.#mayLockUnseen(kind) ? this.#locking(part) : this.#plain(part);
       case 'local':
         return yield* this.#plain(part);
     }
@@ -365,10 +365,10 @@ export class Script {
     });
   }
 
-  *#locking(part: Part, byOid: boolean): Coroutine {
+  *#locking(part: Part): Coroutine {
     if (this.#context.link.status === 'E') return yield* this.#plain(part);
     this.#ensureBlock();
-    yield* this.#block.locking(byOid, this.#plain(part));
+    yield* this.#block.locking(this.#sql(part), this.#plain(part));
   }
 
   #segment(part: Part): ClientSegment {

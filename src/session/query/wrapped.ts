@@ -108,7 +108,7 @@ export function* lockingCall(context: Context, message: Buffer): Coroutine {
   segment.closed = true;
   context.link.add(segment, message);
   yield* answered(segment);
-  const error = segment.failed === undefined ? yield* confirmUnforeseen(context, 'extended', false) : undefined;
+  const error = segment.failed === undefined ? yield* confirmUnforeseen(context, 'extended') : undefined;
   if (error === undefined) segment.release();
   else {
     yield* abortBlock(context, error);

@@ -1,12 +1,12 @@
-import type { DoStmt, FuncCall, Node, SelectStmt, TypeCast } from '@pgsql/types';
+import type { DoStmt, FuncCall, Node, SelectStmt } from '@pgsql/types';
 import type { Charset, RawToken } from '../text/grammar.ts';
 import type { LockCall, LockStatement, StatementKind } from '../kinds.ts';
 import { unsupported } from '../kinds.ts';
-import { computesKeyFromOid } from './oid-keys.ts';
+import { findOidKeys } from './oid-keys.ts';
+import { isFixedOid, nameOf, typeOf } from './oid-values.ts';
 import { tokensOf } from '../text/parser.ts';
 import type { RawStatement } from '../text/parser.ts';
 import {
-  bodyIn,
   contains,
   descendants,
   hasAnalyze,
@@ -93,20 +93,16 @@ const PLAIN_FIELDS: ReadonlySet<string> = new Set<keyof SelectStmt>([
   'op',
 ]);
 
-const nameOf = (call: FuncCall | undefined): string => stringOf(call?.funcname?.at(-1));
-
 /** The functions and views that take advisory locks internally, so that a statement's text does not show the locks. */
 export interface HiddenLocks {
   readonly functions: ReadonlySet<string>;
   readonly relations: ReadonlySet<string>;
-  /** The functions whose lock keys may be derived from OIDs. */
-  readonly byOid: ReadonlySet<string>;
   /** Whether a trigger, default, rule or similar object calls a locking function, so that any statement may lock. */
   readonly fires: boolean;
 }
 
 const NONE: ReadonlySet<string> = new Set();
-export const NOTHING_HIDDEN: HiddenLocks = { functions: NONE, relations: NONE, byOid: NONE, fires: false };
+export const NOTHING_HIDDEN: HiddenLocks = { functions: NONE, relations: NONE, fires: false };
 
 /**
  * Classifies a statement by its use of advisory locks. The result is:
@@ -127,19 +123,14 @@ export function classifyLocks(
   const { name, node } = statement;
   if (name === 'ExplainStmt' && !hasAnalyze(node)) return undefined;
   const used = new Set(name === 'DoStmt' ? wordsOf(textOfBlock(node)) : calledFunctions(statement, hidden));
-  const hides = [...used].filter((one) => hidden.functions.has(one));
-  const byOid = hides.some((one) => hidden.byOid.has(one));
+  const hides = [...used].some((one) => hidden.functions.has(one));
   if (name === 'DoStmt') {
-    const body = textOfBlock(node);
-    const block = { name: '', source: bodyIn(node).body ?? '', parameters: [] };
-    if (mentionsLocks(body) && computesKeyFromOid([block])) return BY_OID;
-    return mentionsLocks(body) || hides.length > 0
-      ? { type: 'locking', byOid: byOid || mayDeriveKeyFromOid(body) }
-      : undefined;
+    if (!mentionsLocks(textOfBlock(node))) return hides ? LOCKING : undefined;
+    return findOidKeys(sql.toString(charset, statement.start, statement.end)).isCertain ? BY_OID : LOCKING;
   }
   const calls = [...descendants(node, 'FuncCall')].filter((call) => FUNCTION.test(nameOf(call)));
   const isHidden =
-    hides.length > 0 || [...descendants(node, 'RangeVar')].some(({ relname = '' }) => hidden.relations.has(relname));
+    hides || [...descendants(node, 'RangeVar')].some(({ relname = '' }) => hidden.relations.has(relname));
   if (calls.length === 0 && !isHidden) return undefined;
   if (name === 'PrepareStmt' || name === 'DeclareCursorStmt') return PREPARED;
   if (calls.some(derivesKeyFromOid)) return BY_OID;
@@ -147,12 +138,10 @@ export function classifyLocks(
     name === 'SelectStmt' && !isHidden && isPlain(node)
       ? new LockReader(statement, sql, charset).read(node, calls)
       : undefined;
-  if (known !== undefined) return known;
-  return {
-    type: 'locking',
-    byOid: byOid || mayDeriveKeyFromOid(sql.toString('latin1', statement.start, statement.end)),
-  };
+  return known ?? LOCKING;
 }
+
+const LOCKING: StatementKind = { type: 'locking' };
 
 const textOfBlock = (node: DoStmt): string => scalarsIn(node).join(' ');
 
@@ -162,10 +151,6 @@ export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_
 /** Whether source code mentions an advisory lock function, or any of the `functions` that lock indirectly. */
 export const mayCallLockFunction = (source: string, functions: ReadonlySet<string>): boolean =>
   mentionsLocks(source) || (functions.size > 0 && [...wordsOf(source)].some((word) => functions.has(word)));
-
-/** Whether source code may compute a lock key from an OID. */
-export const mayDeriveKeyFromOid = (source: string): boolean =>
-  /\b(?:\w*oid|(?:to_)?reg[a-z]+|\w*relid)\b/i.test(source);
 
 /** Yields every possible identifier in a text, both as written and in lower case. */
 export function* wordsOf(body: string): Iterable<string> {
@@ -298,13 +283,11 @@ function derivesKeyFromOid(call: FuncCall): boolean {
   // Allow expressions such as `x::regclass::text`. They give the object's name, which is the same on all nodes.
   const named = new Set(casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).map(({ arg }) => tagged(arg).node));
   if ([...descendants(call, 'FuncCall')].some((one) => OID_FUNCTION.test(nameOf(one)) && !named.has(one))) return true;
-  if (casts.some((cast) => OID_TYPE.test(typeOf(cast)) && !named.has(cast))) return true;
+  if (casts.some((cast) => OID_TYPE.test(typeOf(cast)) && !named.has(cast) && !isFixedOid(cast))) return true;
   return [...descendants(call, 'ColumnRef')].some(({ fields }) => /^(?:table)?oid$/.test(stringOf(fields?.at(-1))));
 }
 
 const TEXT_TYPE = /^(?:text|varchar|bpchar)$/;
-
-const typeOf = ({ typeName }: TypeCast): string => stringOf(typeName?.names?.at(-1));
 
 /**
  * Whether an expression can be evaluated in advance: it reads no row, and will give the same result when the statement

@@ -46,11 +46,12 @@ describe.each(BOTH_VERSIONS)('advisory locks that code takes, on $name', ({ post
        FOR EACH ROW EXECUTE FUNCTION run_later()`;
 
     beforeAll(async () => {
+      // The analysis omits pg_catalog, so from_c() stands for C code.
       await c.run(`CREATE TABLE work (n int); CREATE TABLE later (sql text); CREATE TABLE fresh (sql text);
         CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END';
         CREATE FUNCTION run_later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE new.sql; RETURN NULL; END';
         CREATE FUNCTION reads() RETURNS boolean STABLE LANGUAGE sql AS $$SELECT U&"pg_try_\\0061dvisory_lock"(2)$$;
-        CREATE FUNCTION from_c(bigint) RETURNS void LANGUAGE internal AS 'pg_advisory_lock_int8';
+        CREATE FUNCTION pg_catalog.from_c(bigint) RETURNS void LANGUAGE internal AS 'pg_advisory_lock_int8';
         ${defer('later')}`);
       // While the schema is changing, the proxy expects locks from every statement.
       await waitFor('the schema is analyzed', async () => {
@@ -170,6 +171,19 @@ describe.each(BOTH_VERSIONS)('advisory locks that code takes, on $name', ({ post
       await send(client, 'CREATE TEMP TABLE own (n int)', trigger('own', 'locks'));
       await send(client, 'BEGIN', 'INSERT INTO own VALUES (1)', 'COMMIT');
       expect(await valueOf(await c.connect(2), 'SELECT pg_try_advisory_lock(6)')).toBe(false);
+    });
+
+    it('has the cluster confirm the lock of a function in the language internal', async () => {
+      await c.run(`CREATE FUNCTION alias(int, int) RETURNS bool STABLE LANGUAGE internal
+        AS 'pg_try_advisory_lock_int4'; CREATE VIEW aliased AS SELECT alias(8, 2)`);
+      // While the schema is changing, the proxy expects locks from every statement.
+      await waitFor('the schema is analyzed', async () => {
+        const error = await c.refusal(1, 'PREPARE p AS SELECT alias(8, 0)');
+        return error?.code === '0A000';
+      });
+      await send(client, 'SELECT alias(8, 1)', 'TABLE aliased', 'BEGIN', 'SELECT alias(8, 3)');
+      const others = 'SELECT array_agg(alias(8, i)) FROM generate_series(1, 4) i';
+      expect(await valueOf(await c.connect(2), others)).toEqual([false, false, false, true]);
     });
 
     it('works in code that JIT compiles', async () => {

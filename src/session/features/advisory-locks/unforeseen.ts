@@ -1,11 +1,11 @@
 import { PgError } from '../../../runtime/errors.ts';
-import { BY_OID as FROM_OID, mayCallLockFunction, RELEASED } from '../../../sql/advisory-locks/advisory.ts';
+import { mayCallLockFunction, RELEASED } from '../../../sql/advisory-locks/advisory.ts';
 import { answered, refused } from '../../context.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
-import { callersUseOid } from './lock-callers.ts';
+import { refuseOidKeys } from './oid-check.ts';
 import { waitFor } from '../../wait.ts';
 import { refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 
@@ -62,26 +62,25 @@ export function* recordDefinition(context: AdvisoryContext, sql: Buffer, scope: 
 export function* confirmUnforeseen(
   context: AdvisoryContext,
   style: Style,
-  byOid: boolean,
+  statement?: Buffer,
 ): Coroutine<PgError | undefined> {
   const query = context.injectFixed(style, HELD_SQL);
   yield* answered(query);
   // The query fails if the transaction has lost a conflict, which is handled elsewhere.
   return query.failed === undefined
-    ? yield* confirmLocks(context, style, heldLocks(query.rows.at(0)?.[0] ?? null), byOid)
+    ? yield* confirmLocks(context, style, heldLocks(query.rows.at(0)?.[0] ?? null), statement)
     : undefined;
 }
 
 /**
  * Requests from the cluster each of the backend's locks (`held`) that only PostgreSQL has granted so far. Returns an
- * error if the statement must be rolled back. If `byOid` is set, keys that are OIDs are refused, because OIDs differ
- * between nodes.
+ * error if the statement must be rolled back. `statement` is its text, if that is known.
  */
 export function* confirmLocks(
   context: AdvisoryContext,
   style: Style,
   held: readonly HeldLock[],
-  byOid = context.classifier.hidesLocksByOid,
+  statement?: Buffer,
 ): Coroutine<PgError | undefined> {
   const { advisory } = context;
   const newLocks = held.filter((lock) => !advisory.has(lock));
@@ -90,8 +89,7 @@ export function* confirmLocks(
   // A transaction-level lock can end early only by a rollback to a savepoint, which also undoes the work under it.
   const released = advisory.takeUnconfirmed(newLocks).find(({ isOfSession }) => isOfSession);
   let error = released && releasedEarly(released);
-  if (byOid && newLocks.length > 0) error ??= yield* namedByOid(context, style, newLocks);
-  if (error === undefined && (yield* callersUseOid(context, style))) error = refused(FROM_OID.reason, FROM_OID.hint);
+  error ??= yield* refuseOidKeys(context, style, newLocks, statement);
   for (const lock of newLocks) {
     if (error !== undefined) break;
     error = yield* confirmLock(context, lock);
@@ -110,30 +108,6 @@ const releasedEarly = ({ key }: HeldLock): PgError =>
     detail: `Advisory lock ${key} was released before the other nodes knew of it.`,
     hint: RELEASED.hint,
   });
-
-const BY_OID = refused(
-  'the key of an advisory lock is the OID of a table, function, type or schema, which differs between nodes',
-  "Use the object's name: pg_advisory_xact_lock(hashtext('public.t')).",
-);
-
-function* namedByOid(
-  context: AdvisoryContext,
-  style: Style,
-  locks: readonly HeldLock[],
-): Coroutine<PgError | undefined> {
-  const ids = locks
-    .flatMap(({ key }) => (key.includes(',') ? key.split(',').map((half) => Number(half) >>> 0) : [Number(key)]))
-    .filter((id) => id >= FIRST_OID && id < 2 ** 32);
-  if (ids.length === 0) return undefined;
-  const found = CATALOGS.map((catalog) => `SELECT FROM pg_catalog.${catalog} WHERE oid IN (${ids.join(', ')})`);
-  const query = context.inject(style, `SELECT EXISTS (${found.join(' UNION ALL ')})`);
-  yield* answered(query);
-  return query.rows.at(0)?.[0] === 't' ? BY_OID : undefined;
-}
-
-/** The lowest OID of a user-defined object (FirstNormalObjectId in PostgreSQL). */
-const FIRST_OID = 16_384;
-const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
 
 function* confirmLock(context: AdvisoryContext, lock: HeldLock): Coroutine<PgError | undefined> {
   const { advisory } = context;

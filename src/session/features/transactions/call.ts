@@ -200,8 +200,8 @@ function* serveGates(context: Context, gate: Gate, options: CallOptions, cancels
  * transaction's writes.
  */
 function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Coroutine<CommitError> {
-  const { advisory, classifier } = context;
-  const error = advisory.isTracking ? yield* confirmUnforeseen(context, style, classifier.hidesLocksByOid) : undefined;
+  const { advisory } = context;
+  const error = advisory.isTracking ? yield* confirmUnforeseen(context, style) : undefined;
   if (error !== undefined) return errorResponse(error);
   if (advisory.any) advisory.endWithTransaction();
   gate.inject('COMMIT');

@@ -14,9 +14,8 @@ import { loadParser } from '../../../../src/sql/text/parser.ts';
 beforeAll(loadParser);
 
 const HIDDEN = {
-  functions: new Set(['takes', 'takes_by_oid']),
+  functions: new Set(['takes']),
   relations: new Set(['locking_view']),
-  byOid: new Set(['takes_by_oid']),
   fires: false,
 };
 
@@ -115,15 +114,7 @@ describe('advisory lock calls', () => {
     'SELECT * FROM locking_view',
     'SELECT pg_try_advisory_xact_lock(id), pg_advisory_unlock(id) FROM t',
   ])('are found afterwards where they cannot be foreseen: %s', (sql) => {
-    expect(kindOf(sql)).toEqual({ type: 'locking', byOid: false, mayCommit: sql.startsWith('CALL') || undefined });
-  });
-
-  it.each([
-    'SELECT takes_by_oid()',
-    'DO $$ BEGIN PERFORM pg_advisory_xact_lock(relid::int) FROM pg_stat_user_tables; END $$',
-    'WITH x AS (SELECT tableoid::int AS k FROM t) SELECT pg_try_advisory_lock(k) FROM x',
-  ])('may then use OIDs as keys: %s', (sql) => {
-    expect(kindOf(sql)).toEqual({ type: 'locking', byOid: true });
+    expect(kindOf(sql)).toEqual({ type: 'locking', mayCommit: sql.startsWith('CALL') || undefined });
   });
 
   it.each(['PREPARE p AS SELECT pg_advisory_lock(1)', 'DECLARE c CURSOR FOR SELECT pg_advisory_lock(1)'])(
