@@ -198,6 +198,7 @@ const CASES: Record<WaitReason, Case> = {
     queries: ['SELECT pg_advisory_lock(a) FROM t'],
     arrange: (bench, timeouts) => {
       bench.server.rows.set('pg_locks', ['0 1 1 ExclusiveLock']);
+      bench.server.rows.set('routine_sources', [JSON.stringify({ routines: [], views: [], oidColumns: [] })]);
       withLocks(bench, timeouts, unforeseen(true));
     },
   },
