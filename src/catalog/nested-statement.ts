@@ -3,6 +3,7 @@ import { PgError } from '../runtime/errors.ts';
 import { parse } from '../sql/text/parser.ts';
 import type { RawStatement } from '../sql/text/parser.ts';
 import { hasComputedBound, withBound } from '../sql/schema/partition-bounds.ts';
+import { refuseIfTooLarge } from '../sql/schema/size-limit.ts';
 import { sessionValues } from '../sql/session-values.ts';
 import {
   descendants,
@@ -43,10 +44,13 @@ interface NestedStatement {
 
 /**
  * Converts a NestedStatement, given as JSON, into a statement to replay. Throws a PgError if the text of the statement
- * cannot be determined with certainty, so that replay never runs the wrong statement.
+ * cannot be determined with certainty, so that replay never runs the wrong statement. The limits of
+ * schema statements apply unless the transaction `isDecided`, and so can no longer be refused.
  */
-export function readNestedStatement(body: string): DdlStatement {
+export function readNestedStatement(body: string, isDecided: boolean): DdlStatement {
   const nested = JSON.parse(body) as NestedStatement;
+  const refusal = isDecided ? undefined : refuseIfTooLarge(Buffer.from(nested.source ?? innermostText(nested)));
+  if (refusal !== undefined) throw refusal;
   const { role, sessionRole, settings, bound } = nested;
   const { text: source, statement } =
     nested.source === undefined ? findInCallStack(nested) : findInFunctionBody(nested, nested.source);
@@ -100,6 +104,9 @@ interface Found {
 const OPENING = 'SQL statement "';
 /** Matches the quote that ends `SQL statement "..."` in a call stack, either before the next frame or at the end. */
 const CLOSING_QUOTE = /^"(?:$|\n(?:PL\/|SQL |COPY |parallel worker|[A-Z][A-Za-z/]* function ))/;
+
+/** Returns the text that contains the statement. From an older version, it includes the outer frames. */
+const innermostText = ({ stack }: NestedStatement): string => stack.slice(OPENING.length, -1);
 
 /**
  * Extracts the statement from the call stack. PostgreSQL puts the SQL in double quotes without escaping the quotes

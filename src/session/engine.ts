@@ -186,7 +186,7 @@ export class Engine implements ConflictVictim {
 
   get #hasEnoughInput(): boolean {
     if ((this.#routed?.channel.backlog ?? 0) > HIGH_WATER) return true;
-    return this.#stream.buffered > HIGH_WATER && (this.#exceedsMaxInput || this.#stream.peek() !== undefined);
+    return this.#stream.buffered > HIGH_WATER && (this.#exceedsMaxInput || !this.#stream.needsInput());
   }
 
   get #buffered(): number {

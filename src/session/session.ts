@@ -2,7 +2,8 @@ import type { Socket } from 'node:net';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
-import { ProtocolViolation } from '../wire/codes.ts';
+import { MessageTooLong, ProtocolViolation } from '../wire/codes.ts';
+import { MESSAGE_TOO_LONG } from './access/limits.ts';
 import type { BackendSocket } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
 import { Engine, SERVER_LOST } from './engine.ts';
@@ -136,10 +137,13 @@ export class Session implements Reader {
     try {
       handle();
     } catch (error) {
-      // The state of both connections is unknown, so neither side is sent anything more.
       const cause = error instanceof ProtocolViolation ? 'a protocol violation' : 'an internal error';
       this.#options.hooks.log.error({ err: error }, `session ended by ${cause}`);
-      this.destroy();
+      // After any other error, the state of both connections is unknown, so neither side is sent anything more.
+      if (error instanceof MessageTooLong && !this.engine.committing) {
+        this.#writeClient();
+        this.terminate(MESSAGE_TOO_LONG);
+      } else this.destroy();
       return;
     }
     this.#afterInput();

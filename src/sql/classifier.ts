@@ -19,6 +19,7 @@ import { UnsafeSince } from './unsafe-since.ts';
 import { charsetOf, lenient } from './text/reading.ts';
 import type { LexicalSettings } from './text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
+import { refuseIfTooDeep } from './schema/size-limit.ts';
 import { hashName } from './hash-name.ts';
 import type { SequenceNames } from './sequences/last-value.ts';
 import { NO_STORED_XIDS, tokensOf, type StoredXids } from './stored-xids.ts';
@@ -221,7 +222,7 @@ export class Classifier {
   }
 
   #parse(text: Uint8Array, charset: Charset): Classified {
-    if (repeatedWords(text) > MAX_REPEATED_WORDS) return { type: 'later' };
+    if (repeatedWords(text) > MAX_REPEATED_WORDS || refuseIfTooDeep(text) !== undefined) return { type: 'later' };
     const hidden = this.#followLocks ? (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN) : undefined;
     try {
       const { migrating } = this.#safety();

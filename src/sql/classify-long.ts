@@ -1,13 +1,14 @@
+import type { PgError } from '../runtime/errors.ts';
 import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classify } from './classify.ts';
 import type { Statement } from './classify.ts';
 import { countCharacters } from './text/encodings.ts';
-import type { Charset } from './text/grammar.ts';
+import { GrammarFailure, type Charset } from './text/grammar.ts';
 import { POSSIBLE_WRITE, WRITE, isPlainWrite } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { examine } from './lexer.ts';
 import type { NameHashes } from './names.ts';
-import { refuseIfTooLarge } from './schema/size-limit.ts';
+import { refuseIfTooDeep, refuseIfTooLarge } from './schema/size-limit.ts';
 import { mayBeAccepted } from './text/parser.ts';
 import { charsetOf, lenient, readable } from './text/reading.ts';
 import type { LexicalSettings } from './text/reading.ts';
@@ -84,9 +85,9 @@ class LongText {
     return this.#text.toString('latin1', start, start + 8);
   }
 
-  #refusal({ start, end }: Piece): Statement | undefined {
-    const kind = refuseIfTooLarge(this.#text, start, end);
-    return kind && { kind, locks: false, query: false, setsReads: false, start, end };
+  #refusal({ start, end }: Piece, check = refuseIfTooLarge): Statement | undefined {
+    const error = check(this.#text.subarray(start, end));
+    return error && { kind: refusedWith(error), locks: false, query: false, setsReads: false, start, end };
   }
 
   /** Classifies a statement with the lexer. Returns undefined if the parser is needed. */
@@ -107,6 +108,17 @@ class LongText {
   }
 
   #parse(start: number, end: number): Statement[] | undefined {
+    try {
+      return this.#classifyByParser(start, end);
+    } catch (error) {
+      const hasOverflowed = error instanceof GrammarFailure || error instanceof RangeError;
+      const refused = hasOverflowed ? this.#refusal({ start, end }, refuseIfTooDeep) : undefined;
+      if (refused === undefined) throw error;
+      return [refused];
+    }
+  }
+
+  #classifyByParser(start: number, end: number): Statement[] | undefined {
     const text = this.#text.subarray(start, end);
     const { hidden } = this.#names;
     const statements = classify(text, hidden, this.#charset) ?? classify(lenient(text), hidden, this.#charset);
@@ -154,6 +166,13 @@ class LongText {
     return mayBeAccepted(text) || mayBeAccepted(lenient(text));
   }
 }
+
+const refusedWith = ({ sqlstate, message, hint = '' }: PgError): StatementKind => ({
+  type: 'unsupported',
+  sqlstate,
+  reason: message,
+  hint,
+});
 
 const isCertain = ({ kind }: Statement): boolean => kind.type === 'write' && kind.certain;
 

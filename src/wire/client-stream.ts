@@ -1,4 +1,4 @@
-import { Frontend, lengthAt, ProtocolViolation } from './codes.ts';
+import { Frontend, lengthAt, MessageTooLong, ProtocolViolation } from './codes.ts';
 
 const HEADER = 5;
 
@@ -145,6 +145,14 @@ export class ClientStream {
     return undefined;
   }
 
+  /** Whether `next` needs further input. Unlike `peek`, this does not throw on an impossible length. */
+  needsInput(): boolean {
+    const hasHeader = this.#rest === 0 && this.#have(HEADER);
+    if (hasHeader && !this.#isPossible(this.bytes[this.#position], lengthAt(this.bytes, this.#position + 1)))
+      return false;
+    return this.peek() === undefined;
+  }
+
   /**
    * Calls `visit` for each complete buffered message, without consuming it, until `visit` returns true. Returns whether
    * that happened.
@@ -174,9 +182,13 @@ export class ClientStream {
 
   #lengthAt(at: number): number {
     const length = lengthAt(this.bytes, at + 1);
-    const isTooLong = length > this.#limit || (length > SMALL_MESSAGE_LIMIT && !LONG_MESSAGE_TYPES.has(this.bytes[at]));
-    if (length < 4 || isTooLong) throw new ProtocolViolation('invalid message length');
-    return length + 1;
+    if (this.#isPossible(this.bytes[at], length)) return length + 1;
+    const isTooLong = length > this.#limit && LONG_MESSAGE_TYPES.has(this.bytes[at]);
+    throw isTooLong ? new MessageTooLong() : new ProtocolViolation('invalid message length');
+  }
+
+  #isPossible(type: number, length: number): boolean {
+    return length >= 4 && length <= this.#limit && (length <= SMALL_MESSAGE_LIMIT || LONG_MESSAGE_TYPES.has(type));
   }
 
   /**

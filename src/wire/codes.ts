@@ -57,6 +57,13 @@ export class ProtocolViolation extends Error {
   override readonly name: string = 'ProtocolViolation';
 }
 
+/** A client has declared a message beyond PostgreSQL's limit of 1 GB. */
+export class MessageTooLong extends ProtocolViolation {
+  constructor() {
+    super('invalid message length');
+  }
+}
+
 /** A message from the server does not have the format of its type. */
 export class MalformedMessage extends ProtocolViolation {
   override readonly name = 'MalformedMessage';

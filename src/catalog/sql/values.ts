@@ -23,6 +23,7 @@ import {
 } from '../../postgres/message-prefixes.ts';
 import { REPORT_LOCKS } from '../../sql/advisory-locks/advisory.ts';
 import { keptAsNotice } from '../../sql/schema/event-triggers.ts';
+import { MAX_SCHEMA_BYTES } from '../../sql/schema/size-limit.ts';
 import { ACTIVITY_NOTICE, ADVISORY_LOCK_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
@@ -71,6 +72,7 @@ import { TRIGGER_NAMES, TYPE_TRIGGER } from './triggers/event-triggers.ts';
 /** Values for placeholders in the .sql files. They are defined here because TypeScript also uses or computes them. */
 export const VALUES: Values = {
   ALL_PREFIXES: ALL_PREFIXES.join(','),
+  MAX_SCHEMA_BYTES,
   ANALYZED_PREFIX,
   CHECKED_PREFIX,
   CORRECTION_PREFIX,

@@ -394,7 +394,7 @@ export class ApplySession {
         cache: this.#cache,
         types: new NewTypes(gid, this.cachedTypes),
         ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal, mode.isDecided),
-        nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
+        nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal, mode.isDecided),
         sequences: (content) => this.#options.statements.sequences(gid, content, mode.isDecided),
         notifies: (transactions) => this.#options.notifications.addReplayed(gid, transactions),
         schemaChanged: (mayRename) => this.#options.onDdl(gid, mayRename),

@@ -8,6 +8,11 @@ export const INPUT_TOO_LARGE = fatal('54000', 'terminating connection because a 
   hint: 'Send smaller statements or parameters, or use COPY.',
 });
 
+export const MESSAGE_TOO_LONG = fatal('54000', 'terminating connection because a message exceeds the limit of 1 GB', {
+  detail: 'PostgreSQL has the same limit.',
+  hint: 'Send smaller statements or parameters, or use COPY.',
+});
+
 /** Counts the whole proxy's connections: per role, per client address, and in total under the name SESSIONS. */
 export interface ConnectionCounters {
   isFull(name: string, limit: number): boolean;

@@ -1,7 +1,7 @@
 import type { IntoClause } from '@pgsql/types';
 import { parse, tokens } from '../text/parser.ts';
 import { nameEnd, Source } from '../text/source.ts';
-import { intoClause, statementIn, type StatementNode } from '../text/tree.ts';
+import { intoClause, isOneOf, statementIn, type StatementNode } from '../text/tree.ts';
 
 /**
  * Rewrites a statement that fills a relation from a query to use WITH NO DATA. Other nodes run this form, and receive
@@ -11,9 +11,13 @@ export function withoutRows(statement: string): string {
   // A cheap test avoids parsing most statements.
   if (!/\b(?:as|into|refresh)\b/i.test(statement)) return statement;
   const only = parse(statement)?.at(0);
-  if (only === undefined) return statement;
+  if (only === undefined || !mayFill(only)) return statement;
   return rewrite(only, new Source(statement, tokens(statement))) ?? statement;
 }
+
+/** Tokenizing takes several times as long as parsing, so it is skipped for statements such as CREATE VIEW. */
+const mayFill = ({ name }: StatementNode): boolean =>
+  isOneOf(name, ['CreateTableAsStmt', 'SelectStmt', 'RefreshMatViewStmt', 'ExplainStmt']);
 
 function rewrite({ name, node }: StatementNode, source: Source): string | undefined {
   switch (name) {

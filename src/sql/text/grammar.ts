@@ -3,6 +3,7 @@ import { createRequire } from 'node:module';
 import type { ParseResult } from '@pgsql/types';
 import make from 'libpg-query/wasm/libpg-query.js';
 import type { PgQueryModule } from 'libpg-query/wasm/libpg-query.js';
+import { Words } from './words.ts';
 
 /** How a text is decoded: as UTF-8, or as one character per byte for every other client_encoding. */
 export type Charset = 'utf8' | 'latin1';
@@ -125,11 +126,20 @@ function instance(compiled: WebAssembly.Module): Promise<PgQueryModule> {
   });
 }
 
+/** Overwrites the contents of block comments. PostgreSQL's lexer takes quadratic time for those that are nested. */
+function blankComments(text: Buffer): void {
+  if (!text.includes('/*')) return;
+  const words = new Words(text, 0, text.length);
+  words.onComment = (start, end) => text.fill(' ', start + 2, end - 2);
+  while (words.next());
+}
+
 function withText<Result>(module: PgQueryModule, text: Uint8Array, use: (pointer: number) => Result): Result {
   const pointer = module._malloc(text.length + 1);
   if (pointer === 0) throw new Error('out of memory');
   module.HEAPU8.set(text, pointer);
   module.HEAPU8[pointer + text.length] = 0;
+  blankComments(Buffer.from(module.HEAPU8.buffer, pointer, text.length));
   const result = use(pointer);
   module._free(pointer);
   return result;

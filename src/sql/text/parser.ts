@@ -1,3 +1,5 @@
+import { isMainThread } from 'node:worker_threads';
+import { repeatedWords } from '../repeated-words.ts';
 import { Grammar, GrammarFailure } from './grammar.ts';
 import type { Charset, RawToken as Token } from './grammar.ts';
 import { lenient } from './reading.ts';
@@ -21,6 +23,12 @@ const grammar = new Grammar();
 const [LONG_TEXT, LONG_TEXT_KEPT] = [16 * 1024, 5000];
 let lastLong: { readonly text: string; readonly statements: RawStatement[] | undefined } | undefined;
 let expiry: NodeJS.Timeout | undefined;
+
+/**
+ * The main thread builds no tree with more duplicated words than this. The classifier has a lower limit, but does not
+ * see the statements inside a routine's body.
+ */
+const MAX_DUPLICATED = 500_000;
 
 /** Loads the WebAssembly parser. Must complete before the first call of `parse` or `scan`. */
 export function loadParser(): Promise<void> {
@@ -52,6 +60,7 @@ function parseString(text: string): RawStatement[] | undefined {
 export function parseBytes(text: Uint8Array, charset: Charset): RawStatement[] | undefined {
   // PostgreSQL accepts a blank query, but libpg-query does not.
   if (text.every((byte) => byte <= 0x20)) return [];
+  if (isMainThread && repeatedWords(text) > MAX_DUPLICATED) throw new GrammarFailure('the parse tree is too large');
   return grammar.parse(text, charset)?.stmts?.map(({ stmt, stmt_location: start = 0, stmt_len: length = 0 }) => {
     // A length of zero means that the statement extends to the end of the text.
     return { start, end: length === 0 ? text.length : start + length, ...statementIn(stmt) };

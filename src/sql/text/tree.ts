@@ -84,17 +84,24 @@ export function applyRule<Result>(
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null;
 
+/** Yields all nodes, wrappers and lists of a tree, parents first. */
+function* objectsIn(root: object | undefined): Generator<object> {
+  // Recursion would overflow the stack: an expression with thousands of terms has as many levels.
+  const pending = [root];
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+    yield next;
+    for (const value of Object.values(next).reverse()) if (isObject(value)) pending.push(value);
+  }
+}
+
 /**
  * Yields the nodes of one type at any depth, parents first. Only nodes in a wrapper, such as `{ RangeVar: … }`, are
  * found. A field with a fixed type, such as `InsertStmt.relation`, has no wrapper.
  */
 export function* descendants<Type extends NodeType>(root: object | undefined, type: Type): Generator<Nodes[Type]> {
-  // Recursion would overflow the stack: an expression with thousands of terms has as many levels.
-  const pending = [root];
-  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+  for (const next of objectsIn(root)) {
     const node = unwrap(next as Node, type);
     if (node !== undefined) yield node;
-    for (const value of Object.values(next).reverse()) if (isObject(value)) pending.push(value);
   }
 }
 
@@ -127,9 +134,7 @@ export function childrenOf(parent: Subtree): Subtree[] {
 
 /** Yields every reference to a role in a parse tree. */
 export function* rolesIn(root: object): Generator<RoleSpec> {
-  const role: RoleSpec = root;
-  if (role.roletype !== undefined) yield role;
-  else for (const value of Object.values(root)) if (isObject(value)) yield* rolesIn(value);
+  for (const role of objectsIn(root) as Iterable<RoleSpec>) if (role.roletype !== undefined) yield role;
 }
 
 /** Returns the numbers and strings in a tree as text, including the parts of names. */

@@ -36,6 +36,9 @@ export class Words {
   readonly #limit: number;
   readonly #standardStrings: boolean;
 
+  /** Called with the range of each block comment that `next` skips, unless the comment is unterminated. */
+  onComment: ((start: number, end: number) => void) | undefined;
+
   /** `standardStrings` is the value of standard_conforming_strings. */
   constructor(bytes: Uint8Array, start: number, limit: number, standardStrings = true) {
     this.#bytes = bytes;
@@ -175,7 +178,9 @@ export class Words {
       } else if (bytes[at] === 0x2a && bytes[at + 1] === 0x2f) {
         depth--;
         at += 2;
-        if (depth === 0) return at;
+        if (depth > 0) continue;
+        this.onComment?.(from, at);
+        return at;
       } else at++;
     }
     return this.#limit;

@@ -6,9 +6,9 @@ beforeAll(loadParser);
 
 const BLOCK = 'PL/pgSQL function inline_code_block line 1 at SQL statement';
 
-function read(more: { stack: string; number?: number; source?: string }): string {
+function read(more: { stack: string; number?: number; source?: string }, isDecided = false): string {
   const nested = { tag: 'ANY', number: 0, role: 'owner', sessionRole: 'a "b"', settings: {}, ...more };
-  return readNestedStatement(JSON.stringify(nested)).statement;
+  return readNestedStatement(JSON.stringify(nested), isDecided).statement;
 }
 const within = (text: string, callers = BLOCK) => ({ stack: `SQL statement "${text}"${callers && `\n${callers}`}` });
 
@@ -63,7 +63,16 @@ describe('a schema statement inside a function', () => {
         sessionRole: 'u',
         settings: {},
       }),
+      false,
     );
     expect([role, sessionRole]).toEqual(['owner', 'owner']);
+  });
+
+  it('is subject to the limits only while its transaction can be refused', () => {
+    const view = `CREATE VIEW v AS SELECT 1${' UNION SELECT 1'.repeat(5001)}`;
+    for (const nested of [within(view), { stack: 'SQL function "f" statement 1', source: view }]) {
+      expect(() => read(nested)).toThrow('exceeds the limit of 5000 levels');
+      expect(read(nested, true)).toBe(view);
+    }
   });
 });

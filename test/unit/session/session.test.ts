@@ -118,6 +118,18 @@ describe('an exception in a session', () => {
   });
 
   it.each([
+    ['at once', []],
+    ['behind a write', [send.query('INSERT INTO t VALUES (1)')]],
+  ])('names the limit if the client declares over 1 GB %s', async (_name, before) => {
+    const { client, logged } = await openSession();
+    let received = '';
+    client.on('data', (chunk: Buffer) => (received += chunk.toString('latin1')));
+    client.write(Buffer.concat([...before, Buffer.from('Q\x40\0\0\0', 'latin1')]));
+    await logged;
+    expect(received).toContain('C54000\0Mterminating connection because a message exceeds the limit of 1 GB');
+  });
+
+  it.each([
     ['a malformed message', Buffer.from('D\0\0\0\x01', 'latin1')],
     ['a ReadyForQuery that answers nothing', readyForQuery('I')],
   ])('is logged as a protocol violation if the server sends %s', async (_name, bytes) => {

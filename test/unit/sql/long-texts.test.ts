@@ -2,7 +2,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import { classifyLong } from '../../../src/sql/classify-long.ts';
 import { hashNames } from '../../../src/sql/names.ts';
-import { loadParser } from '../../../src/sql/text/parser.ts';
+import { loadParser, parse, scan } from '../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
 
@@ -98,6 +98,56 @@ describe('a schema statement', () => {
     ]);
   });
 
+  const nested = (open: string, count: number, close: string): string => `${open.repeat(count)}1${close.repeat(count)}`;
+
+  // Each case has the most repetitions that the limit allows.
+  it.each([
+    ['operators', 5000, (n: number) => `SELECT ${nested('', n, '+1')}`],
+    ['signs', 5000, (n: number) => `SELECT ${nested('+', n, '')}`],
+    ['casts', 5000, (n: number) => `SELECT ${nested('', n, '::int')}`],
+    ['NOT', 5000, (n: number) => `SELECT ${nested('NOT ', n, '')}`],
+    ['UNION', 5000, (n: number) => `SELECT 1, 2${' UNION SELECT 1, 2'.repeat(n)}`],
+    ['JOIN', 5000, (n: number) => `SELECT FROM a${' JOIN a ON b AND c'.repeat(n)}`],
+    ['calls', 2500, (n: number) => `SELECT ${nested('f(', n, ')')}`],
+    ['subqueries', 1250, (n: number) => `SELECT ${nested('(SELECT ', n, ')')}`],
+    ['operators around CASE', 2499, (n: number) => `SELECT CASE WHEN a THEN 1${'+1'.repeat(n)} END${'+1'.repeat(n)}`],
+  ])('can be parsed on the main thread up to the limit of nesting: %s', (_, most, query) => {
+    const [deepest, tooDeep] = [most, most + 1].map((count) => `CREATE VIEW v AS ${query(count)}`);
+    expect(kindsOf(deepest)).toMatchObject([{ type: 'ddl' }]);
+    expect(parse(deepest)).toHaveLength(1);
+    expect(new Classifier(() => NAMES).classify(Buffer.from(tooDeep))).toEqual({ type: 'later' });
+    expect(kindsOf(tooDeep)).toMatchObject([
+      { sqlstate: '54001', reason: 'statement exceeds the limit of 5000 levels of nesting' },
+    ]);
+  });
+
+  it.each([
+    ['OR', `SELECT a = 0${' OR a = 1'.repeat(6000)}`],
+    ['branches of CASE', `SELECT CASE${' WHEN a = 1 THEN -1'.repeat(6000)} END`],
+    ['a list', `SELECT ARRAY[0${', (t.case)::int'.repeat(6000)}]`],
+    ['joins in separate queries', `SELECT${' UNION SELECT FROM a JOIN b ON c = d JOIN e ON f'.repeat(3000)}`],
+    ['strings and comments', `SELECT '${'('.repeat(6000)}' /* ${'('.repeat(6000)} */`],
+  ])('is not nested by %s', (_, query) => {
+    expect(kindsOf(`CREATE VIEW v AS ${query}`)).toMatchObject([{ type: 'ddl' }]);
+  });
+
+  it('counts the tokens that SET (a, b) repeats, and has no such tree built from a body', () => {
+    const update = nested('UPDATE t SET (a, b) = (WITH w AS (', 20, ') SELECT)').replace('1', 'SELECT');
+    const rule = `CREATE RULE r AS ON DELETE TO t DO ${update}`;
+    expect(kindsOf(rule)).toMatchObject([{ reason: 'schema statement exceeds the limit of 250000 tokens' }]);
+    expect(() => parse(rule)).toThrow('the parse tree is too large');
+  });
+
+  // With these contents, PostgreSQL's lexer would take about an hour for each comment.
+  it.each([nested('/*', 600_000, '*/'), `/*${'/**/'.repeat(600_000)}*/`])(
+    'can have nested comments (%#)',
+    (comment) => {
+      const sql = `CREATE TABLE ${comment} t (a text DEFAULT '/* b */')`;
+      expect(kindsOf(sql)).toMatchObject([{ type: 'ddl' }]);
+      expect(scan(sql).at(-2)).toMatchObject({ text: `'/* b */'`, end: sql.length - 1 });
+    },
+  );
+
   it('can have a long body, and the limit does not apply to rows', () => {
     const body = `CREATE FUNCTION f() RETURNS SETOF int LANGUAGE sql AS 'SELECT * FROM ${rows(100_000)}'`;
     expect(kindsOf(body)).toMatchObject([{ type: 'ddl' }]);
@@ -113,7 +163,7 @@ describe('the thread for long texts', () => {
   it('classifies text that is nested more deeply than any server accepts', async () => {
     const terms = (count: number, term: string, by: string): string => Array(count).fill(term).join(by);
     expect(await classifyTextLater(`CREATE VIEW v AS ${terms(20_000, 'SELECT 1', ' UNION ALL ')}; ROLLBACK`)).toEqual([
-      'ddl',
+      'unsupported',
       'rollback',
     ]);
     expect(await classifyTextLater(`SET a.b = 1; SELECT ${terms(50_000, "'a'", '||')}`)).toEqual(['local', 'write']);
@@ -121,8 +171,13 @@ describe('the thread for long texts', () => {
     expect(await classifyTextLater('ROLLBACK')).toEqual(['rollback']);
   });
 
-  // PostgreSQL's lexer takes quadratic time for this comment: about an hour.
-  const endless = Buffer.from(`SET a.b = 1 ${'/*'.repeat(600_000)}${'*/'.repeat(600_000)}`);
+  it('names the limit of nesting if its parser fails', async () => {
+    const text = Buffer.from(`EXPLAIN ANALYZE SELECT 1${'+1'.repeat(500_000)}`);
+    expect(await classifier.classifyLater(text, UTF8)).toMatchObject([{ kind: { sqlstate: '54001' } }]);
+  });
+
+  // PostgreSQL's lexer takes quadratic time for these signs: many minutes.
+  const endless = Buffer.from(`DECLARE c CURSOR FOR SELECT ${'+-'.repeat(10_000_000)}1`);
 
   it('serves others beside a text that takes long, and stops for clients that have left', async () => {
     for (let round = 0; round < 9; round++) {

@@ -69,6 +69,13 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told uuid := gen_random_uuid();
 BEGIN
+  -- The proxies check the other limits (sql/schema/size-limit.ts) at COMMIT.
+  IF coalesce(octet_length(body ->> 'source'), octet_length(body ->> 'stack') - length('SQL statement ""'))
+    > {{MAX_SCHEMA_BYTES}}
+  THEN
+    RAISE EXCEPTION 'schema statement exceeds the limit of % MB', {{MAX_SCHEMA_BYTES}} >> 20 USING ERRCODE = '54000',
+      HINT = 'Divide it into several statements, and load rows with INSERT or COPY.';
+  END IF;
   PERFORM multimaster.note_roles((body - 'settings')::text);
   INSERT INTO multimaster.statement VALUES (told, body);
   DELETE FROM multimaster.statement WHERE id = told;

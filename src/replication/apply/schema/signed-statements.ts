@@ -50,8 +50,8 @@ export class SignedStatements {
    * Decodes the record of a schema statement that ran inside a function. Also returns the statement as a signed DDL
    * message. The replay writes that message to the WAL, for nodes that later catch up from this node.
    */
-  nestedDdl(gid: Gid, body: Buffer, ordinal: number): ReplayedDdl & { readonly message: Buffer } {
-    const ddl = readNestedStatement(body.toString());
+  nestedDdl(gid: Gid, body: Buffer, ordinal: number, isDecided: boolean): ReplayedDdl & { readonly message: Buffer } {
+    const ddl = readNestedStatement(body.toString(), isDecided);
     return { ...replayed(ddl), message: Buffer.from(new DdlMessages(this.#secrets.signing).encode(gid, ordinal, ddl)) };
   }
 
