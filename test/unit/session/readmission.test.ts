@@ -179,6 +179,17 @@ it('runs a pipeline again that an exclusion has aborted, although the node is al
   expect(bench.begun).toHaveLength(2);
 });
 
+it.each([
+  ['Query', send.query(INSERT)],
+  ['pipeline', Buffer.concat([send.run(INSERT), send.run(INSERT), send.sync()])],
+])('does not run a %s again during which the node was excluded twice', async (_, request) => {
+  bench = new Bench({ readmissionTimeout: TIMEOUT, statementRetries: 10 });
+  const { sqlstate, message } = epochEnded('pgmm:test' as Gid);
+  bench.outcome = { type: 'aborted', error: new PgError(sqlstate, message) };
+  expect([...results(await bench.say(request)), ...(await after(TIMEOUT))]).toEqual(['E 40001', 'Z I']);
+  expect(bench.begun).toHaveLength(2);
+});
+
 it('reports an earlier commit of the same Query before the error of a write that an exclusion interrupts', async () => {
   bench.refusal = () => (bench.begun.length > 0 ? REFUSAL : undefined);
   const reply = await bench.say(send.query(`BEGIN; ${INSERT}; COMMIT; CREATE TABLE u ()`));
