@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 
 /** The milliseconds after which a long loop lets other events run. */
-const TIME_SLICE = 5;
+export const TIME_SLICE = 5;
 
 /** Calls `visit` for each item, without blocking the event loop. Items that `visit` adds to a Set are visited too. */
 export async function forEachPaced<Item>(items: Iterable<Item>, visit: (item: Item) => void): Promise<void> {

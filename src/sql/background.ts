@@ -24,14 +24,20 @@ export interface Request {
   readonly reading: LexicalSettings;
 }
 
+interface SyntaxFailure {
+  readonly type: 'syntax-error';
+  /** See text/unparsed.ts. */
+  readonly mayControl: boolean;
+}
+
 export type Answer =
   | { readonly type: 'some'; readonly statements: readonly Statement[] }
   | { readonly type: 'all' }
-  | { readonly type: 'syntax-error' }
+  | SyntaxFailure
   | { readonly type: 'failed'; readonly reason: string };
 
-/** The classified statements of a text, or undefined for a syntax error. */
-export type BackgroundResult = readonly Statement[] | undefined;
+export type BackgroundResult =
+  { readonly type: 'statements'; readonly statements: readonly Statement[] } | SyntaxFailure;
 
 /** The background thread could not classify a text. */
 class ClassificationFailure extends Error {}
@@ -155,7 +161,7 @@ export class BackgroundThreads {
     }
     thread.task = undefined;
     if (answer.type === 'failed') task.reject(new ClassificationFailure(answer.reason));
-    else task.resolve(answer.type === 'all' ? task.statements : undefined);
+    else task.resolve(answer.type === 'all' ? { type: 'statements', statements: task.statements } : answer);
     thread.idle = setTimeout(() => this.#end(thread, 'the thread was idle'), IDLE_TIMEOUT_MS).unref();
     this.#dispatch();
   }

@@ -7,6 +7,7 @@ import type { KnownNames } from './classify-long.ts';
 import type { Statement } from './classify.ts';
 import { hashNames } from './names.ts';
 import { loadParser } from './text/parser.ts';
+import { mayControl } from './text/unparsed.ts';
 import { showSourcesInStackTraces } from '../runtime/stack-traces.ts';
 
 /** The entry point of the thread that classifies long or deeply nested texts; see background.ts. */
@@ -37,10 +38,12 @@ async function handleMessage(message: NamesMessage | ReleaseMessage | Request): 
     return;
   }
   await loadParser();
+  const { text } = message;
   const result = classifyRequest(message);
   const answer = (one: Answer): void => parentPort?.postMessage(one);
   if (typeof result === 'string') answer({ type: 'failed', reason: result });
-  else if (result === undefined) answer({ type: 'syntax-error' });
+  else if (result === undefined)
+    answer({ type: 'syntax-error', mayControl: mayControl(Buffer.from(text.buffer, text.byteOffset, text.length)) });
   else {
     for (let at = 0; at < result.length; at += STATEMENTS_PER_REPLY)
       answer({ type: 'some', statements: result.slice(at, at + STATEMENTS_PER_REPLY) });

@@ -32,7 +32,7 @@ const MAX_CACHED = 1000;
  * The longest texts, in bytes, that the lexer and the parser handle on the main thread. All sessions of the process
  * wait meanwhile: about 8 ns per byte for the lexer, and 150 ns for the parser.
  */
-const MAX_EXAMINED = 256 * 1024;
+export const MAX_EXAMINED = 256 * 1024;
 const MAX_PARSED = 16 * 1024;
 
 export type Classified =
@@ -213,8 +213,8 @@ export class Classifier {
   }
 
   /**
-   * Classifies a text of any size in the background thread. Resolves to undefined for a syntax error, and rejects with
-   * ClassificationFailure if the thread fails. `signal` stops the work.
+   * Classifies a text of any size in the background thread. Rejects with ClassificationFailure
+   * if the thread fails. `signal` stops the work.
    */
   classifyLater(text: Uint8Array, reading: LexicalSettings, signal?: AbortSignal): Promise<BackgroundResult> {
     const names = { safety: this.#safety(), followsLocks: this.#followLocks };

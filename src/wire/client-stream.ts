@@ -8,6 +8,9 @@ const HEADER = 5;
  */
 const LARGE_MESSAGE = 256 * 1024;
 
+/** Room behind a large message for those that follow it, such as Bind and Sync. Joining them would copy it. */
+const ROOM_BEHIND = 64 * 1024;
+
 /**
  * PostgreSQL's PQ_SMALL_MESSAGE_LIMIT. It applies to all message types except LONG_MESSAGE_TYPES, which carry SQL text
  * or data.
@@ -35,7 +38,7 @@ export class ClientStream {
   #toDiscard = 0;
   #tail: Buffer[] = [];
   #tailLength = 0;
-  /** The full-size buffer for a large message that is still arriving. `bytes` is the part that has been filled. */
+  /** The buffer for a large message that has not been consumed. `bytes` is the part that has been filled. */
   #large: Buffer | undefined;
   #taken = 0;
   #received = 0;
@@ -78,6 +81,7 @@ export class ClientStream {
       this.#toDiscard -= dropped;
       chunk = chunk.subarray(dropped);
     }
+    if (this.#position > 0) this.#large = undefined;
     if (this.#large !== undefined) chunk = this.#fill(this.#large, chunk);
     if (chunk.length === 0) return;
     if (this.#position === this.bytes.length && this.#tailLength === 0) {
@@ -197,7 +201,7 @@ export class ClientStream {
    */
   #allocateLarge(length: number): false {
     if (length <= LARGE_MESSAGE || this.buffered < LARGE_MESSAGE || this.#large !== undefined) return false;
-    const large = Buffer.from(new SharedArrayBuffer(length));
+    const large = Buffer.from(new SharedArrayBuffer(length + ROOM_BEHIND));
     let filled = 0;
     for (const part of [this.bytes.subarray(this.#position), ...this.#tail]) filled += part.copy(large, filled);
     this.#large = large;
@@ -208,7 +212,7 @@ export class ClientStream {
     return false;
   }
 
-  /** Copies a chunk into the large message, and returns the bytes of the chunk that follow the message. */
+  /** Copies a chunk into the buffer of the large message, and returns the bytes that do not fit. */
   #fill(large: Buffer, chunk: Buffer): Buffer {
     const before = this.bytes.length;
     const copied = chunk.copy(large, before);

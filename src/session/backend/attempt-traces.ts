@@ -3,12 +3,18 @@
 
 import { PgError } from '../../runtime/errors.ts';
 import { Needle } from '../../runtime/needle.ts';
+import { TextSearch } from '../../runtime/text-search.ts';
 import { comparesXmin } from '../../sql/unrepeatable.ts';
 
-const HINTS = ['seed', 'SEED', 'Seed', 'xmin', 'XMIN'].map((word) => new Needle(word));
-/** The bytes that are examined on each side of such a word. A whole Query may be too long for a string. */
-const AROUND = 1 << 16;
-const SETS_SEED = /\bsetseed\b|(?:^|[;/])\s*set\s+(?:(?:session|local)\s+)?"?seed\b|set_config\s*\(\s*'seed'/i;
+const SETS_SEED = TextSearch.of(
+  /\bsetseed\b|(?:^|[;/])\s*set\s+(?:(?:session|local)\s+)?"?seed\b|set_config\s*\(\s*'seed'/i,
+  ...['seed', 'SEED', 'Seed'],
+);
+const XMIN = ['xmin', 'XMIN'].map((word) => new Needle(word));
+const COMPARES_XMIN = new TextSearch(
+  (bytes, start, end) =>
+    XMIN.some((word) => word.find(bytes, start, end) >= 0) && comparesXmin(bytes.toString('latin1', start, end)),
+);
 
 const WRONG_XMIN = new PgError('40001', 'could not serialize access due to concurrent update', {
   detail: 'The transaction compares xmin with its own ID, but the proxy ran an earlier statement in a subtransaction.',
@@ -26,13 +32,8 @@ export class AttemptTraces {
 
   /** Examines the text of a Query or Parse. */
   recordText(bytes: Buffer, start: number, end: number): void {
-    for (const hint of HINTS) {
-      for (let at = hint.find(bytes, start, end); at >= 0; at = hint.find(bytes, at + AROUND / 2, end)) {
-        const sql = bytes.toString('latin1', Math.max(start, at - AROUND), Math.min(end, at + AROUND));
-        this.#isSeeded ||= SETS_SEED.test(sql);
-        this.#comparesXmin ||= comparesXmin(sql);
-      }
-    }
+    this.#isSeeded ||= SETS_SEED.finds(bytes, start, end);
+    this.#comparesXmin ||= COMPARES_XMIN.finds(bytes, start, end);
   }
 
   /** The reason, if any, why a transaction that has written under the proxy's savepoint must not commit. */

@@ -1,4 +1,4 @@
-import { namesReplicationRole } from './replication-role.ts';
+import { REPLICATION_ROLE } from './replication-role.ts';
 import type { ChecksEffect } from './replication-role.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { isCommitOrPrepare, isPlain, POSSIBLE_WRITE, unsupported } from '../../sql/kinds.ts';
@@ -196,7 +196,7 @@ export class Statements {
   /** Records a portal. The Bind message is kept only if the statement may write, take locks or call a procedure. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
     if (portal !== '') this.#interceptedPortals.add(portal, prepared);
-    const switches = prepared.checks === 'by parameter' && namesReplicationRole(bytes, start, end);
+    const switches = prepared.checks === 'by parameter' && REPLICATION_ROLE.finds(bytes, start, end);
     this.#portals.set(keyOf(portal), switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(keyOf(portal), Buffer.from(bytes.subarray(start, end)));
     else if (prepared.source !== undefined) this.#binds.set(keyOf(portal), bytes.subarray(start, end));

@@ -1,6 +1,7 @@
 import { literal } from '../../runtime/sql-text.ts';
+import { TextSearch } from '../../runtime/text-search.ts';
 import { type StatementKind } from '../../sql/kinds.ts';
-import { maySkipChecks, namesReplicationRole, resetsAll } from '../backend/replication-role.ts';
+import { maySkipChecks, REPLICATION_ROLE, resetsAll } from '../backend/replication-role.ts';
 import type { BaseContext } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Prepared } from '../backend/statements.ts';
@@ -41,7 +42,8 @@ function settingsExpression({ classifier }: BaseContext): string | undefined {
  * Matches texts that may change settings or the role. It also matches an UPDATE whose SET clause begins a line, which
  * only costs an extra query.
  */
-const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
+const CHANGES_SETTINGS = TextSearch.of(/(?:^|[;\n]|\*\/)[^\S\n]*(?:set|reset|discard)\b|set_config/i);
+const SET_CONFIG = TextSearch.of(/set_config/i);
 
 /** Reports to the other nodes whether foreign keys were checked for the rows written since the previous report. */
 const REPORT_CHECKS = `multimaster.emit_message(CASE
@@ -72,7 +74,7 @@ export function reportBeforeExecute(context: BaseContext, { checks }: Prepared):
 export function reportBeforeParse(context: BaseContext, message: Buffer): void {
   const { link, classifier, transaction } = context;
   if (link.status !== 'T' || link.open !== undefined || !transaction.hasRun) return;
-  if (classifier.dependsOnSession !== undefined && /set_config/i.test(message.toString('latin1')))
+  if (classifier.dependsOnSession !== undefined && SET_CONFIG.finds(message))
     reportSessionState(context, 'extended', false, true);
 }
 
@@ -88,9 +90,8 @@ export function reportBeforeChange(context: BaseContext, message: Buffer): void 
   if (link.status !== 'T' || link.open !== undefined) return;
   if (maySkipChecks(message)) recordSkippedChecks(context);
   if (!context.transaction.hasRun) return;
-  const ofChecks = namesReplicationRole(message);
-  const ofSession =
-    context.classifier.dependsOnSession !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'));
+  const ofChecks = REPLICATION_ROLE.finds(message);
+  const ofSession = context.classifier.dependsOnSession !== undefined && CHANGES_SETTINGS.finds(message);
   reportSessionState(context, 'simple', ofChecks, ofSession);
 }
 

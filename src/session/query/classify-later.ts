@@ -1,11 +1,12 @@
 import type { ContextWith, Coroutine } from '../context.ts';
-import { classifyStatements, classifyUnparsed } from './classify.ts';
+import { classifyStatements } from './classify.ts';
 import type { Classified } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
 import { Analysis } from '../analysis.ts';
 import { recordClassification, searchLongText } from './effects.ts';
 import { watchedIn } from './node-state.ts';
 import { readable } from '../../sql/text/reading.ts';
+import { MAX_EXAMINED } from '../../sql/classifier.ts';
 import type { Statement } from '../../sql/classify.ts';
 import type { ClassifyState } from './classify-state.ts';
 
@@ -22,15 +23,15 @@ export function* classifyLater(
 ): Coroutine<Classified> {
   const text = bytes.subarray(start, end);
   const { encoding, standardStrings } = context.link;
-  const here = context.classifier.classify(readable(text, context.link), context.link);
-  if (here.type === 'statements') return yield* afterCatalogs(context, state, here.statements, text);
+  const here =
+    text.length > MAX_EXAMINED ? undefined : context.classifier.classify(readable(text, context.link), context.link);
+  if (here?.type === 'statements') return yield* afterCatalogs(context, state, here.statements, text);
   const work = new AbortController();
   const parsing = watch(
     context,
-    context.classifier.classifyLater(text, { encoding, standardStrings }, work.signal).then(
-      (statements) => ({ statements }),
-      (error: unknown) => ({ error }),
-    ),
+    context.classifier
+      .classifyLater(text, { encoding, standardStrings }, work.signal)
+      .catch((error: unknown) => ({ type: 'failed', error }) as const),
   );
   const cancelled = yield* waitFor(context, 'parser thread', {
     isOver: parsing.isOver,
@@ -40,11 +41,11 @@ export function* classifyLater(
   work.abort();
   if (cancelled !== undefined) return { type: 'refused', error: cancelled };
   const found = parsing.value();
-  if ('error' in found) {
+  if (found.type === 'failed') {
     context.hooks.log.warn({ err: found.error, bytes: text.length }, 'could not parse a query');
     return { type: 'syntax-error', mayControl: true };
   }
-  if (found.statements === undefined) return classifyUnparsed(text);
+  if (found.type === 'syntax-error') return found;
   return yield* afterCatalogs(context, state, found.statements, text);
 }
 

@@ -1,4 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
+import { MAX_EXAMINED } from '../../sql/classifier.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isAsciiSafe } from '../../sql/text/encodings.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
@@ -16,7 +17,7 @@ import {
   unsupported,
 } from '../../sql/kinds.ts';
 import { readable } from '../../sql/text/reading.ts';
-import { split } from '../../sql/text/split.ts';
+import { mayControl } from '../../sql/text/unparsed.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
 import { refused } from '../context.ts';
 import { watchedIn, withPositions, xidProblem } from './node-state.ts';
@@ -79,6 +80,7 @@ const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
 
 /** Classifies the text of a Query or Parse. */
 export function classify(state: ClassifyState, bytes: Buffer, start: number, end: number): Classification {
+  if (end - start > MAX_EXAMINED) return { type: 'later' };
   const reading = state.link;
   if (reading.standardStrings && isAsciiSafe(reading.encoding)) return classifyReadable(state, bytes, start, end);
   const text = bytes.subarray(start, end);
@@ -109,25 +111,13 @@ function classifyReadable(
   const text = bytes.subarray(start, end);
   const classified = state.classifier.classify(text, state.link);
   if (classified.type === 'later') return classified;
-  if (classified.type === 'syntax-error') return classifyUnparsed(text);
+  if (classified.type === 'syntax-error') return { type: 'syntax-error', mayControl: mayControl(text) };
   if (state.classifier.isIncomplete && watchedIn(state, classified.statements, text).length > 0)
     return { type: 'later' };
   return classifyStatements(state, classified.statements, original ?? text);
 }
 
 const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-
-/** Matches the first word of a transaction control statement. PREPARE is included for PREPARE TRANSACTION. */
-const CONTROL = /^(?:begin|start|commit|end|rollback|abort|savepoint|release|prepare)\b/i;
-
-/** Classifies a text that the proxy's parser rejects, but that a later version of PostgreSQL may accept. */
-export function classifyUnparsed(text: Buffer): Classified {
-  const pieces = split(text, 0, text.length);
-  const first = pieces.next();
-  const start = first.done === true ? 0 : first.value.start;
-  const mayControl = CONTROL.test(text.toString('latin1', start, start + 16)) || pieces.next().done !== true;
-  return { type: 'syntax-error', mayControl };
-}
 
 export function classifyStatements(state: ClassifyState, statements: readonly Statement[], text: Buffer): Classified {
   const watched = watchedIn(state, statements, text);
@@ -165,6 +155,7 @@ function refineByNames(state: ClassifyState, statement: Statement, text: Buffer)
     return { ...statement, kind: { type: 'locking', byOid: false, ...(mayCommit(kind) && { mayCommit: true }) } };
   const isCursor = holdsCursor(kind);
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
+  if (end - start > MAX_EXAMINED) return { ...statement, kind: POSSIBLE_WRITE };
   const sql = asBuffer(readable(text.subarray(start, end), state.link)).toString('latin1');
   // Remove the FOR of DECLARE ... CURSOR FOR, which the lexer would take for a locking clause.
   const query = Buffer.from(`SELECT ${isCursor ? sql.replace(/\bfor\b/i, ' ') : sql}`, 'latin1');

@@ -425,7 +425,7 @@ export class Dispatcher {
         this.#begin(route.kind);
         return 'passed';
       case 'savepoint':
-        context.savepoint(this.#sql.toString('latin1'));
+        context.savepoint(route.command);
         this.#passQuery({});
         return 'passed';
       case 'commit':

@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
-import { Needle } from '../../runtime/needle.ts';
+import { TIME_SLICE } from '../../runtime/pace.ts';
+import { needsPauses, searchAhead, TextSearch } from '../../runtime/text-search.ts';
 import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
@@ -7,38 +8,43 @@ import type { BaseContext, Context, ContextWith, Coroutine } from '../context.ts
 import { watch } from '../wait.ts';
 import type { Classification, Classified } from './classify.ts';
 import { mayEndReadOnly, recordAccessMode, recordModes } from '../features/lease/lease.ts';
-import { setsLocalTimeout } from '../features/lease/local-timeouts.ts';
+import { SETS_LOCAL_TIMEOUT } from '../features/lease/local-timeouts.ts';
 import { SET_CONFIG } from '../../catalog/model/expression.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 
-const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
+const EXPORTS_SNAPSHOT = TextSearch.of(/pg_export_snapshot\(/, 'pg_export_snapshot(');
 const MAX_SET_BYTES = 4096;
-/** The bytes that are searched without a pause, and those that two such slices share. */
-const [SLICE, OVERLAP] = [2 * 1024 * 1024, 128 * 1024];
 
 /**
  * Records the properties of a Query's or Parse's text that matter to later statements or at commit, such as exported
  * snapshots, local timeouts and cursors WITH HOLD.
  */
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
-  if (end - start <= SLICE) search(context, bytes, start, end);
+  if (!needsPauses(end - start)) search(context, bytes, start, end);
   if (context.link.status === 'T' && mayEndReadOnly(context))
-    recordAccessMode(context, bytes.toString('latin1', start, Math.min(end, start + MAX_SET_BYTES)));
+    recordAccessMode(context, bytes.subarray(start, Math.min(end, start + MAX_SET_BYTES)));
   recordClassification(context, query);
 }
 
-/** Completes `recordText` for a long text, which always goes to the parser thread. Other sessions run meanwhile. */
+/**
+ * Completes `recordText` for a long text, which always goes to the parser thread, and prepares all later searches in
+ * it. Other sessions run meanwhile.
+ */
 export function* searchLongText(context: BaseContext, text: Buffer): Coroutine {
-  for (let at = 0; text.length > SLICE && at < text.length; at += SLICE - OVERLAP) {
-    search(context, text, at, Math.min(text.length, at + SLICE));
+  if (!needsPauses(text.length)) return;
+  const slices = searchAhead(text);
+  for (let began = -Infinity; slices.next().done !== true;) {
+    if (performance.now() - began < TIME_SLICE) continue;
     const pause = watch(context, setImmediate());
     while (!pause.isOver()) yield;
+    began = performance.now();
   }
+  search(context, text, 0, text.length);
 }
 
 function search({ link, transaction, backend }: BaseContext, bytes: Buffer, start: number, end: number): void {
-  if (link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0) transaction.mark('unpreparable');
-  backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
+  if (link.status === 'T' && EXPORTS_SNAPSHOT.finds(bytes, start, end)) transaction.mark('unpreparable');
+  backend.usesLocalTimeouts ||= SETS_LOCAL_TIMEOUT.finds(bytes, start, end);
   backend.attemptTraces.recordText(bytes, start, end);
 }
 
@@ -108,7 +114,7 @@ export function recordInBlock(context: Context, query: Classified): void {
     start + 5,
     end - 1,
   );
-  if (sets) recordModes(context, bytes.toString('latin1', start + 5, end - 1));
+  if (sets) recordModes(context, bytes.subarray(start + 5, end - 1));
   context.willRun(mayLock(query), sets, words);
 }
 

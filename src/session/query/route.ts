@@ -43,7 +43,7 @@ export type Route =
   /** Wrap the Query in a transaction block, so that its commit can be coordinated. */
   | { readonly type: 'wrap'; readonly write: Plain }
   | { readonly type: 'begin'; readonly kind: Begin; readonly needsLease: boolean }
-  | { readonly type: 'savepoint' }
+  | { readonly type: 'savepoint'; readonly command: string }
   | { readonly type: 'commit' }
   /** Run the statements one by one. `repeat` says whether the Query may be retried after a conflict. */
   | { readonly type: 'script'; readonly statements: readonly Statement[]; readonly repeat: Repeat }
@@ -64,7 +64,6 @@ const READ: Route = { type: 'read' };
 const DOUBTFUL_READ: Route = { type: 'doubtful read' };
 const PASS = { type: 'pass', control: false } as const;
 const PASS_CONTROL: Route = { type: 'pass', control: true };
-const SAVEPOINT: Route = { type: 'savepoint' };
 const COMMIT: Route = { type: 'commit' };
 const CHECK: Route = { type: 'check' };
 /** A text that the proxy cannot parse may do anything. */
@@ -137,7 +136,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
       if (kind.tables !== undefined || kind.serializes === 'snapshot') return script([statement]);
       return { type: 'pass', control: false, forgets: kind.forgets };
     case 'savepoint':
-      return SAVEPOINT;
+      return kind;
     case 'begin':
       return PASS;
     case 'rollback':

@@ -326,8 +326,8 @@ export class Script {
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
     recordSnapshotImport(this.#context, part.kind);
-    if (part.onlySets) recordModes(this.#context, this.#sql(part).toString('latin1'));
-    else if (mayEndReadOnly(this.#context)) recordAccessMode(this.#context, this.#sql(part).toString('latin1'));
+    if (part.onlySets) recordModes(this.#context, this.#sql(part));
+    else if (mayEndReadOnly(this.#context)) recordAccessMode(this.#context, this.#sql(part));
     this.#context.willRun(part.locks, part.onlySets, this.#words(part));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;

@@ -15,6 +15,8 @@ const DOUBLE_QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const DOLLAR = 0x24;
 const DASH = 0x2d;
+/** The bytes of a quotation after which a native search for its end is faster. */
+const NATIVE_SEARCH_AFTER = 256;
 
 const isLetter = (c: number): boolean =>
   (c >= 0x61 && c <= 0x7a) || (c >= 0x41 && c <= 0x5a) || c === 0x5f || c >= 0x80;
@@ -125,6 +127,7 @@ export class Words {
     const bytes = this.#bytes;
     let at = from;
     while (at < this.#limit) {
+      if (!escapes && at - from === NATIVE_SEARCH_AFTER) at = this.#find(quote, at);
       const c = bytes[at++];
       if (escapes && c === BACKSLASH) at++;
       else if (c === quote) {
@@ -133,6 +136,12 @@ export class Words {
       }
     }
     return this.#limit;
+  }
+
+  /** Returns the offset of a byte, or else that of the text's last byte. */
+  #find(byte: number, from: number): number {
+    const at = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset, this.#limit).indexOf(byte, from);
+    return at < 0 ? this.#limit - 1 : at;
   }
 
   #dollar(from: number): number {

@@ -460,7 +460,7 @@ it('a long text is searched with pauses, also across the end of a slice', async 
   const bench = new Bench();
   bench.options.classifier.classifyLater = never;
   const isFound = (): boolean => bench.options.backend.usesLocalTimeouts;
-  const said = bench.say(send.query(`SELECT '${'x'.repeat(4 * 2 ** 20 - 2 ** 17 - 24)}'; SET LOCAL lock_timeout = 1`));
+  const said = bench.say(send.query(`SELECT '${'x'.repeat(4 * 2 ** 20 - 28)}'; SET LOCAL lock_timeout = 1`));
   expect(isFound()).toBe(false);
   await said;
   await expect.poll(isFound).toBe(true);

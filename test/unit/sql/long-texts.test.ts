@@ -157,8 +157,10 @@ describe('a schema statement', () => {
 
 describe('the thread for long texts', () => {
   const classifier = new Classifier(() => NAMES);
-  const classifyTextLater = async (sql: string): Promise<readonly string[] | undefined> =>
-    (await classifier.classifyLater(Buffer.from(sql), UTF8))?.map(({ kind }) => kind.type);
+  const classifyTextLater = async (sql: string): Promise<readonly string[] | undefined> => {
+    const found = await classifier.classifyLater(Buffer.from(sql), UTF8);
+    return found.type === 'statements' ? found.statements.map(({ kind }) => kind.type) : undefined;
+  };
 
   it('classifies text that is nested more deeply than any server accepts', async () => {
     const terms = (count: number, term: string, by: string): string => Array(count).fill(term).join(by);
@@ -173,7 +175,7 @@ describe('the thread for long texts', () => {
 
   it('names the limit of nesting if its parser fails', async () => {
     const text = Buffer.from(`EXPLAIN ANALYZE SELECT 1${'+1'.repeat(500_000)}`);
-    expect(await classifier.classifyLater(text, UTF8)).toMatchObject([{ kind: { sqlstate: '54001' } }]);
+    expect(await classifier.classifyLater(text, UTF8)).toMatchObject({ statements: [{ kind: { sqlstate: '54001' } }] });
   });
 
   // PostgreSQL's lexer takes quadratic time for these signs: many minutes.

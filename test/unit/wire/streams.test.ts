@@ -107,6 +107,21 @@ describe('the stream from a client', () => {
     expect(stream.end - stream.start).toBe(long.length);
   });
 
+  it('does not copy a long message to look at those behind it', () => {
+    const stream = new ClientStream();
+    const long = message('P', 'x'.repeat(1 << 20));
+    for (const piece of [long.subarray(0, -1), long.subarray(-1), messages[1]]) {
+      stream.push(piece);
+      stream.peek();
+    }
+    const { buffer } = stream.bytes;
+    expect(stream.lookAhead((type) => type === messages[1][0])).toBe(true);
+    expect(stream.bytes.buffer === buffer).toBe(true);
+    expect(stream.next()).toBe(true);
+    stream.push(messages[3]);
+    expect(read(stream).map((text) => text[0])).toEqual(['S', 'X']);
+  });
+
   it('refuses invalid message lengths', () => {
     for (const length of [0, 3, 0x40000001]) {
       const stream = new ClientStream();

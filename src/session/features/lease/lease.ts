@@ -1,6 +1,7 @@
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
 import { PgError } from '../../../runtime/errors.ts';
+import { TextSearch } from '../../../runtime/text-search.ts';
 import { Words } from '../../../sql/text/words.ts';
 import type { Coroutine } from '../../context.ts';
 import { awaitsSerializableSnapshot, isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
@@ -10,31 +11,33 @@ import { readSearchPath } from './search-path.ts';
 import { waitFor, type TimeSpent } from '../../wait.ts';
 import { sequencesFor } from '../sequences/turns.ts';
 
-const ACCESS_MODE = /only|write/i;
-const ISOLATION_LEVEL = /isolation/i;
+const ACCESS_MODE = TextSearch.of(/only|write/i);
+const ISOLATION_LEVEL = TextSearch.of(/isolation/i);
+const SERIALIZABLE = TextSearch.of(/serializable/i);
 
 /** Whether the next statement may be a SET TRANSACTION READ WRITE, which is not classified as a setting. */
 export const mayEndReadOnly = (context: LeaseContext): boolean => isReadOnly(context) && !context.transaction.hasRun;
 
 /** Records the isolation level and the access mode, if any, that a BEGIN or SET gives the transaction. */
-export function recordModes(context: LeaseContext, sql: string): void {
-  if (ISOLATION_LEVEL.test(sql)) recordIsolationLevel(context, sql);
+export function recordModes(context: LeaseContext, text: Buffer | string): void {
+  const sql = typeof text === 'string' ? Buffer.from(text, 'latin1') : text;
+  if (ISOLATION_LEVEL.finds(sql)) recordIsolationLevel(context, sql);
   recordAccessMode(context, sql);
 }
 
-function recordIsolationLevel({ transaction, link }: LeaseContext, sql: string): void {
-  const words = new Words(Buffer.from(sql, 'latin1'), 0, sql.length, link.standardStrings);
+function recordIsolationLevel({ transaction, link }: LeaseContext, sql: Buffer): void {
+  const words = new Words(sql, 0, sql.length, link.standardStrings);
   for (let followsLevel = false; words.next() && !words.is('characteristics'); followsLevel = words.is('level')) {
     if (followsLevel) transaction.isSerializable = words.is('serializable');
-    else if (words.is('transaction_isolation')) transaction.isSerializable = /serializable/i.test(sql);
+    else if (words.is('transaction_isolation')) transaction.isSerializable = SERIALIZABLE.finds(sql);
   }
 }
 
 /** Records the access mode, if any, that a statement may give the transaction. */
-export function recordAccessMode({ transaction, link }: LeaseContext, sql: string): void {
-  if (!ACCESS_MODE.test(sql)) return;
+export function recordAccessMode({ transaction, link }: LeaseContext, sql: Buffer): void {
+  if (!ACCESS_MODE.finds(sql)) return;
   // The match may be inside a string or a comment, or be overridden by a later READ WRITE.
-  const words = new Words(Buffer.from(sql, 'latin1'), 0, sql.length, link.standardStrings);
+  const words = new Words(sql, 0, sql.length, link.standardStrings);
   for (let followsRead = false; words.next(); followsRead = words.is('read')) {
     // The end of a subtransaction restores the previous mode.
     if (followsRead && words.is('only'))
