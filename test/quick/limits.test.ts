@@ -1,7 +1,5 @@
-import { once } from 'node:events';
 import { describe, expect, it } from 'vitest';
 import { useDatabase } from '../support/fixture.ts';
-import { waitFor } from '../support/wait-for.ts';
 
 describe('the limits of sizes', () => {
   const c = useDatabase();
@@ -37,20 +35,5 @@ describe('the limits of sizes', () => {
     const comment = `EXECUTE format('COMMENT ON SCHEMA long IS %L', repeat('x', 16 << 20))`;
     const error = await c.refusal(1, 'CREATE SCHEMA long', `DO $$ BEGIN ${comment}; RAISE 'accepted'; END $$`);
     expect(error).toMatchObject({ code: '54000', message: 'schema statement exceeds the limit of 16 MB' });
-  });
-
-  it('end only the session whose message of over 1 GB follows a running statement', async () => {
-    await c.each('CREATE TABLE written (n int)');
-    const client = await c.connect(1);
-    const { stream } = client.connection;
-    const closed = once(stream, 'close');
-    const running = client.query('INSERT INTO written SELECT 1 FROM pg_sleep(2)');
-    await waitFor('the statement runs', async () => {
-      const sleeps = `SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'`;
-      return (await c.on(1, sleeps)).rowCount! > 0;
-    });
-    stream.write(Buffer.concat([Buffer.from('Q\x40\0\0\0', 'latin1'), Buffer.alloc(2 ** 20, ' ')]));
-    await Promise.allSettled([running, closed]);
-    expect((await c.on(1, 'SELECT 1')).rows).toHaveLength(1);
   });
 });

@@ -52,3 +52,11 @@ it.each([
   await vi.waitUntil(isAnswered, { timeout: 60_000 });
   expect([...places]).toEqual([]);
 });
+
+it('a session that waits stops reading at a message of over 1 GB, without an exception', async () => {
+  const bench = new Bench();
+  bench.later = new Promise(() => undefined);
+  await bench.say(send.query('INSERT INTO t DEFAULT VALUES'));
+  await bench.say(Buffer.from('Q\x40\0\0\0', 'latin1'), Buffer.alloc(LONG, ' '));
+  expect(bench.engine.congested).toBe(true);
+});
