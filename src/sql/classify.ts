@@ -22,6 +22,7 @@ import { classifyLocks } from './advisory-locks/advisory.ts';
 import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { creationOf } from './schema/creations.ts';
+import { lightChangeOf } from './schema/light-changes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './schema/ddl.ts';
 import { withEnabledSubscriptions } from './jobs/enabled-subscriptions.ts';
 import type { Rewrite, StatementKind } from './kinds.ts';
@@ -168,7 +169,9 @@ function withProtocolName(kind: StatementKind, charset: Charset): StatementKind 
 
 function withCreation(kind: StatementKind, statement: RawStatement): StatementKind {
   const creation = kind.type === 'ddl' ? creationOf(statement) : undefined;
-  return creation === undefined ? kind : { ...kind, creation };
+  if (creation === undefined) return kind;
+  const lightChange = lightChangeOf(statement);
+  return { ...kind, creation, ...(lightChange && { lightChange }) };
 }
 
 function withTables(kind: StatementKind, foresee: () => StatementKind['tables']): StatementKind {

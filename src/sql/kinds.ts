@@ -1,5 +1,6 @@
 import type { JobStatement } from './jobs/jobs.ts';
 import type { Creation } from './schema/creations.ts';
+import type { LightChange } from './schema/light-changes.ts';
 import type { ForeseenLocks } from './schema/lock-modes.ts';
 
 /** One call of an advisory lock function. */
@@ -67,6 +68,7 @@ export type StatementKind = Handling & {
   /** Set if the statement fills a new table or a materialized view from a query, which determines its scopes. */
   readonly fills?: true;
   readonly creation?: Creation;
+  readonly lightChange?: LightChange;
 };
 
 type Handling =

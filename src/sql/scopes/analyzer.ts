@@ -1,9 +1,10 @@
 import { lruCache } from '../../runtime/lru.ts';
-import { WHOLE_DATABASE } from '../core/scopes.ts';
+import { TABLE_USE, WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Scope } from '../core/scopes.ts';
 import { GrammarFailure } from '../text/grammar.ts';
 import type { Charset } from '../text/grammar.ts';
-import { parseBytes } from '../text/parser.ts';
+import type { Call } from '../text/calls.ts';
+import { parseBytes, type RawStatement } from '../text/parser.ts';
 import { charsetOf } from '../text/reading.ts';
 import type { LexicalSettings } from '../text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
@@ -14,11 +15,11 @@ import { lookupOf, type Lookup } from './lookup.ts';
 import type { Plan, StatementScope, TableNames } from './plan.ts';
 import { Privileges } from './privileges.ts';
 import { Routines } from './routines.ts';
-import type { LockSchemaChanges, ValueKind } from './schema.ts';
+import type { LockSchemaChanges, Uses, ValueKind } from './schema.ts';
 import { NameResolver, type PathSource, type SearchPath } from './search-path.ts';
 import { MAX_SCANNED, shapeOf, type Shape } from './shape.ts';
 import { planOf } from './statements.ts';
-import { Tables } from './tables.ts';
+import { Tables, type Table } from './tables.ts';
 import { parametersOf, Values } from './values.ts';
 import type { WideReason } from './wide.ts';
 import { SequenceUses, type StatementSequences } from './sequences.ts';
@@ -43,6 +44,9 @@ const LONG_TEXT = 16 * 1024;
 const FEW_SEQUENCES = 3;
 /** The bytes that are searched for names at the start of a statement that cannot be analyzed. */
 const GUESSED_BYTES = 4096;
+
+const runsNothing = (uses: Uses | undefined): boolean =>
+  uses === undefined || (uses.functions.length + (uses.sequences?.length ?? 0) === 0 && uses.anySequence === undefined);
 
 /** Computes the scopes that statements may lock, from a copy of a database's lock schema (docs/internals/scopes.md). */
 export class ScopeAnalyzer {
@@ -195,6 +199,48 @@ export class ScopeAnalyzer {
     const plan = this.#generalPlan(text, reading);
     if (plan === undefined || plan.isUnbounded || plan.unknownTables.size > 0) return true;
     return plan.catchesLockTimeout || catchesLockTimeout(text.toString('latin1'));
+  }
+
+  /** Parses a text without its constants. Returns undefined if it cannot be analyzed. */
+  statementsOf(text: Buffer, reading: LexicalSettings): RawStatement[] | undefined {
+    const shape = this.#shapeOf(text, reading);
+    const bytes = shape && Buffer.from(shape.text, 'latin1');
+    if (bytes === undefined || repeatedWords(bytes) > MAX_REPEATED_WORDS) return undefined;
+    try {
+      return parseBytes(bytes, charsetOf(reading));
+    } catch (error) {
+      if (error instanceof GrammarFailure) return undefined;
+      throw error;
+    }
+  }
+
+  /** Whether these calls, and all casts and domains, are known to lock no row and to keep the search path. */
+  lockNothing(calls: readonly Call[]): boolean {
+    const { routines, typeUses } = this.#database;
+    if (typeUses !== undefined && (typeUses.functions.length > 0 || typeUses.setsConfig)) return false;
+    return calls.every(([by, name]) => {
+      if (by === 'operator') return routines.ofOperator(name).length === 0;
+      if (by === 'field') return routines.named(name)?.some(({ takesRow }) => takesRow) !== true;
+      return routines.named(name)?.length === 0 && name !== 'set_config';
+    });
+  }
+
+  /**
+   * Whether VALIDATE CONSTRAINT on a table locks no row and uses no sequence. PostgreSQL checks a foreign key row by
+   * row, and locks each parent, if privileges or row security keep it from reading a whole table.
+   */
+  validatesWithoutLocks({ schema, name }: { readonly schema: string; readonly name: string }, user: string): boolean {
+    const { tables, typeUses } = this.#database;
+    const isReadable = (table: Table | undefined): boolean =>
+      table?.lineage.every(({ hasRowSecurity }) => !hasRowSecurity) === true &&
+      this.#privileges
+        .limit([{ ...TABLE_USE, table: table.relation.name }], user)
+        .every(({ isWeak }) => isWeak !== true);
+    const isChecked = (table: Table): boolean =>
+      table.lineage.every(({ writeUses }) => runsNothing(writeUses)) &&
+      table.foreignKeys.every(({ parent }) => isReadable(table) && isReadable(tables.get(parent)));
+    const named = tables.named(schema, name);
+    return named.length > 0 && named.every(isChecked) && runsNothing(typeUses);
   }
 
   hasRelation(name: string): boolean {

@@ -48,6 +48,11 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     return Number(/^\w+_lease_wait_seconds_count\S* (\d+)/m.exec(metrics)?.[1] ?? 0);
   }
 
+  async function wideRequestsOn(node: number): Promise<number> {
+    const metrics = await (await fetch(c.cluster.node(node).metrics)).text();
+    return metrics.matchAll(/scope="database".* (\d+)$/gm).reduce((sum, [, count]) => sum + Number(count), 0);
+  }
+
   beforeAll(async () => {
     await c.on(1, SCHEMA);
   });
@@ -144,6 +149,12 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     'ALTER TABLE tenant.token ADD FOREIGN KEY (item) REFERENCES item',
     'CREATE VIEW items AS TABLE item',
     `COMMENT ON TABLE item IS 'new'`,
+    `INSERT INTO item (state) VALUES ('new'), ('new')`,
+    // Another schema has a table of this name, with a trigger.
+    'CREATE TABLE account (id int PRIMARY KEY, changed timestamptz DEFAULT now() CHECK (id > 0))',
+    'INSERT INTO account SELECT id FROM item ON CONFLICT (id) DO UPDATE SET changed = now()',
+    'UPDATE account SET changed = now() WHERE id = 1',
+    'DELETE FROM account WHERE id = 2',
   ];
 
   it.each(['simple', 'extended'])('lets other nodes write while a transaction creates objects (%s)', async (mode) => {
@@ -170,6 +181,62 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     const migration = await begun(2, ...statements.slice(0, -1), 'SET LOCAL lock_timeout = 300');
     expect(await endOf(migration.query(statements.at(-1)!))).toBe('55P03');
     await writer.query('COMMIT');
+  });
+
+  const LOCKING = `CREATE FUNCTION lower(int) RETURNS int LANGUAGE sql AS '${increment(1)} RETURNING 1'`;
+  const NOTE = 'CREATE TRIGGER note BEFORE INSERT ON fresh FOR EACH ROW EXECUTE FUNCTION note()';
+  const FRESH = 'CREATE TABLE fresh (id int PRIMARY KEY)';
+
+  it.each([
+    [FRESH, 'INSERT INTO fresh SELECT id FROM account FOR UPDATE'],
+    [FRESH, `WITH u AS (${increment(1)}) INSERT INTO fresh VALUES (1)`],
+    [FRESH, `INSERT INTO fresh VALUES (1); ${increment(1)}`],
+    [FRESH, LOCKING, 'INSERT INTO fresh VALUES (lower(1))'],
+    [LOCKING, 'CREATE TABLE fresh (id int DEFAULT lower(1))', 'INSERT INTO fresh DEFAULT VALUES'],
+    [FRESH, NOTE, 'INSERT INTO fresh VALUES (1)'],
+    [FRESH, 'CREATE TABLE child (id int REFERENCES fresh ON DELETE CASCADE)', 'DELETE FROM fresh'],
+    ['CREATE TABLE fresh (LIKE account INCLUDING ALL)', 'INSERT INTO fresh VALUES (1)'],
+    ['ALTER TABLE token SET (user_catalog_table = true)'],
+    ['ALTER TABLE token SET (fillfactor = 90), ADD n int'],
+  ])('needs the database for what may reach an older table (%#)', async (...statements) => {
+    const writer = await begun(1, increment(1), insert('a'));
+    const migration = await begun(2, ...statements.slice(0, -1), 'SET LOCAL lock_timeout = 300');
+    const requests = await wideRequestsOn(2);
+    await endOf(migration.query(statements.at(-1)!));
+    await waitFor('the request is counted', async () => (await wideRequestsOn(2)) > requests);
+    await writer.query('COMMIT');
+  });
+
+  it.each([
+    'ALTER TABLE audit VALIDATE CONSTRAINT positive',
+    'ALTER TABLE audit VALIDATE CONSTRAINT known',
+    'ALTER TABLE audit SET (fillfactor = 90, autovacuum_enabled = off), ALTER account SET STATISTICS 10',
+  ])('lets other nodes write, also to its table, beside %s', async (statement) => {
+    await c.on(
+      1,
+      'ALTER TABLE audit ADD CONSTRAINT positive CHECK (id > 0) NOT VALID, ADD token text',
+      'ALTER TABLE audit ADD CONSTRAINT known FOREIGN KEY (token) REFERENCES token NOT VALID',
+    );
+    const requests = await wideRequestsOn(3);
+    const early = await begun(2, increment(2), insert('a'));
+    const migration = await begun(3, statement);
+    const late = await begun(1, increment(1), 'INSERT INTO audit DEFAULT VALUES');
+    for (const node of NODES) expect((await c.on(node, LONG)).rowCount).toBe(0);
+    for (const client of [migration, early, late]) await client.query('COMMIT');
+    expect(await wideRequestsOn(3)).toBe(requests);
+    await c.on(1, 'ALTER TABLE audit DROP CONSTRAINT positive, DROP token');
+  });
+
+  it('needs the database to validate a foreign key under row security', async () => {
+    await c.on(
+      1,
+      'CREATE TABLE secured (name text); ALTER TABLE secured ENABLE ROW LEVEL SECURITY',
+      'ALTER TABLE secured ADD CONSTRAINT known FOREIGN KEY (name) REFERENCES token NOT VALID',
+    );
+    const requests = await wideRequestsOn(3);
+    await begun(3, 'ALTER TABLE secured VALIDATE CONSTRAINT known', 'COMMIT');
+    await waitFor('the request is counted', async () => (await wideRequestsOn(3)) > requests);
+    await c.on(1, 'DROP TABLE secured');
   });
 
   it('does not count the filling of a new table as a request for the database', async () => {

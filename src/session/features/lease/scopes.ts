@@ -12,7 +12,8 @@ import { readsBeforeMigration } from '../../query/route.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { mayHaveBecomeWrite, scopeOfRead } from './read-scopes.ts';
 import { awaitRemovals } from './removed-keys.ts';
-import { concernsOnlyNew } from '../schema/new-objects.ts';
+import { blocksNoWriter } from '../schema/light-changes.ts';
+import { concernsOnlyNew, writesOnlyNew } from '../schema/new-objects.ts';
 import { harmlessNames, locksOnlyTemporary, namesOnlyTemporary } from '../temporary/temporary-names.ts';
 import { reportIfWide } from './wide-scopes.ts';
 import { isInUsableBlock, waitFor, type TimeSpent } from '../../wait.ts';
@@ -61,16 +62,21 @@ function scopesOf(context: LeaseContext, claims: Claims, demand: Demand): readon
       return undefined;
     if (locksOnlyTemporary(context, kind)) return [TABLE_USE];
   }
-  if (concernsOnlyNew(context, kind)) return [FILL];
+  if (kind.creation !== undefined) transaction.schema.newTables.willCreate(kind.creation);
+  const isFill = concernsOnlyNew(context, kind) || blocksNoWriter(context, kind);
+  if (isFill !== false) return isFill && [FILL];
   if (kind.fills !== true && (kind.tables !== undefined || locksTables(kind))) return [WHOLE_DATABASE];
   if (kind.type === 'read' && !locks && (source === undefined || !mayHaveBecomeWrite(context, claims, source.text)))
     return readsBeforeMigration(context, kind) ? [scopeOfRead(context, claims, demand)] : [];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
-  // The analysis reads the catalogs on another connection, so it cannot see this transaction's schema changes.
-  if (source === undefined || transaction.schema.changesDefinitions) return [WHOLE_DATABASE];
+  const { changesDefinitions } = transaction.schema;
+  if (source === undefined || (changesDefinitions && !transaction.schema.hasKnownTables)) return [WHOLE_DATABASE];
   const analysis = transaction.lease.analyze(classifier, claims, database, context.hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
+  // The analysis reads the catalogs on another connection, so it cannot see this transaction's schema changes.
+  if (changesDefinitions)
+    return analyzer !== undefined && writesOnlyNew(context, analyzer, source.text) ? [TABLE_USE] : [WHOLE_DATABASE];
   const names = harmlessNames(context);
   const { searchPath } = transaction;
   const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link, names, searchPath), link.user) ?? [
@@ -108,6 +114,7 @@ export function takeScopes(context: LeaseContext, demand: Demand): boolean {
   // A prepared read must wait for migrations like any other read in a transaction block.
   const scopes = found?.length === 0 && expanded !== demand ? [TABLE_USE] : found;
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
+  if (scopes.some(({ mode }) => mode === 'any')) transaction.schema.newTables.mayChangeAny();
   const claim = transaction.lease.claim ?? transaction.lease.openClaim(claims, leaseRequest(context), context.wake);
   return claim.take(scopes, (asked) => reportIfWide(context, expanded, scopes, asked));
 }

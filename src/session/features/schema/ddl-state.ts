@@ -1,5 +1,5 @@
-import { isQualified } from '../../../sql/schema/creations.ts';
 import { renamesWithoutLock } from '../../../sql/schema/renames.ts';
+import { NewTables } from './new-tables.ts';
 
 const EXPLAIN = /^explain\b/i;
 const REFRESH = /^refresh\b/i;
@@ -14,8 +14,7 @@ export class SchemaChanges {
   hasStoppedWaiting = false;
   #changedAt: number | undefined;
   #count = 0;
-  /** The tables that the transaction has created, by the names that its statements have given them. */
-  #newTables: Set<string> | undefined;
+  #newTables: NewTables | undefined;
   #changesDefinitions = false;
   #renames = false;
   #isLastExplained = false;
@@ -75,17 +74,17 @@ export class SchemaChanges {
     return ++this.#count;
   }
 
-  tableCreated(key: string): void {
-    (this.#newTables ??= new Set()).add(key);
+  get newTables(): NewTables {
+    return (this.#newTables ??= new NewTables());
   }
 
-  isNew(key: string): boolean {
-    return this.#newTables?.has(key) === true;
+  /** Whether the transaction has created tables, and it is known what a write to them does. */
+  get hasKnownTables(): boolean {
+    return this.#newTables?.areKnown === true;
   }
 
-  /** After a change of search_path, an unqualified name may mean an older table. */
   pathMayChange(): void {
-    for (const key of this.#newTables ?? []) if (!isQualified(key)) this.#newTables?.delete(key);
+    this.#newTables?.pathMayChange();
   }
 
   sharedObjectsSent(sharedRows: string | undefined): void {

@@ -12,6 +12,7 @@ import { expandExecute } from '../lease/scopes.ts';
 import { readSearchPath } from '../lease/search-path.ts';
 import { needsReadmission, refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 import { ANY_SEQUENCE, NO_SEQUENCE } from './sequence-state.ts';
+import { blocksNoWriter } from '../schema/light-changes.ts';
 import { concernsOnlyNew } from '../schema/new-objects.ts';
 
 type TurnContext = ContextWith<'sequenceFailures' | 'usesLease'> & ReadmissionContext;
@@ -52,6 +53,8 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
   const { sequenceTurn, searchPath } = transaction;
   const { kind } = demand;
   if (concernsOnlyNew(context, kind) && kind.creation?.mayEvaluate !== true) return NO_SEQUENCE;
+  const isLight = blocksNoWriter(context, kind);
+  if (isLight !== false) return isLight && NO_SEQUENCE;
   if (kind.type === 'ddl' && kind.fills !== true) return ANY_SEQUENCE;
   const source = sourceOf(context, demand);
   if (source === undefined) {
