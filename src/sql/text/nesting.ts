@@ -9,7 +9,7 @@ const withRole = (role: Role, tokens: readonly string[]) => tokens.map((token) =
 
 /** AND and OR only separate, because the parse tree has one node for a whole series of them. */
 const ROLES: ReadonlyMap<string, Role> = new Map([
-  ...withRole('operator', [...'+-*/<>=~!@#%^&|`?:', 'not', 'is', 'isnull', 'notnull', 'collate', 'at']),
+  ...withRole('operator', '+ - * / < > = ~ ! @ # % ^ & | ` ? : not is isnull notnull collate at'.split(' ')),
   ...withRole('separator', [',', 'and', 'or', 'when', 'then', 'else']),
   ...withRole('join', ['join']),
   ...withRole('set operation', ['union', 'intersect', 'except']),
