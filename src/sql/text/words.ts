@@ -15,6 +15,8 @@ const DOUBLE_QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const DOLLAR = 0x24;
 const DASH = 0x2d;
+/** The bytes of a quotation after which a native search for its end is faster. */
+const NATIVE_SEARCH_AFTER = 256;
 
 const isLetter = (c: number): boolean =>
   (c >= 0x61 && c <= 0x7a) || (c >= 0x41 && c <= 0x5a) || c === 0x5f || c >= 0x80;
@@ -35,6 +37,9 @@ export class Words {
   readonly #bytes: Uint8Array;
   readonly #limit: number;
   readonly #standardStrings: boolean;
+
+  /** Called with the range of each block comment that `next` skips, unless the comment is unterminated. */
+  onComment: ((start: number, end: number) => void) | undefined;
 
   /** `standardStrings` is the value of standard_conforming_strings. */
   constructor(bytes: Uint8Array, start: number, limit: number, standardStrings = true) {
@@ -122,6 +127,7 @@ export class Words {
     const bytes = this.#bytes;
     let at = from;
     while (at < this.#limit) {
+      if (!escapes && at - from === NATIVE_SEARCH_AFTER) at = this.#find(quote, at);
       const c = bytes[at++];
       if (escapes && c === BACKSLASH) at++;
       else if (c === quote) {
@@ -130,6 +136,12 @@ export class Words {
       }
     }
     return this.#limit;
+  }
+
+  /** Returns the offset of a byte, or else that of the text's last byte. */
+  #find(byte: number, from: number): number {
+    const at = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset, this.#limit).indexOf(byte, from);
+    return at < 0 ? this.#limit - 1 : at;
   }
 
   #dollar(from: number): number {
@@ -175,7 +187,9 @@ export class Words {
       } else if (bytes[at] === 0x2a && bytes[at + 1] === 0x2f) {
         depth--;
         at += 2;
-        if (depth === 0) return at;
+        if (depth > 0) continue;
+        this.onComment?.(from, at);
+        return at;
       } else at++;
     }
     return this.#limit;
