@@ -19,6 +19,7 @@ import { UnsafeSince } from './unsafe-since.ts';
 import { charsetOf, lenient } from './text/reading.ts';
 import type { LexicalSettings } from './text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
+import { refuseIfTooDeep } from './schema/size-limit.ts';
 import { hashName } from './hash-name.ts';
 import type { SequenceNames } from './sequences/last-value.ts';
 import { NO_STORED_XIDS, tokensOf, type StoredXids } from './stored-xids.ts';
@@ -31,7 +32,7 @@ const MAX_CACHED = 1000;
  * The longest texts, in bytes, that the lexer and the parser handle on the main thread. All sessions of the process
  * wait meanwhile: about 8 ns per byte for the lexer, and 150 ns for the parser.
  */
-const MAX_EXAMINED = 256 * 1024;
+export const MAX_EXAMINED = 256 * 1024;
 const MAX_PARSED = 16 * 1024;
 
 export type Classified =
@@ -95,11 +96,6 @@ export class Classifier {
   /** The functions that take advisory locks, directly or by calling other functions. */
   get lockingFunctions(): ReadonlySet<string> {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).functions;
-  }
-
-  /** Whether a function of the database may derive advisory lock keys from OIDs. */
-  get hidesLocksByOid(): boolean {
-    return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;
   }
 
   /** True until the catalogs show otherwise. */
@@ -212,8 +208,8 @@ export class Classifier {
   }
 
   /**
-   * Classifies a text of any size in the background thread. Resolves to undefined for a syntax error, and rejects with
-   * ClassificationFailure if the thread fails. `signal` stops the work.
+   * Classifies a text of any size in the background thread. Rejects with ClassificationFailure
+   * if the thread fails. `signal` stops the work.
    */
   classifyLater(text: Uint8Array, reading: LexicalSettings, signal?: AbortSignal): Promise<BackgroundResult> {
     const names = { safety: this.#safety(), followsLocks: this.#followLocks };
@@ -221,7 +217,7 @@ export class Classifier {
   }
 
   #parse(text: Uint8Array, charset: Charset): Classified {
-    if (repeatedWords(text) > MAX_REPEATED_WORDS) return { type: 'later' };
+    if (repeatedWords(text) > MAX_REPEATED_WORDS || refuseIfTooDeep(text) !== undefined) return { type: 'later' };
     const hidden = this.#followLocks ? (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN) : undefined;
     try {
       const { migrating } = this.#safety();

@@ -1,4 +1,4 @@
-import { Frontend, lengthAt, ProtocolViolation } from './codes.ts';
+import { Frontend, lengthAt, MessageTooLong, ProtocolViolation } from './codes.ts';
 
 const HEADER = 5;
 
@@ -7,6 +7,9 @@ const HEADER = 5;
  * it; see sql/background.ts.
  */
 const LARGE_MESSAGE = 256 * 1024;
+
+/** Room behind a large message for those that follow it, such as Bind and Sync. Joining them would copy it. */
+const ROOM_BEHIND = 64 * 1024;
 
 /**
  * PostgreSQL's PQ_SMALL_MESSAGE_LIMIT. It applies to all message types except LONG_MESSAGE_TYPES, which carry SQL text
@@ -35,7 +38,7 @@ export class ClientStream {
   #toDiscard = 0;
   #tail: Buffer[] = [];
   #tailLength = 0;
-  /** The full-size buffer for a large message that is still arriving. `bytes` is the part that has been filled. */
+  /** The buffer for a large message that has not been consumed. `bytes` is the part that has been filled. */
   #large: Buffer | undefined;
   #taken = 0;
   #received = 0;
@@ -78,6 +81,7 @@ export class ClientStream {
       this.#toDiscard -= dropped;
       chunk = chunk.subarray(dropped);
     }
+    if (this.#position > 0) this.#large = undefined;
     if (this.#large !== undefined) chunk = this.#fill(this.#large, chunk);
     if (chunk.length === 0) return;
     if (this.#position === this.bytes.length && this.#tailLength === 0) {
@@ -145,6 +149,14 @@ export class ClientStream {
     return undefined;
   }
 
+  /** Whether `next` needs further input. Unlike `peek`, this does not throw on an impossible length. */
+  needsInput(): boolean {
+    const hasHeader = this.#rest === 0 && this.#have(HEADER);
+    if (hasHeader && !this.#isPossible(this.bytes[this.#position], lengthAt(this.bytes, this.#position + 1)))
+      return false;
+    return this.peek() === undefined;
+  }
+
   /**
    * Calls `visit` for each complete buffered message, without consuming it, until `visit` returns true. Returns whether
    * that happened.
@@ -174,9 +186,13 @@ export class ClientStream {
 
   #lengthAt(at: number): number {
     const length = lengthAt(this.bytes, at + 1);
-    const isTooLong = length > this.#limit || (length > SMALL_MESSAGE_LIMIT && !LONG_MESSAGE_TYPES.has(this.bytes[at]));
-    if (length < 4 || isTooLong) throw new ProtocolViolation('invalid message length');
-    return length + 1;
+    if (this.#isPossible(this.bytes[at], length)) return length + 1;
+    const isTooLong = length > this.#limit && LONG_MESSAGE_TYPES.has(this.bytes[at]);
+    throw isTooLong ? new MessageTooLong() : new ProtocolViolation('invalid message length');
+  }
+
+  #isPossible(type: number, length: number): boolean {
+    return length >= 4 && length <= this.#limit && (length <= SMALL_MESSAGE_LIMIT || LONG_MESSAGE_TYPES.has(type));
   }
 
   /**
@@ -185,7 +201,7 @@ export class ClientStream {
    */
   #allocateLarge(length: number): false {
     if (length <= LARGE_MESSAGE || this.buffered < LARGE_MESSAGE || this.#large !== undefined) return false;
-    const large = Buffer.from(new SharedArrayBuffer(length));
+    const large = Buffer.from(new SharedArrayBuffer(length + ROOM_BEHIND));
     let filled = 0;
     for (const part of [this.bytes.subarray(this.#position), ...this.#tail]) filled += part.copy(large, filled);
     this.#large = large;
@@ -196,7 +212,7 @@ export class ClientStream {
     return false;
   }
 
-  /** Copies a chunk into the large message, and returns the bytes of the chunk that follow the message. */
+  /** Copies a chunk into the buffer of the large message, and returns the bytes that do not fit. */
   #fill(large: Buffer, chunk: Buffer): Buffer {
     const before = this.bytes.length;
     const copied = chunk.copy(large, before);

@@ -491,7 +491,7 @@ export class ApplySession {
         cache: this.#cache,
         types: new NewTypes(of.gid, this.cachedTypes),
         ddl: (content, ordinal) => statements().ddl(of.gid, content, ordinal, mode.isDecided),
-        nestedDdl: (body, ordinal) => statements().nestedDdl(of.gid, body, ordinal),
+        nestedDdl: (body, ordinal) => statements().nestedDdl(of.gid, body, ordinal, mode.isDecided),
         sequences: (content) => this.#options.statements.sequences(of.gid, content, mode.isDecided),
         notifies: (transactions) => this.#options.notifications.addReplayed(of.gid, transactions),
         schemaChanged: (mayRename) => this.#options.onDdl(of.gid, mayRename),

@@ -425,7 +425,7 @@ export class Dispatcher {
         this.#begin(route.kind);
         return 'passed';
       case 'savepoint':
-        context.savepoint(this.#sql.toString('latin1'));
+        context.savepoint(route.command);
         this.#passQuery({});
         return 'passed';
       case 'commit':
@@ -435,7 +435,7 @@ export class Dispatcher {
       case 'serializable':
         return this.#serializable(this.#sql, route.statements);
       case 'locking':
-        return this.#wholeQuery({ type: 'locking', byOid: false }, route.write);
+        return this.#wholeQuery({ type: 'locking' }, route.write);
       case 'check':
         return checkOnly(context, parseOnly(this.#sql));
       case 'refuse':

@@ -273,10 +273,10 @@ export class Script {
       case 'lock':
         return yield* this.#lock(part, kind.locks);
       case 'locking':
-        return yield* this.#locking(part, kind.byOid);
+        return yield* this.#locking(part);
       case 'write':
       case 'read':
-        return yield* this.#mayLockUnseen(kind) ? this.#locking(part, false) : this.#plain(part);
+        return yield* this.#mayLockUnseen(kind) ? this.#locking(part) : this.#plain(part);
       case 'local':
         return yield* this.#plain(part);
     }
@@ -326,8 +326,8 @@ export class Script {
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
     recordSnapshotImport(this.#context, part.kind);
-    if (part.onlySets) recordModes(this.#context, this.#sql(part).toString('latin1'));
-    else if (mayEndReadOnly(this.#context)) recordAccessMode(this.#context, this.#sql(part).toString('latin1'));
+    if (part.onlySets) recordModes(this.#context, this.#sql(part));
+    else if (mayEndReadOnly(this.#context)) recordAccessMode(this.#context, this.#sql(part));
     this.#context.willRun(part.locks, part.onlySets, this.#words(part));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
@@ -365,10 +365,10 @@ export class Script {
     });
   }
 
-  *#locking(part: Part, byOid: boolean): Coroutine {
+  *#locking(part: Part): Coroutine {
     if (this.#context.link.status === 'E') return yield* this.#plain(part);
     this.#ensureBlock();
-    yield* this.#block.locking(byOid, this.#plain(part));
+    yield* this.#block.locking(this.#sql(part), this.#plain(part));
   }
 
   #segment(part: Part): ClientSegment {

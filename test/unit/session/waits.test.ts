@@ -198,6 +198,7 @@ const CASES: Record<WaitReason, Case> = {
     queries: ['SELECT pg_advisory_lock(a) FROM t'],
     arrange: (bench, timeouts) => {
       bench.server.rows.set('pg_locks', ['0 1 1 ExclusiveLock']);
+      bench.server.rows.set('routine_sources', [JSON.stringify({ routines: [], views: [], oidColumns: [] })]);
       withLocks(bench, timeouts, unforeseen(true));
     },
   },
@@ -460,7 +461,7 @@ it('a long text is searched with pauses, also across the end of a slice', async 
   const bench = new Bench();
   bench.options.classifier.classifyLater = never;
   const isFound = (): boolean => bench.options.backend.usesLocalTimeouts;
-  const said = bench.say(send.query(`SELECT '${'x'.repeat(4 * 2 ** 20 - 2 ** 17 - 24)}'; SET LOCAL lock_timeout = 1`));
+  const said = bench.say(send.query(`SELECT '${'x'.repeat(4 * 2 ** 20 - 28)}'; SET LOCAL lock_timeout = 1`));
   expect(isFound()).toBe(false);
   await said;
   await expect.poll(isFound).toBe(true);
