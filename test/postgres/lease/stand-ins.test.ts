@@ -183,10 +183,12 @@ describe('stand-ins', () => {
       ['plan', 'PREPARE mine AS SELECT', '42501', `'mine' IN (SELECT name FROM pg_prepared_statements)`],
       ['portal', 'DECLARE mine CURSOR WITH HOLD FOR SELECT', '42501', `'mine' IN (SELECT name FROM pg_cursors)`],
       ['temporary_table', 'CREATE TEMP TABLE mine ()', '42501', `to_regclass('mine') IS NOT NULL`],
-      ['temporary_type', 'CREATE DOMAIN pg_temp.mine AS int', '0A000', `to_regtype('mine') IS NOT NULL`],
+      // PostgreSQL 18.7 refuses this itself, before PREPARE TRANSACTION would.
+      ['temporary_type', 'CREATE DOMAIN pg_temp.mine AS int', '0A000|42501', `to_regtype('mine') IS NOT NULL`],
     ])('no %s', async (table, leave, outcome, isLeft) => {
       await create(table, `IF id = 2 THEN ASSERT NOT ${isLeft}; ELSIF NOT ${isLeft} THEN EXECUTE '${leave}'; END IF`);
-      expect([await insert(table, 1), await insert(table, 2)]).toEqual([outcome, 'prepared']);
+      expect(await insert(table, 1)).toMatch(new RegExp(`^(${outcome})$`));
+      expect(await insert(table, 2)).toBe('prepared');
     });
   });
 
