@@ -376,6 +376,8 @@ export class NodeCore {
       case 'logins':
       case 'schema-statement':
       case 'schema-end':
+      case 'offer':
+      case 'offer-end':
       case 'turns':
       case 'want-block':
       case 'block-answer':
