@@ -480,7 +480,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'a new member is silent from before its admission',
-    edits: [[DUTIES, "if (command.type === 'admit') this.#lastHealthyAt.set(command.node, now);", '']],
+    edits: [[DUTIES, "if (command?.type === 'admit') this.#lastHealthyAt.set(command.node, now);", '']],
   },
   {
     name: 'nobody is excluded for silence',
