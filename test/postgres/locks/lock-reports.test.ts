@@ -38,6 +38,22 @@ describe.each(BOTH_VERSIONS)('advisory locks that code takes, on $name', ({ post
     expect([await locksOf(client), await c.rows('TABLE work')]).toEqual([0, []]);
   }
 
+  it('are given up, with the error, if their check fails', async () => {
+    const direct = await c.direct(1);
+    const rename = (from: string, to: string) =>
+      direct.query('UPDATE pg_proc SET proname = $2 WHERE proname = $1', [from, to]);
+    await rename('routine_sources', 'away');
+    try {
+      await client.query('BEGIN');
+      const lock = client.query(`SELECT pg_advisory_lock(n) FROM (VALUES (7)) unchecked (n)`);
+      await expect(lock).rejects.toMatchObject({ code: '42883' });
+      await client.query('ROLLBACK');
+      expect(await locksOf(client)).toBe(0);
+    } finally {
+      await rename('away', 'routine_sources');
+    }
+  });
+
   describe('if no function names a lock function', () => {
     const run = (call: string): string => `SELECT run(${quoted(`SELECT ${call}`)})`;
     const later = (sql: string, table = 'later'): string => `INSERT INTO ${table} VALUES (${quoted(sql)})`;

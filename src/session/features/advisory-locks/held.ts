@@ -1,4 +1,7 @@
 import type { HeldLock } from '../../../ports/locks.ts';
+import type { PgError } from '../../../runtime/errors.ts';
+import type { InjectedSegment } from '../../backend/segments.ts';
+import type { BaseContext } from '../../context.ts';
 
 /** An SQL expression that formats an advisory lock, the row `l` of pg_locks, as text. */
 export const LOCK_TEXT = `pg_catalog.concat_ws(' ', l.classid, l.objid, l.objsubid, l.mode)`;
@@ -31,3 +34,7 @@ export function heldLocks(text: string | null): HeldLock[] {
       return { key, shared: mode === 'ShareLock' };
     });
 }
+
+/** Returns the error of a query that checks new locks. A lost conflict is reported elsewhere. */
+export const errorOfCheck = ({ phase }: BaseContext, query: InjectedSegment): PgError | undefined =>
+  phase.isAborted() ? undefined : query.error;

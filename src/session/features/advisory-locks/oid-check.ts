@@ -2,7 +2,7 @@
 // number can equal an OID. The statement and the routines on the lock's call stack are therefore examined, and the key
 // decides only if they leave a doubt. Their source is read in the client's transaction, which may have defined them.
 import type { HeldLock } from '../../../ports/locks.ts';
-import type { PgError } from '../../../runtime/errors.ts';
+import { PgError } from '../../../runtime/errors.ts';
 import { lruCache } from '../../../runtime/lru.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { BY_OID, wordsOf } from '../../../sql/advisory-locks/advisory.ts';
@@ -10,6 +10,7 @@ import { findOidKeys, mentionsOid } from '../../../sql/advisory-locks/oid-keys.t
 import type { KeyPart, OidKeys, Sources } from '../../../sql/advisory-locks/oid-keys.ts';
 import type { Style } from '../../backend/injected.ts';
 import { answered, refused, type ContextWith, type Coroutine } from '../../context.ts';
+import { errorOfCheck } from './held.ts';
 
 type CheckContext = ContextWith<'advisory' | 'queriesMayLock'>;
 
@@ -40,23 +41,23 @@ export function* refuseOidKeys(
     isAnalyzed ? context.decode(statement, 0, statement.length) : '',
     callers,
   );
-  if (found === undefined) return undefined;
+  if (found === undefined || found instanceof PgError) return found;
   if (found.isCertain) return FROM_OID;
   const numbers = newLocks.flatMap(({ key }) => suspectsIn(key, found.suspects)).filter((one) => one >= FIRST_OID);
   if (numbers.length === 0) return undefined;
   const rows = CATALOGS.map((catalog) => `SELECT FROM pg_catalog.${catalog} WHERE oid IN (${numbers.join(', ')})`);
   const query = context.inject(style, `SELECT EXISTS (${rows.join(' UNION ALL ')})`);
   yield* answered(query);
-  return query.rows.at(0)?.[0] === 't' ? FROM_OID : undefined;
+  return query.rows.at(0)?.[0] === 't' ? FROM_OID : errorOfCheck(context, query);
 }
 
-/** Returns undefined if the code uses no OID. */
+/** Returns undefined if the code uses no OID, and an error if its source cannot be read. */
 function* analyze(
   context: CheckContext,
   style: Style,
   text: string,
   callers: string[],
-): Coroutine<OidKeys | undefined> {
+): Coroutine<OidKeys | PgError | undefined> {
   const { classifier } = context;
   const isCurrent = classifier.changingSince === undefined && !context.queriesMayLock;
   const cache = isCurrent ? caches.getOrInsertComputed(classifier.edition, newCache) : newCache();
@@ -65,8 +66,7 @@ function* analyze(
   if (sources === undefined) {
     const query = context.inject(style, `SELECT multimaster.routine_sources(ARRAY[${names}]::pg_catalog.name[])`);
     yield* answered(query);
-    // The query fails if the transaction has lost a conflict, which is handled elsewhere.
-    if (query.failed !== undefined) return undefined;
+    if (query.failed !== undefined) return errorOfCheck(context, query);
     sources = JSON.parse(query.rows[0][0]!) as Sources;
     cache.sources.set(names, sources);
   }

@@ -4,7 +4,7 @@ import { answered, refused } from '../../context.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
-import { heldLocks, HELD_SQL } from './held.ts';
+import { errorOfCheck, heldLocks, HELD_SQL } from './held.ts';
 import { refuseOidKeys } from './oid-check.ts';
 import { waitFor } from '../../wait.ts';
 import { refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
@@ -66,10 +66,10 @@ export function* confirmUnforeseen(
 ): Coroutine<PgError | undefined> {
   const query = context.injectFixed(style, HELD_SQL);
   yield* answered(query);
-  // The query fails if the transaction has lost a conflict, which is handled elsewhere.
-  return query.failed === undefined
-    ? yield* confirmLocks(context, style, heldLocks(query.rows.at(0)?.[0] ?? null), statement)
-    : undefined;
+  if (query.failed === undefined)
+    return yield* confirmLocks(context, style, heldLocks(query.rows.at(0)?.[0] ?? null), statement);
+  context.advisory.markDirty();
+  return errorOfCheck(context, query);
 }
 
 /**
