@@ -11,7 +11,7 @@ const NAMES = [
   // set_config() can change any setting of the session, including those that the proxy relies on.
   ...['set_config'],
   // Notifications, and the large object functions whose names lack the prefix lo_.
-  ...['pg_notify', 'loread', 'lowrite'],
+  ...['pg_notify', 'pg_notify_original', 'loread', 'lowrite'],
   // Functions that run a query given as a string or a cursor, or that read a whole table, schema or database.
   ...['query_to_xml', 'query_to_xmlschema', 'query_to_xml_and_xmlschema', 'cursor_to_xml', 'cursor_to_xmlschema'],
   ...['table', 'schema', 'database'].flatMap((source) => [`${source}_to_xml`, `${source}_to_xml_and_xmlschema`]),

@@ -14,6 +14,7 @@ export const SENT_COLUMN = fragment('sent_column');
 export const LAST_EFFECTS = fragment('last_effects');
 export const NOT_BUILT_IN = fragment('not_built_in');
 export const ROW_EXPRESSIONS = fragment('row_expressions');
+export const END_AS_READ = fragment('end_as_read');
 export const TAKE_JOB_LOCK_SQL = fragment('take_job_lock');
 export const SET_JOB_GUARD_SQL = fragment('set_job_guard');
 

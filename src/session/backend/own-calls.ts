@@ -27,12 +27,12 @@ const RAISE = 'exec_stmt_raise';
  * Whether a notice is a DEBUG message that PostgreSQL emits because of the proxy's own work. Each schema statement
  * causes about a dozen such messages. SQL that the proxy's functions run with EXECUTE counts as the client's work.
  *
- * `isInjected` is true if the running statement was sent by the proxy.
+ * `isInjected` is true if the running statement was sent by the proxy. Its LOG messages then count too.
  */
 export function isOwnDebugging(notice: Buffer, isInjected: boolean): boolean {
-  if (!notice.includes('VDEBUG\0')) return false;
+  if (!notice.includes('VDEBUG\0') && !(isInjected && notice.includes('VLOG\0'))) return false;
   const { V: severity, R: routine = '', W: stack = '' } = readErrorFields(notice);
-  if (severity !== 'DEBUG' || routine === RAISE) return false;
+  if ((severity !== 'DEBUG' && severity !== 'LOG') || routine === RAISE) return false;
   if (isInjected || PROXY_DEBUG_ROUTINES.test(routine)) return true;
   return (
     stack

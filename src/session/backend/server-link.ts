@@ -19,7 +19,7 @@ import { Outbox } from '../outbox.ts';
 import { ClientSegment, InjectedSegment, PassSegment } from './segments.ts';
 import { isOwnDebugging, withoutOwnCalls } from './own-calls.ts';
 import type { Segment } from './segments.ts';
-import { Senders } from '../features/notifications/notifications.ts';
+import { NotifyTrace, Senders } from '../features/notifications/notifications.ts';
 import type { Statements } from './statements.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';
@@ -72,6 +72,7 @@ export class ServerLink implements ServerSink {
   readonly toClient: ClientOutbox;
   readonly toServer = new Outbox();
   readonly queue: Segment[] = [];
+  readonly notifyTrace = new NotifyTrace();
   status: TransactionStatus = 'I';
   /** True while the backend has default_transaction_read_only on, so that a forwarded read cannot write. */
   serverReadOnly = true;
@@ -321,7 +322,7 @@ export class ServerLink implements ServerSink {
     if (sqlstate === TEMPORARY_LOCKING_NOTICE) this.#events.temporaryMayLock();
     else if (sqlstate === ADVISORY_LOCK_NOTICE) this.#lockReport(readErrorFields(message));
     else if (sqlstate === ACTIVITY_NOTICE) this.#events.activityRequest(readErrorFields(message)['M'] ?? '');
-    else if (!isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) {
+    else if (!this.notifyTrace.read(message) && !isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) {
       this.toClient.onNotice?.();
       return this.#toSegment(Backend.notice, message);
     }

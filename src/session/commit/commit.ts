@@ -13,6 +13,7 @@ import { staysUnprepared, beginUnprepared } from '../features/transactions/unpre
 import type { UnpreparedInSession } from '../features/transactions/unprepared.ts';
 import { allocateLateSequences } from '../features/transactions/final-check.ts';
 import { dueListening, listenAndDeliver } from '../features/notifications/listening.ts';
+import { localNotifyError } from '../features/notifications/local-notify.ts';
 import { clientPrepareRefusal } from '../features/transactions/client-prepare-refusal.ts';
 import { cursorRefusal } from '../features/transactions/read-only-cursors.ts';
 import { reportToken } from '../features/reads/reads.ts';
@@ -186,9 +187,10 @@ function* commitRead(context: Context, style: Style): Coroutine<CommitError> {
     context.link.keepReadOnly();
     if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
   }
+  const stayedLocal = yield* localNotifyError(context, style);
   context.resetTransaction();
   context.hooks.count('read_only');
-  return commit.failed === undefined ? undefined : failureOf(context, commit.failed);
+  return commit.failed === undefined ? stayedLocal && errorResponse(stayedLocal) : failureOf(context, commit.failed);
 }
 
 const WITH_HOLDABLE_CURSOR = refused(

@@ -2,7 +2,7 @@ import { readAllocations, type SequenceAllocations } from '../../catalog/sequenc
 import { readSequenceUses } from '../../catalog/sequence-uses.ts';
 import type { SequenceUse } from '../../ports/schema.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
-import { CREATED_TEMPORARY_VIEW } from '../../catalog/sql/fragments.ts';
+import { CREATED_TEMPORARY_VIEW, END_AS_READ } from '../../catalog/sql/fragments.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -188,7 +188,7 @@ const HAS_HOLDABLE_CURSOR =
   'EXISTS (SELECT FROM pg_catalog.pg_cursors ' +
   'WHERE is_holdable AND creation_time >= pg_catalog.transaction_timestamp())';
 const XID = 'pg_catalog.pg_current_xact_id_if_assigned_here()';
-const SET_READ_ONLY = `CASE WHEN ${XID} IS NULL THEN pg_catalog.set_config('transaction_read_only', 'on', true) END`;
+const SET_READ_ONLY = `CASE WHEN ${XID} IS NULL THEN ${END_AS_READ} END`;
 
 const setting = (name: string): string => `pg_catalog.current_setting('${name}')`;
 

@@ -24,6 +24,10 @@ const OLD_OBJECTS = [
   'CREATE TABLE secret (id int PRIMARY KEY)',
   'INSERT INTO secret VALUES (1)',
   'CREATE ROLE ordinary',
+  `CREATE VIEW telling AS SELECT pg_notify('old', 'view') IS NULL AS nothing`,
+  `CREATE FUNCTION tell() RETURNS void BEGIN ATOMIC SELECT pg_notify('old', 'function'); END`,
+  `CREATE TABLE told (id int PRIMARY KEY, note text DEFAULT pg_notify('old', 'default'))`,
+  `CREATE RULE tell AS ON DELETE TO told DO ALSO SELECT pg_notify('old', 'rule')`,
 ];
 
 /**
@@ -91,6 +95,16 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     expect(await untouched()).toEqual(before);
     await c.expectSame();
   }
+
+  it('objects from before the installation notify all nodes', async () => {
+    const listener = await connect(2);
+    const heard: unknown[] = [];
+    listener.on('notification', ({ payload }) => heard.push(payload));
+    await listener.query('LISTEN old');
+    for (const sql of ['TABLE telling', 'SELECT tell()', 'INSERT INTO told VALUES (1)', 'DELETE FROM told'])
+      await c.on(3, sql);
+    await expect.poll(() => heard).toEqual(['view', 'function', 'default', 'rule']);
+  });
 
   it('a transaction distinguishes its rows from frozen ones that appear to be in the future', async () => {
     await c.on(3, 'BEGIN ISOLATION LEVEL REPEATABLE READ');

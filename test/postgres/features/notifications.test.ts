@@ -224,6 +224,51 @@ describe('notifications', () => {
       await expect(nodes[0].query(assembled(routine(body)))).resolves.toMatchObject({ command: 'DO' });
   });
 
+  describe('that the proxy cannot rewrite', () => {
+    beforeAll(async () => {
+      await nodes[0].query(`CREATE FUNCTION run(command text) RETURNS void LANGUAGE plpgsql
+        AS $$ BEGIN EXECUTE command; END $$; CREATE TABLE commands AS SELECT 'NOTIFY unheard' AS command`);
+    });
+    const HIDDEN = 'SELECT run(command) FROM commands';
+
+    it.each([
+      ['alone', [HIDDEN]],
+      ['with a parameter', [{ text: 'SELECT run($1)', values: ['NOTIFY unheard'] }]],
+      ['in a read-only block', ['BEGIN READ ONLY', HIDDEN, 'COMMIT']],
+      ['after a savepoint', ['BEGIN ISOLATION LEVEL SERIALIZABLE', 'SAVEPOINT s', HIDDEN, 'COMMIT AND CHAIN']],
+      ['beside a temporary table', ['CREATE TEMP TABLE t (a int)', `INSERT INTO t VALUES (1); ${HIDDEN}`]],
+      ['in a cursor', ['BEGIN', 'DECLARE c CURSOR WITH HOLD FOR SELECT run(command)::text FROM commands', 'COMMIT']],
+      ['in a block that commits', ['DO $$ BEGIN PERFORM run(command) FROM commands; COMMIT; PERFORM 1; END $$']],
+      ['beside a write', [`INSERT INTO jobs VALUES (-1); ${HIDDEN}`]],
+    ])('are an error %s', async (_, statements) => {
+      const client = await openClient(cluster.node(1).uri);
+      for (const statement of statements.slice(0, -1)) await client.query(statement);
+      await expect(client.query(statements.at(-1)!)).rejects.toMatchObject({
+        code: '0A000',
+        hint: expect.stringContaining('pg_notify()') as string,
+      });
+      await expect(client.query(`SELECT run('SELECT 1')`)).resolves.toMatchObject({ rowCount: 1 });
+      await client.end();
+    });
+
+    it('are not suspected after LISTEN, UNLISTEN or a rollback, and the check sends no messages', async () => {
+      const client = await openClient(cluster.node(1).uri.replace(`//${cluster.role}@`, '//postgres@'));
+      const notices: unknown[] = [];
+      client.on('notice', ({ message }) => notices.push(message));
+      await client.query(`SET log_min_duration_statement = 0; SET log_statement = 'all'`);
+      await client.query(`BEGIN; SAVEPOINT s; ${HIDDEN}; ROLLBACK TO s; COMMIT`);
+      for (const command of ['LISTEN a', 'LISTEN a', 'UNLISTEN a', 'UNLISTEN a', 'LISTEN a; UNLISTEN *']) {
+        await client.query('SELECT run($1)', [command]);
+        await client.query(command);
+      }
+      await client.query(`DO $$ BEGIN PERFORM run('LISTEN a'); COMMIT; PERFORM run('LISTEN a'); COMMIT; END $$`);
+      const shown = `SELECT current_setting('client_min_messages') AS level, current_setting('trace_notify') AS traces`;
+      expect((await client.query(shown)).rows).toEqual([{ level: 'notice', traces: 'off' }]);
+      expect(notices).toEqual([]);
+      await client.end();
+    });
+  });
+
   it('come from rules, with no result of their own, and also where no row is changed', async () => {
     await nodes[0].query('CREATE TABLE ruled (a int); CREATE TABLE copied (a int)');
     await nodes[0].query(

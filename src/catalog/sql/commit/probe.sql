@@ -30,7 +30,7 @@ DECLARE
   {{sequence_variables}}
 BEGIN
   IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN
-    PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
+    PERFORM {{end_as_read}};
     RETURN '';
   END IF;
   IF {{needs_full_probe}} THEN RETURN NULL; END IF;
@@ -69,7 +69,7 @@ BEGIN
   IF {{may_be_unprepared}} THEN
     IF {{created_temporary_view}} THEN RETURN NULL; END IF;
     IF multimaster.changes_only_temporary() THEN
-      PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
+      PERFORM {{end_as_read}};
       RETURN '';
     END IF;
     IF multimaster.has_pending_triggers() THEN RETURN NULL; END IF;
@@ -136,6 +136,12 @@ $function$;
 -- Every session calls these at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.written(text, boolean) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
+
+-- @export end_as_read
+-- An expression that readies a transaction for a COMMIT on this node alone. It keeps the queries of cursors from
+-- writing, and makes the COMMIT report a real NOTIFY (session/features/notifications/local-notify.ts).
+pg_catalog.concat(pg_catalog.set_config('transaction_read_only', 'on', true),
+  pg_catalog.set_config('trace_notify', 'on', true), pg_catalog.set_config('client_min_messages', 'debug1', true))
 
 -- @define was_read(sequence)
 -- Whether the backend has read the sequence's page. nextval() always does, unless the session has cached values.

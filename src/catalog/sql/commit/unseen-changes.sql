@@ -89,7 +89,7 @@ BEGIN
       PERFORM multimaster.tell_digest(); END IF;
   END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN
-    PERFORM set_config('transaction_read_only', 'on', true);
+    PERFORM {{end_as_read}};
     RETURN 'temporary tables';
   END IF;
   -- In replica mode, the origin has skipped foreign key checks, so the other nodes must skip them too.

@@ -1,4 +1,5 @@
 import { SENDER_CHANNEL } from '../../../catalog/sql/constants.ts';
+import { readErrorFields } from '../../../wire/backend-messages.ts';
 
 /** The offsets of the process ID and the channel name in a NotificationResponse. The payload follows the name. */
 const PID_AT = 5;
@@ -28,5 +29,27 @@ export class Senders {
     }
     if (this.#named?.deliverer === deliverer) message.writeInt32BE(this.#named.sender, PID_AT);
     return true;
+  }
+}
+
+/** Receives the messages of trace_notify (local-notify.ts). */
+export class NotifyTrace {
+  #mayHaveNotified = false;
+
+  /** Returns false if the notice is not such a message. */
+  read(notice: Buffer): boolean {
+    if (!notice.includes('\0Fasync.c\0')) return false;
+    const { V: severity, R: routine = '' } = readErrorFields(notice);
+    if (severity !== 'DEBUG') return false;
+    if (routine === 'PreCommit_Notify') this.#mayHaveNotified = true;
+    else if (routine.startsWith('Exec_')) this.#mayHaveNotified = false;
+    return true;
+  }
+
+  /** Whether a commit since the last call had work for notifications, and did not report that as LISTEN or UNLISTEN. */
+  take(): boolean {
+    const mayHaveNotified = this.#mayHaveNotified;
+    this.#mayHaveNotified = false;
+    return mayHaveNotified;
   }
 }
