@@ -1,7 +1,7 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { ComparisonStatus } from '../features/comparison/types.ts';
-import type { HeadStartOutcome } from '../replication/head-start/head-start.ts';
+import type { HeadStartOutcome } from '../replication/core/received-offers.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
 import { registerTallies, Tally } from './tally.ts';
 import { registerProcessMetrics } from './process-metrics.ts';

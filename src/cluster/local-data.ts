@@ -9,12 +9,12 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import type { ChangedTables } from '../replication/decode/transaction-records.ts';
 import type { Blocker, ReplicaEvents } from '../replication/events.ts';
-import type { HeadStartOutcome } from '../replication/head-start/head-start.ts';
-import type { Offer } from '../replication/head-start/offers.ts';
+import type { HeadStartMessage } from '../replication/core/offer.ts';
+import type { HeadStartOutcome } from '../replication/core/received-offers.ts';
 import type { UnseenWal } from '../replication/slots/slots.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
-import type { RecordSource } from '../replication/apply/pieces.ts';
+import type { RecordSource, RemoteSource } from '../replication/apply/pieces.ts';
 import { formatLsn, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { BypassLocation, BypassRecord } from './bypass-record.ts';
@@ -25,7 +25,7 @@ import type { NodeEffect } from './core/types.ts';
 import { toReport } from './error-reports.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
 import type { EarlyWrites } from './early-writes.ts';
-import type { BulkMessage, HeadStartMessage, PeerMessage } from './messages.ts';
+import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { CloneReceiver, LocalNode, PeerSender, Replica } from './ports.ts';
 import { RemoteChanges } from './remote-changes.ts';
 
@@ -201,18 +201,16 @@ export class LocalData implements ReplicaEvents {
   }
 
   onOffer(from: NodeId, message: HeadStartMessage): void {
-    const { headStarts } = this.#options.replica();
-    if (message.t === 'offer-end') {
-      headStarts.onWithdrawn(message.name);
-      return this.#remote.drop(message.name);
+    const { headStarts, offers } = this.#options.replica();
+    switch (message.t) {
+      case 'offer':
+        return headStarts.onOffer(from, message);
+      case 'offer-end':
+        headStarts.onWithdrawn(from, message.name);
+        return this.#remote.drop(message.name);
+      case 'offer-ended':
+        return offers.onConfirmed(from, message.name);
     }
-    const { core } = this.#options.node();
-    headStarts.onOffer(message, {
-      id: from,
-      changes: this.#remote.source(message.name, from),
-      isMember: () => core.state === 'member' && core.logState.members.has(from),
-      hasCommitted: (index) => core.committed >= index,
-    });
   }
 
   onLinkDown(peer: NodeId): void {
@@ -327,19 +325,23 @@ export class LocalData implements ReplicaEvents {
     this.#options.node().step({ type: 'schema-use', gid, database, use });
   }
 
-  offered(offer: Offer): void {
-    this.#tellMembers({ t: 'offer', ...offer });
-    setImmediate(faultPoint, `coordinator.head-start.${offer.gid === undefined ? 'offered' : 'named'}`);
+  headStartPeers(): NodeId[] {
+    const { self, node } = this.#options;
+    const { state, logState } = node().core;
+    if (state !== 'member' || logState.version < SINCE_0_11) return [];
+    return [...logState.members.keys().filter((member) => member !== self)];
   }
 
-  withdrawn(name: Gid): void {
-    this.#tellMembers({ t: 'offer-end', name });
+  committedIndex(): LogIndex {
+    return this.#options.node().core.committed;
   }
 
-  #tellMembers(message: HeadStartMessage): void {
-    const { self, links, node } = this.#options;
-    const { version, members } = node().core.logState;
-    if (version >= SINCE_0_11) for (const member of members.keys()) if (member !== self) links.send(member, message);
+  sendToPeer(to: NodeId, message: HeadStartMessage): void {
+    this.#options.links.send(to, message);
+  }
+
+  offeredChanges(name: Gid, origin: NodeId): RemoteSource {
+    return this.#remote.source(name, origin);
   }
 
   partlyDecoded(gid: Gid, database: string): void {

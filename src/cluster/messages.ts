@@ -1,5 +1,5 @@
 import type { RelationLock, SchemaStatement, TableUser } from '../ports/migrations.ts';
-import type { Offer } from '../replication/head-start/offers.ts';
+import type { HeadStartMessage } from '../replication/core/offer.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection, SettingValues } from '../commit/core/types.ts';
@@ -128,9 +128,6 @@ export type PeerMessage =
       readonly from: number;
       readonly limit: number;
     } & Partial<CopyRequest>);
-
-/** Offers the changes of a running transaction, or withdraws them. Sent from SINCE_0_11 on. */
-export type HeadStartMessage = ({ readonly t: 'offer' } & Offer) | { readonly t: 'offer-end'; readonly name: Gid };
 
 /** The messages of the write lease (core/lease/lease-agent.ts). */
 export type LeaseMessage =

@@ -415,6 +415,7 @@ export class ClusterNode implements LocalNode {
         return this.#options.commits?.lease.schemaWaits.onMessage(message);
       case 'offer':
       case 'offer-end':
+      case 'offer-ended':
         return data?.onOffer(from, message);
       case 'turns':
         return this.#options.onTurns?.(from, message);

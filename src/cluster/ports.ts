@@ -5,6 +5,7 @@ import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts'
 import type { ResolvedLocks } from '../replication/apply/locks/table-users.ts';
 import type { StandIns } from '../replication/apply/locks/stand-ins.ts';
 import type { HeadStarts } from '../replication/head-start/head-starts.ts';
+import type { Offers } from '../replication/head-start/offers.ts';
 import type { Notifications } from '../replication/notifications.ts';
 import type { HybridClock } from '../runtime/hybrid-clock.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
@@ -65,6 +66,7 @@ export interface Replica {
    */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
+  readonly offers: Pick<Offers, 'onConfirmed' | 'endHeadStarts'>;
   readonly headStarts: Pick<HeadStarts, 'onOffer' | 'onWithdrawn' | 'onLinkDown' | 'reserve'>;
   /** Starts tracking the locks of a backend's transaction. Must be called before the transaction writes. */
   openLocks(database: string, backend: number): OpenLocks;

@@ -93,6 +93,11 @@ export interface Commits {
    */
   beforePrepare?(database: string, pid: number): Promise<void>;
   /**
+   * Resolves when no other node holds locks for changes that the backend has rolled back, or with `hasEnded` for any
+   * that it has not prepared. The result is false if none of its changes are offered any more. Never rejects.
+   */
+  endHeadStarts?(database: string, pid: number, hasEnded: boolean): Promise<boolean>;
+  /**
    * Hands a transaction to the coordinator, which alone decides its outcome from then on. Must be called just before
    * PREPARE TRANSACTION is sent; see also `PendingCommit.known`.
    *

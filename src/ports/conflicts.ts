@@ -39,6 +39,11 @@ export interface ConflictVictim {
    * false, and does nothing, if no transaction is open or if it is already being prepared or aborted.
    */
   abort(error: PgError): boolean | Promise<boolean>;
+  /**
+   * Makes a client's session call `Commits.endHeadStarts` before it acts on a rollback, because more of its changes are
+   * about to be offered. Returns false if the session has ended. Never rejects.
+   */
+  watchRollbacks?(): boolean | Promise<boolean>;
 }
 
 /** The sessions by backend process ID, so that the session that blocks a replay can be found. */

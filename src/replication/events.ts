@@ -2,11 +2,12 @@ import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import type { SchemaUse } from '../commit/core/schema-order.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { PgError } from '../runtime/errors.ts';
-import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
 import type { ChangedTables } from './decode/transaction-records.ts';
-import type { HeadStartOutcome } from './head-start/head-start.ts';
-import type { Offer } from './head-start/offers.ts';
+import type { RemoteSource } from './apply/pieces.ts';
+import type { HeadStartMessage } from './core/offer.ts';
+import type { HeadStartOutcome } from './core/received-offers.ts';
 import type { UnseenWal } from './slots/slots.ts';
 
 /** The blocker of a replay: a backend whose transaction may be aborted, or another transaction of the cluster. */
@@ -38,9 +39,13 @@ export interface ReplicaEvents {
 
   /** The decoder is making progress with a large transaction. */
   decoding(database: string): void;
-  /** More changes of a running transaction can be fetched, or the same as before. */
-  offered(offer: Offer): void;
-  withdrawn(name: Gid): void;
+  /** Returns the other members, if this node is a member and all of them understand offers. */
+  headStartPeers(): readonly NodeId[];
+  /** Returns the index up to which this node has committed the log. */
+  committedIndex(): LogIndex;
+  sendToPeer(to: NodeId, message: HeadStartMessage): void;
+  /** Returns the changes that another node offers under this name. */
+  offeredChanges(name: Gid, origin: NodeId): RemoteSource;
   /** The first part of a large transaction can be fetched. */
   partlyDecoded(gid: Gid, database: string): void;
   /** The decoder has all changes of a local transaction. If `alone` is true, it must not be put into a group. */

@@ -43,6 +43,7 @@ const STOP_LIMIT = 5000;
  */
 export class LocalReplica {
   readonly standIns: StandIns;
+  readonly offers: Offers;
   readonly headStarts: HeadStarts;
   readonly history: LocalHistory;
   readonly requests: Requests;
@@ -56,7 +57,6 @@ export class LocalReplica {
   readonly #open = new OpenRequests();
   readonly #own: OwnTransactions;
   readonly #large: LargeTransactions;
-  readonly #offers: Offers;
   readonly #unprepared = new UnpreparedTransactions();
   readonly #walIndex = new SharedWalIndex();
   readonly #readiness = new SlotReadiness();
@@ -114,13 +114,14 @@ export class LocalReplica {
       committed: () => this.#commits.last,
       positions: () => Promise.all([...this.#databases.values()].map((database) => database.committers.positions())),
     });
-    this.#offers = new Offers({
+    this.offers = new Offers({
       spool: options.spool,
       from: options.headStartFrom,
-      isOfClient: (xid, database) => this.#isOfClient(xid, database),
+      queries: (database) => this.#inUse(database).lockQueries,
+      session: options.victim,
       dispatched: options.database.dispatched,
-      offered: (offer) => options.events.offered(offer),
-      withdrawn: (name) => options.events.withdrawn(name),
+      events: options.events,
+      log: options.log,
     });
     this.headStarts = new HeadStarts({
       database: (key) => (this.#connector.isUp ? this.#databases.get(key) : undefined),
@@ -279,7 +280,7 @@ export class LocalReplica {
       key,
       database: name,
       spool,
-      offers: this.#offers,
+      offers: this.offers,
       notifications: this.notificationsOf(key),
       unprepared: this.#unprepared,
       walIndex: this.#walIndex,
@@ -303,16 +304,6 @@ export class LocalReplica {
       },
       closed: (error) => this.#connector.onDatabaseClosed(known, error, generation),
     };
-  }
-
-  async #isOfClient(xid: number, database: string): Promise<boolean> {
-    try {
-      const pid = await this.#databases.get(database)?.lockQueries.backendOf(xid);
-      return pid !== undefined && this.#options.victim(pid)?.isClient === true;
-    } catch (error) {
-      this.#options.log.warn({ err: error, xid }, 'could not find the session of a large transaction');
-      return false;
-    }
   }
 
   #onReadiness(): void {
@@ -394,6 +385,10 @@ export class LocalReplica {
 
   async #connected(database: string): Promise<DatabaseReplica> {
     await this.#databases.lost.need(database);
+    return this.#inUse(database);
+  }
+
+  #inUse(database: string): DatabaseReplica {
     const replica = this.#databases.get(database);
     if (replica === undefined) throw new Error(`database "${database}" is not connected`);
     return replica;
@@ -454,7 +449,7 @@ export class LocalReplica {
   }
 
   release(gid: Gid): void {
-    this.#offers.store.release(gid);
+    this.offers.store.release(gid);
     this.#large.release(gid);
     this.#replays.release(gid);
     const database = this.#own.release(gid);
@@ -462,7 +457,7 @@ export class LocalReplica {
   }
 
   readChanges(gid: Gid, offset: number, limit: number, reader: NodeId): Promise<{ bytes: Buffer; last: boolean }> {
-    return this.#offers.read(gid, offset, limit) ?? this.#large.read(gid, offset, limit, reader);
+    return this.offers.read(gid, offset, limit) ?? this.#large.read(gid, offset, limit, reader);
   }
 
   /** The bytes of WAL that each of the proxy's slots retains, by slot name. */
@@ -496,7 +491,7 @@ export class LocalReplica {
     this.#connector.stop();
     this.#housekeeping.stop();
     this.#replays.stop();
-    this.#offers.stop();
+    this.offers.stop();
     this.headStarts.stop();
     this.standIns.dropAll();
     this.history.stop();

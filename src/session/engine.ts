@@ -41,6 +41,7 @@ import { ServerLink } from './backend/server-link.ts';
 import type { TimeSlice } from './time-slice.ts';
 import { handleCancel, refusesAbort, waitFor } from './wait.ts';
 import type { XidPolicy } from '../sql/stored-xids.ts';
+import { RollbackWatch } from './features/rollback-watch.ts';
 import { RoutedSession } from './features/router/routed-session.ts';
 
 /** The bytes of input that may be buffered while the session is busy. Beyond that, the client's socket is paused. */
@@ -119,6 +120,7 @@ export class Engine implements ConflictVictim {
   readonly #dispatcher: Dispatcher;
   readonly #idleTimeouts: IdleTimeouts;
   readonly #routed: RoutedSession | undefined;
+  readonly #rollbacks: RollbackWatch;
   #retry: PassSegment | undefined;
   /**
    * True if the session's wait in the retry queue is over, but its next statement has not been dispatched yet. A
@@ -136,11 +138,14 @@ export class Engine implements ConflictVictim {
 
   constructor(options: EngineOptions) {
     this.#options = options;
-    const { backend } = options;
+    const { backend, commits, database } = options;
+    this.#rollbacks = new RollbackWatch(
+      async (hasEnded) => (await commits.endHeadStarts?.(database, backend.pid, hasEnded)) === true,
+    );
     this.#link = new ServerLink(this.toClient, backend.statements, options.readOnly, {
       error: (segment, sqlstate, message) => this.#onError(segment, sqlstate, message),
       authentication: (message) => this.#onAuthentication(message),
-      refusesWrites: () => options.commits.refusal(options.database) !== undefined,
+      refusesWrites: () => commits.refusal(database) !== undefined,
       key: (pid, key) => {
         backend.key = { pid, key };
         options.onKey(backend.key);
@@ -151,6 +156,8 @@ export class Engine implements ConflictVictim {
       activityRequest: (notice) => options.onActivityRequest?.(notice),
       lockReport: (notice, stack) => onLockReport(this.#context, notice, stack),
       temporaryMayLock: () => backend.temporary.mayLockUnseen(),
+      watchesRollbacks: () => this.#rollbacks.isWatching,
+      holds: (type, message) => this.#holds(type, message),
     });
     this.#context = new Context({
       ...options,
@@ -253,8 +260,31 @@ export class Engine implements ConflictVictim {
     this.#pump();
   }
 
+  watchRollbacks(): boolean {
+    this.#rollbacks.beforeOffer();
+    return this.#context.activity.state !== 'closed';
+  }
+
+  /** True while a reply of the server is held back, so that its socket should be paused. */
+  get holdsReply(): boolean {
+    return this.#link.isHeld;
+  }
+
+  #holds(type: number, message: Buffer): boolean {
+    const wait = this.#context.backend.isLost ? undefined : this.#rollbacks.before(type, message);
+    void wait?.then(() =>
+      this.#options.run(() => {
+        this.#link.resume();
+        this.#pump();
+      }),
+    );
+    return wait !== undefined;
+  }
+
   serverClosed(): void {
     this.#context.backend.isLost = true;
+    // The last replies may have the answer to PREPARE TRANSACTION, or the reason for the end.
+    this.#link.resume();
     this.#context.phase.interruptCommit(SERVER_LOST);
     if (this.#context.phase.isCommitting) this.#pump();
     else this.toClient.release();
@@ -275,9 +305,14 @@ export class Engine implements ConflictVictim {
     this.#context.activity.close();
     this.#idleTimeouts.update();
     this.#context.retries.leaveQueue();
-    this.#context.resetTransaction();
-    this.#context.advisoryIfUsed?.close();
-    this.#context.call.end();
+    const release = (): void => {
+      this.#context.resetTransaction();
+      this.#context.advisoryIfUsed?.close();
+      this.#context.call.end();
+    };
+    const wait = this.#rollbacks.beforeRelease();
+    if (wait === undefined) release();
+    else void wait.then(release);
   }
 
   /**

@@ -34,6 +34,8 @@ export class Session implements Reader {
   #isClientPaused = true;
   /** True while the proxy throttles this session's input, and so reads from neither socket. */
   #isThrottled = false;
+  /** True while the backend's socket is paused because the engine holds back a reply. */
+  #heldReply = false;
   #draining: PgError | undefined;
   #terminationError: PgError | undefined;
 
@@ -155,7 +157,7 @@ export class Session implements Reader {
     if (!this.#backend.isLost) this.#backend.socket.write(this.engine.toServer);
     this.#writeClient();
     this.#regulateClient();
-    if (this.#clientFull) this.#regulateServer();
+    if (this.#clientFull || this.#heldReply || this.engine.holdsReply) this.#regulateServer();
     this.#terminationError ??= this.engine.toClient.finalError;
     this.#endIfTerminated();
     this.#endWhenPossible();
@@ -182,6 +184,8 @@ export class Session implements Reader {
   }
 
   #regulateServer(): void {
+    this.#heldReply = this.engine.holdsReply;
+    if (this.#heldReply) return this.#backend.socket.pause();
     // Keep reading from the server while an unprepared transaction commits, even if the client is not reading. All
     // later commits on this node wait for that transaction.
     const isRead = this.#isClientClosed || !this.#clientFull || this.engine.unpreparedGid !== undefined;

@@ -17,6 +17,8 @@ export interface ServerSink {
   forward(bytes: Buffer, start: number, end: number): void;
   /** Whether a message should be buffered and passed to `whole`. `length` includes the header. */
   wants(type: number, length: number): boolean;
+  /** Called before `whole`. If it returns true, this message and all later bytes wait for `ServerStream.resume`. */
+  holds?(type: number, message: Buffer): boolean;
 }
 
 /**
@@ -31,6 +33,8 @@ export class ServerStream {
   /** The number of remaining bytes of the message being streamed. They are dropped unless `#forwarding` is set. */
   #rest = 0;
   #forwarding = false;
+  /** The message that the sink holds back, and copies of the bytes after it. */
+  #held: { readonly message: Buffer; readonly later: Buffer[] } | undefined;
 
   constructor(sink: ServerSink) {
     this.#sink = sink;
@@ -41,6 +45,30 @@ export class ServerStream {
     return this.#rest > 0 && this.#forwarding;
   }
 
+  get isHeld(): boolean {
+    return this.#held !== undefined;
+  }
+
+  /** Delivers the message that the sink has held back, and continues after it. */
+  resume(): void {
+    if (this.#held === undefined) return;
+    const { message, later } = this.#held;
+    this.#held = undefined;
+    if (this.#sink.whole(message[0], message)) this.#sink.forward(message, 0, message.length);
+    for (const chunk of later) this.push(chunk);
+  }
+
+  /** Passes a wanted message to the sink. Returns false if the sink holds it back, with the rest of the chunk. */
+  #deliver(bytes: Buffer, start: number, end: number): boolean {
+    const message = bytes.subarray(start, end);
+    if (this.#sink.holds?.(message[0], message) === true) {
+      this.#held = { message: Buffer.from(message), later: [Buffer.from(bytes.subarray(end))] };
+      return false;
+    }
+    if (this.#sink.whole(message[0], message)) this.#sink.forward(bytes, start, end);
+    return true;
+  }
+
   /**
    * Processes received bytes. The caller may reuse the chunk as soon as its forwarded ranges have been written. Throws
    * MalformedMessage on an invalid message length.
@@ -49,6 +77,7 @@ export class ServerStream {
     let at = 0;
     if (this.#rest > 0) at = this.#passRest(chunk, 0);
     if (this.#partialLength > 0) at = this.#complete(chunk, at);
+    if (this.#held !== undefined) return void this.#held.later.push(Buffer.from(chunk.subarray(at)));
     while (at < chunk.length) {
       if (at + HEADER > chunk.length) return this.#bufferPartial(chunk.subarray(at));
       const end = at + 1 + lengthAt(chunk, at + 1);
@@ -56,7 +85,7 @@ export class ServerStream {
       if (end < at + HEADER) throw new MalformedMessage(type);
       if (this.#sink.wants(type, end - at)) {
         if (end > chunk.length) return this.#bufferPartial(chunk.subarray(at));
-        if (this.#sink.whole(type, chunk.subarray(at, end))) this.#sink.forward(chunk, at, end);
+        if (!this.#deliver(chunk, at, end)) return;
       } else {
         this.#forwarding = this.#sink.stream(type);
         this.#rest = end - at;
@@ -121,7 +150,7 @@ export class ServerStream {
     if (this.#partialLength < length) return end;
     const message = Buffer.concat(this.#partial);
     this.#clearPartial();
-    if (this.#sink.whole(type, message)) this.#sink.forward(message, 0, message.length);
+    this.#deliver(message, 0, message.length);
     return end;
   }
 

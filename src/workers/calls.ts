@@ -144,7 +144,7 @@ export interface ClientCalls extends Logins {
 export interface CommitCalls
   extends
     Pick<Commits, 'refusal' | 'readRefusal' | 'reveal' | 'withdraw' | 'outcome' | 'inDoubt' | 'overview'>,
-    Required<Pick<Commits, 'beforePrepare' | 'holdNotifications' | 'releaseNotifications'>>,
+    Required<Pick<Commits, 'beforePrepare' | 'endHeadStarts' | 'holdNotifications' | 'releaseNotifications'>>,
     Pick<Reads, 'token' | 'parseToken'>,
     Pick<LockCarrier, 'carry'> {
   /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */
@@ -243,6 +243,7 @@ export interface WorkerCalls {
   cancel(pid: number, key: Buffer): Promise<boolean>;
   awaitRunningReads(database: string): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
+  watchRollbacks(pid: number): boolean | Promise<boolean>;
   leaseChanged(gid: Gid, state: TicketState): void;
   claimNotice(gid: Gid, notice: ClaimNotice): void;
   blocked(gid: Gid): void;

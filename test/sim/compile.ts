@@ -45,3 +45,10 @@ export async function compile(file: string, format: Format, mutation?: Mutation)
   });
   return outputFiles[0].text;
 }
+
+/** Compiles a module as `compile` does, and imports it. */
+export async function load<Exports>(file: string, mutation?: Mutation): Promise<Exports> {
+  const script = await compile(file, 'esm', mutation);
+  const url = `data:text/javascript;base64,${Buffer.from(script).toString('base64')}`;
+  return (await import(/* @vite-ignore */ url)) as Exports;
+}

@@ -1,4 +1,4 @@
-import type { HeadStartOutcome } from '../../src/replication/head-start/head-start.ts';
+import type { HeadStartOutcome } from '../../src/replication/core/received-offers.ts';
 import type { RunningCluster } from './running-cluster.ts';
 
 export type HeadStartCounts = Record<HeadStartOutcome | 'rows', number>;

@@ -60,6 +60,7 @@ export interface ClientCommitsOptions {
     | 'unregisterUnprepared'
     | 'notificationsOf'
     | 'standIns'
+    | 'offers'
     | 'headStarts'
     | 'openLocks'
     | 'lockSchema'
@@ -408,6 +409,10 @@ export class ClientCommits implements Commits {
 
   beforePrepare(database: string, pid: number): Promise<void> {
     return this.#options.replica.beforePrepare(database, pid);
+  }
+
+  endHeadStarts(database: string, pid: number, hasEnded: boolean): Promise<boolean> {
+    return this.#options.replica.offers.endHeadStarts(database, pid, hasEnded);
   }
 
   canCommitUnprepared(): boolean {

@@ -378,6 +378,7 @@ export class NodeCore {
       case 'schema-end':
       case 'offer':
       case 'offer-end':
+      case 'offer-ended':
       case 'turns':
       case 'want-block':
       case 'block-answer':

@@ -261,6 +261,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
   fetch: { gid: text, offset: count, limit: count },
   offer: { name: text, database: text, length: count, dependsOn: count, gid: text.optional() },
   'offer-end': { name: text },
+  'offer-ended': { name: text },
   vote: { gid: text, epoch: count, error: errorReport.optional(), isOriginFirst: flag.optional() },
   progress: { gid: text, isBlocked: flag.optional() },
   'want-lease': { term: count, isUrgent: flag },

@@ -258,6 +258,7 @@ export class ApplyPool {
     await this.#cancelBackend(session.pid, rollback);
     this.#headStarts.delete(session);
     this.#lent.delete(session);
+    headStart.rolledBack();
     this.#next();
   }
 

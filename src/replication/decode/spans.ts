@@ -51,6 +51,21 @@ export class Spans {
     return page[at + AT.isLsn] === 1 ? lsn(writer) : Number(writer);
   }
 
+  /** Returns the last known ID among the writers of the first `length` bytes. */
+  lastWriterWithin(length: number): number | undefined {
+    let [low, high] = [0, this.#length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.#pageOf(middle).readUIntBE(offsetOf(middle) + AT.bytes, 6) < length) low = middle + 1;
+      else high = middle;
+    }
+    for (let index = low - 1; index >= 0; index--) {
+      const writer = this.writerAt(index);
+      if (typeof writer === 'number') return writer;
+    }
+    return undefined;
+  }
+
   setWriter(index: number, writer: Writer): void {
     const [page, at] = [this.#pageOf(index), offsetOf(index)];
     page.writeBigUInt64BE(BigInt(writer), at + AT.writer);

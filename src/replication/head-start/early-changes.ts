@@ -28,6 +28,9 @@ const HARMLESS = new Set([
   MAY_SKIP_PREFIX,
 ]);
 
+/** Bounds the memory for the foreign key values that cannot be checked before COMMIT. */
+const MAX_UNCHECKED_KEYS = 50_000;
+
 /** The tag with which an UPDATE record begins if it has no old row. */
 const NEW_ROW = 0x4e;
 
@@ -70,6 +73,14 @@ export class EarlyChanges {
 
   /** Replays until the head start is adopted or abandoned. Returns the state from which a replay continues. */
   async feed(): Promise<ReadChanges> {
+    const { checks } = this.#replay.changes;
+    checks.postponesDeferrable = true;
+    const read = await this.#replayReady();
+    checks.postponesDeferrable = false;
+    return read;
+  }
+
+  async #replayReady(): Promise<ReadChanges> {
     const [verifier, reader] = [this.#verifier, this.#reader];
     for (;;) {
       const bytes = await this.#headStart.read(verifier.received);
@@ -102,7 +113,7 @@ export class EarlyChanges {
     if (type === Message.message) return HARMLESS.has(readLogicalMessage(record).prefix);
     if (type !== Message.insert && type !== Message.update && type !== Message.delete) return false;
     const table = this.#replay.tableOf(readRelationId(record, 0));
-    if (table === undefined) return false;
+    if (table === undefined || this.#replay.changes.checks.size > MAX_UNCHECKED_KEYS) return false;
     if (!this.#tables.has(table)) return this.#use(table).then((may) => may && this.#mayReplay(record));
     const { root, columns } = table.info;
     // The replay of a move between partitions can lock the whole source partition.

@@ -1,28 +1,10 @@
-import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Gid } from '../../runtime/ids.ts';
 import { bufferOf, PIECE, type RemoteSource } from '../apply/pieces.ts';
-import type { Offer } from './offers.ts';
-
-/**
- * How a head start can end:
- *
- * - `used`: the transaction's replay continued it, and prepared the transaction.
- * - `withdrawn`: the origin rolled the changes back or changed the schema, or either node lost the other.
- * - `yielded`: it gave way to a lock, a waiter, a schema change or another replay.
- * - `failed`: it had an error, before or after the replay continued it.
- */
-export type HeadStartOutcome = 'used' | 'withdrawn' | 'yielded' | 'failed';
-
-/** The node that offers a transaction. */
-export interface OfferingNode {
-  readonly id: NodeId;
-  readonly changes: RemoteSource;
-  /** Whether both that node and this one are members. */
-  isMember(): boolean;
-  /** Whether this node has committed the log up to the index. */
-  hasCommitted(index: LogIndex): boolean;
-}
+import type { HeadStartOutcome, HeadStartState, MemberEvent, Progress, Unused } from '../core/received-offers.ts';
 
 export interface HeadStartHooks {
+  readonly changes: RemoteSource;
+  step(event: MemberEvent): void;
   /** Resolves when the next piece may be replayed. */
   beforePiece(): Promise<void> | undefined;
   /** Whether a local statement that does not wait for locks may be using a table of this name. */
@@ -32,84 +14,64 @@ export interface HeadStartHooks {
   ended(outcome: HeadStartOutcome, reason: string | undefined): void;
 }
 
-/**
- * One member's state for one offered transaction.
- *
- *   offered ──gets a session──▶ running ──the transaction's replay begins──▶ adopted
- *      └──────────────────────────┴──▶ abandoned
- */
+/** One offered transaction, as the apply session sees it. `ReceivedOffers` decides its state. */
 export class HeadStart {
-  readonly origin: OfferingNode;
   readonly hooks: HeadStartHooks;
   /** The names of the tables in which the head start may have locked rows, and of their ancestors. */
   readonly tables = new Set<string>();
-  #offer: Offer;
-  /** The latest offer whose `dependsOn` this node has committed, and the offer that waits for that. */
-  #ready: Offer | undefined;
-  #awaited: Offer;
-  #state: 'offered' | 'running' | 'adopted' | 'abandoned' = 'offered';
+  readonly #progress: Progress;
+  readonly #name: Gid;
   readonly #over: PromiseWithResolvers<void> = Promise.withResolvers();
   #wake: (() => void) | undefined;
 
-  constructor(offer: Offer, origin: OfferingNode, hooks: HeadStartHooks) {
-    this.#offer = this.#awaited = offer;
-    this.origin = origin;
+  constructor(progress: Progress, hooks: HeadStartHooks) {
+    this.#progress = progress;
+    this.#name = progress.offer.name;
     this.hooks = hooks;
   }
 
-  get offer(): Offer {
-    return this.#offer;
-  }
-
   /** This is a method, because TypeScript assumes that a property does not change during an `await`. */
-  is(state: 'offered' | 'running' | 'adopted' | 'abandoned'): boolean {
-    return this.#state === state;
+  is(state: HeadStartState): boolean {
+    return this.#progress.state === state;
   }
 
-  /** Resolves when the head start is adopted or abandoned. */
+  /** Resolves when the head start has stopped running. */
   get over(): Promise<void> {
     return this.#over.promise;
   }
 
   /** The transaction's gid once the head start is adopted, and the offer's name until then. */
   get gid(): Gid {
-    return (this.is('adopted') ? this.#offer.gid : undefined) ?? this.#offer.name;
+    return (this.is('adopted') ? this.#progress.offer.gid : undefined) ?? this.#name;
   }
 
   /** The number of bytes that may be replayed now. */
   get ready(): number {
-    return this.#ready?.length ?? 0;
+    return this.#progress.ready;
   }
 
-  /**
-   * Takes a later offer, if any, and checks which bytes have become ready. An offer keeps waiting although later ones
-   * arrive, because under steady commits this node may never have committed what the latest depends on.
-   */
-  update(offer = this.#offer): void {
-    this.#offer = offer;
-    if (this.origin.hasCommitted(this.#awaited.dependsOn)) [this.#ready, this.#awaited] = [this.#awaited, offer];
-    if (this.origin.hasCommitted(offer.dependsOn)) this.#ready = offer;
+  /** Must be called when the head start's progress has changed. */
+  changed(): void {
+    if (!this.is('running')) this.#over.resolve();
     this.#wake?.();
   }
 
   begin(): void {
-    this.#state = 'running';
+    this.hooks.step({ type: 'begun', name: this.#name });
   }
 
   adopt(): void {
-    this.#leave('adopted');
+    this.hooks.step({ type: 'adopted', name: this.#name });
   }
 
-  /** Does nothing if the head start is adopted, because the transaction then has the priority of its gid. */
-  abandon(outcome: Exclude<HeadStartOutcome, 'used'>, reason: string): void {
-    if (this.is('running')) this.hooks.ended(outcome, reason);
-    if (!this.is('adopted')) this.#leave('abandoned');
+  /** Does nothing if the head start is adopted. */
+  abandon(outcome: Unused, reason: string): void {
+    this.hooks.step({ type: 'obstacle', name: this.#name, outcome, reason });
   }
 
-  #leave(state: 'adopted' | 'abandoned'): void {
-    this.#state = state;
-    this.#over.resolve();
-    this.#wake?.();
+  /** Reports that the abandoned head start holds no locks any more. */
+  rolledBack(): void {
+    this.hooks.step({ type: 'rolled-back', name: this.#name });
   }
 
   /** Records that rows of these tables are about to be locked, or abandons the head start if they must not be. */
@@ -135,7 +97,7 @@ export class HeadStart {
   }
 
   async #fetch(offset: number): Promise<Buffer> {
-    const { bytes } = await this.origin.changes.read(offset, Math.min(PIECE, this.ready - offset));
+    const { bytes } = await this.hooks.changes.read(offset, Math.min(PIECE, this.ready - offset));
     await this.hooks.beforePiece();
     return bufferOf(bytes);
   }

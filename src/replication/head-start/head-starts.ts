@@ -2,15 +2,19 @@ import pTimeout from 'p-timeout';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { Logger } from '../../runtime/log.ts';
+import type { Offer } from '../core/offer.ts';
+import { ReceivedOffers, type MemberEffect, type MemberEvent, type Progress } from '../core/received-offers.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 import type { ReplicaEvents } from '../events.ts';
-import { HeadStart, type OfferingNode } from './head-start.ts';
-import { REPEAT_INTERVAL, type Offer } from './offers.ts';
+import { HeadStart } from './head-start.ts';
 
 export interface HeadStartsOptions {
   /** Returns a database that is connected. */
   readonly database: (key: string) => Pick<DatabaseReplica, 'pool' | 'lockQueries' | 'beforePiece'> | undefined;
-  readonly events: Pick<ReplicaEvents, 'headStartReplayed' | 'headStartEnded'>;
+  readonly events: Pick<
+    ReplicaEvents,
+    'headStartReplayed' | 'headStartEnded' | 'headStartPeers' | 'committedIndex' | 'sendToPeer' | 'offeredChanges'
+  >;
   readonly log: Logger;
 }
 
@@ -18,8 +22,6 @@ export interface HeadStartsOptions {
 const TIMES = {
   /** The interval between two checks whether anything waits for a head start. */
   poll: 20,
-  /** An offer that is not repeated for this long counts as withdrawn. */
-  silence: 5 * REPEAT_INTERVAL,
   /** How long head starts avoid a table after a statement with NOWAIT or SKIP LOCKED has been let in. */
   reservation: 10_000,
   /** The longest that such a statement waits for a rollback. */
@@ -30,13 +32,13 @@ const TIMES = {
 const ANY_TABLE = '';
 
 /**
- * The transactions that other nodes offer to this one. Starts their head starts, and abandons each one as soon as it is
- * in the way (docs/internals/head-start.md).
+ * Connects `ReceivedOffers` to the apply pools, and abandons each head start as soon as it is in the way
+ * (docs/internals/head-start.md).
  */
 export class HeadStarts {
   readonly #options: HeadStartsOptions;
-  /** An entry stays until its offer ends, so that a repeated offer does not restart an abandoned head start. */
-  readonly #all = new Map<Gid, { readonly headStart: HeadStart; heardAt: number }>();
+  readonly #core: ReceivedOffers;
+  readonly #all = new WeakMap<Progress, HeadStart>();
   /** The end of each reservation, by database and table. The earliest comes first. */
   readonly #reserved = new Map<string, number>();
   /** The databases whose server has not yet answered the last check. */
@@ -46,21 +48,61 @@ export class HeadStarts {
 
   constructor(options: HeadStartsOptions) {
     this.#options = options;
+    const { events } = options;
+    this.#core = new ReceivedOffers({
+      isPeer: (node) => events.headStartPeers().includes(node),
+      committed: () => events.committedIndex(),
+    });
   }
 
-  onOffer(offer: Offer, origin: OfferingNode): void {
-    // The replay of a transaction that has its gid may have begun already.
-    if (offer.gid !== undefined && !this.#all.has(offer.name)) return;
-    const headStart = this.#all.get(offer.name)?.headStart ?? this.#create(offer, origin);
-    this.#all.set(offer.name, { headStart, heardAt: performance.now() });
-    this.#advance(headStart, offer);
-    this.#poller.start(TIMES.poll);
+  onOffer(from: NodeId, offer: Offer): void {
+    this.#step({ type: 'offer', from, offer });
   }
 
-  #create(offer: Offer, origin: OfferingNode): HeadStart {
+  onWithdrawn(from: NodeId, name: Gid): void {
+    this.#step({ type: 'withdrawal', from, name });
+  }
+
+  onLinkDown(peer: NodeId): void {
+    this.#step({ type: 'link-down', peer });
+  }
+
+  /** Returns the head start of a transaction whose replay is about to begin. */
+  find(gid: Gid): HeadStart | undefined {
+    const progress = this.#core.find(gid);
+    return progress && this.#headStartOf(progress);
+  }
+
+  #step(event: MemberEvent): void {
+    for (const effect of this.#core.step(event, performance.now())) this.#perform(effect);
+    if (this.#core.needsTicks) this.#poller.start(TIMES.poll);
+  }
+
+  #perform(effect: MemberEffect): void {
+    if (effect.type === 'send') return this.#options.events.sendToPeer(effect.to, effect.message);
+    const headStart = this.#headStartOf(effect.progress);
+    switch (effect.type) {
+      case 'begin':
+        return this.#options.database(effect.progress.offer.database)?.pool.beginHeadStart(headStart);
+      case 'changed':
+        return headStart.changed();
+      case 'roll-back':
+        headStart.hooks.ended(effect.outcome, effect.reason);
+        return headStart.changed();
+    }
+  }
+
+  #headStartOf(progress: Progress): HeadStart {
+    return this.#all.getOrInsertComputed(progress, () => this.#create(progress));
+  }
+
+  #create(progress: Progress): HeadStart {
     const { events, log } = this.#options;
+    const { origin, offer } = progress;
     const { database } = offer;
-    return new HeadStart(offer, origin, {
+    return new HeadStart(progress, {
+      changes: events.offeredChanges(offer.name, origin),
+      step: (event) => this.#step(event),
       beforePiece: () => this.#options.database(database)?.beforePiece(),
       isReserved: (table) =>
         [table, ANY_TABLE].some((name) => (this.#reserved.get(`${database} ${name}`) ?? 0) > performance.now()),
@@ -68,38 +110,15 @@ export class HeadStarts {
       ended: (outcome, reason) => {
         events.headStartEnded(outcome);
         if (reason === undefined) return;
-        log[outcome === 'failed' ? 'info' : 'debug']({ database, origin: origin.id, reason }, 'a head start has ended');
+        log[outcome === 'failed' ? 'info' : 'debug']({ database, origin, reason }, 'a head start has ended');
       },
     });
   }
 
-  #advance(headStart: HeadStart, offer?: Offer): void {
-    if (!headStart.origin.isMember()) return headStart.abandon('withdrawn', 'a node is not a member');
-    headStart.update(offer);
-    if (headStart.is('offered') && headStart.ready > 0)
-      this.#options.database(headStart.offer.database)?.pool.beginHeadStart(headStart);
-  }
-
-  onWithdrawn(name: Gid, reason = 'the origin has withdrawn it'): void {
-    this.#all.get(name)?.headStart.abandon('withdrawn', reason);
-    this.#all.delete(name);
-  }
-
-  onLinkDown(peer: NodeId): void {
-    for (const [name, { headStart }] of this.#all)
-      if (headStart.origin.id === peer) this.onWithdrawn(name, 'the link to the origin is down');
-  }
-
-  /** Returns the head start of a transaction whose replay is about to begin. */
-  find(gid: Gid): HeadStart | undefined {
-    for (const { headStart } of this.#all.values()) if (headStart.offer.gid === gid) return headStart;
-    return undefined;
-  }
-
   /**
    * Frees tables for a statement with NOWAIT or SKIP LOCKED. Such a statement never shows as a waiter, and would fail
-   * on the locks of a transaction whose rollback this node has not heard of yet. Returns a promise, which never
-   * rejects, if the statement must wait.
+   * on the locks of a transaction that has just ended without a reply, as after pg_terminate_backend(). Returns a
+   * promise, which never rejects, if the statement must wait.
    */
   reserve(database: string, tables: readonly string[]): Promise<unknown> | undefined {
     const now = performance.now();
@@ -125,14 +144,9 @@ export class HeadStarts {
   }
 
   #poll(): void {
-    const running = new Set<string>();
-    for (const [name, { headStart, heardAt }] of this.#all) {
-      if (performance.now() - heardAt > TIMES.silence) this.onWithdrawn(name, 'the origin is silent');
-      else this.#advance(headStart);
-      if (headStart.is('running')) running.add(headStart.offer.database);
-    }
+    this.#step({ type: 'tick' });
+    const running = new Set(this.#core.running.map(({ offer }) => offer.database));
     for (const database of running.difference(this.#checking)) void this.#yieldToWaiters(database);
-    if (this.#all.size > 0) this.#poller.start(TIMES.poll);
   }
 
   async #yieldToWaiters(key: string): Promise<void> {

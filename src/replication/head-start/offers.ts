@@ -1,176 +1,205 @@
 import { randomUUID } from 'node:crypto';
 import { STREAMING_THRESHOLD } from '../../catalog/unprepared-message.ts';
-import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import type { ConflictVictim } from '../../ports/conflicts.ts';
+import { faultPoint } from '../../runtime/fault-points.ts';
+import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { LockQueries } from '../apply/locks/lock-queries.ts';
+import { SentOffers, type OriginEffect, type OriginEvent } from '../core/sent-offers.ts';
 import type { Piece, TransactionSpool } from '../decode/spool.ts';
 import { stableLength, type Streamed, type StreamStore } from '../decode/streamed-transactions.ts';
-
-/** The first changes of a running transaction, which the other members may replay (docs/internals/head-start.md). */
-export interface Offer {
-  /** The name by which the changes are fetched. The bytes under one name never change, and no name is used twice. */
-  readonly name: Gid;
-  readonly database: string;
-  readonly length: number;
-  /** The log index of the latest commit that these changes can have seen. */
-  readonly dependsOn: LogIndex;
-  /** Set once the transaction has a gid, whose changes begin with the offered bytes. `length` is then final. */
-  readonly gid?: Gid | undefined;
-}
+import type { ReplicaEvents } from '../events.ts';
 
 export interface OffersOptions {
   readonly spool: TransactionSpool;
   /** The size in bytes from which a transaction is offered. */
   readonly from: number;
-  /**
-   * Whether a client of this proxy is running the transaction. Never rejects. The stream does not show that: PostgreSQL
-   * 15 omits the replication origin of a replay that begins with a logical message.
-   */
-  readonly isOfClient: (xid: number, database: string) => Promise<boolean>;
+  /** Returns the queries of a database, or throws if it is not connected. */
+  readonly queries: (database: string) => Pick<LockQueries, 'backendOf' | 'abortedAmong'>;
+  readonly session: (backend: number) => Pick<ConflictVictim, 'watchRollbacks'> | undefined;
   readonly dispatched: () => LogIndex;
-  readonly offered: (offer: Offer) => void;
-  readonly withdrawn: (name: Gid) => void;
+  readonly events: Pick<ReplicaEvents, 'headStartPeers' | 'sendToPeer'>;
+  readonly log: Logger;
 }
 
-interface Tracked {
-  isOfClient: boolean;
-  /** The number of bytes at the end that are not offered while a rollback to a savepoint can undo them. */
-  margin: number;
-  offer: Offer | undefined;
+/** The milliseconds between two ticks of the core. */
+const TICK = 100;
+
+interface HeldReply {
+  readonly database: string;
+  readonly hasEnded: boolean;
+  readonly release: (isOffered: boolean) => void;
 }
 
-/** The milliseconds after which an offer is repeated, so that a member can drop one whose withdrawal was lost. */
-export const REPEAT_INTERVAL = 1000;
-
-/** Offers the changes of this node's large transactions while they run, and withdraws those that are undone. */
+/** Connects `SentOffers` to the decoders, the spool, the sessions and PostgreSQL. */
 export class Offers {
   /** The spool, for the decoders. Each of their changes to it also updates the offers. */
   readonly store: StreamStore;
   readonly #options: OffersOptions;
-  /** By the transaction's name in the spool. */
-  readonly #tracked = new Map<Gid, Tracked>();
+  readonly #core: SentOffers;
+  readonly #held = new Map<number, HeldReply>();
+  #requests = 0;
   readonly #lifecycle = new Lifecycle();
-  readonly #repeater = this.#lifecycle.timer(() => this.#repeat(), { ref: false });
+  readonly #ticker = this.#lifecycle.timer(() => this.#tick(), { ref: false });
 
   constructor(options: OffersOptions) {
     this.#options = options;
-    const { spool } = options;
+    const { spool, from, events } = options;
+    this.#core = new SentOffers({
+      namePrefix: `open:${randomUUID()}:`,
+      firstMargin: Math.min(from, STREAMING_THRESHOLD),
+      peers: () => events.headStartPeers(),
+    });
     this.store = {
       beginUnnamed: () => spool.beginUnnamed(),
-      offer: (name, length) => spool.offer(name, length),
-      begin: (name) => {
-        this.end(name);
-        spool.begin(name);
+      offer: (key, length) => spool.offer(key, length),
+      begin: (key) => {
+        this.#stepIfActive({ type: 'ended', key });
+        spool.begin(key);
       },
-      truncate: (name, length) => {
-        this.#onRollback(name, length);
-        spool.truncate(name, length);
+      truncate: (key, kept) => {
+        this.#stepIfActive({ type: 'truncated', key, kept, undone: spool.lengthOf(key) - kept });
+        spool.truncate(key, kept);
       },
-      rename: (from, to) => {
-        spool.rename(from, to);
-        if (from !== to) this.#onNamed(from, to);
+      rename: (key, gid) => {
+        spool.rename(key, gid);
+        if (key !== gid) this.#stepIfActive({ type: 'named', key, gid });
       },
-      release: (name) => {
-        this.end(name);
-        spool.release(name);
+      release: (key) => {
+        this.#stepIfActive({ type: 'ended', key });
+        spool.release(key);
       },
-      interrupt: (name) => {
-        this.end(name);
-        spool.interrupt(name);
+      interrupt: (key) => {
+        this.#stepIfActive({ type: 'ended', key });
+        spool.interrupt(key);
       },
     };
   }
 
   /** Called after each streamed block of a transaction. */
   onBlock(streamed: Streamed, database: string): void {
-    const { from, isOfClient } = this.#options;
-    const { name, records } = streamed;
-    if (streamed.hasGid || streamed.hasOrigin || records.length < from) return;
-    const known = this.#tracked.get(name);
-    if (known !== undefined) return this.#extend(known, streamed, database);
-    const tracked: Tracked = { isOfClient: false, margin: Math.min(from, STREAMING_THRESHOLD), offer: undefined };
-    this.#tracked.set(name, tracked);
-    void isOfClient(streamed.xid, database).then((isSo) => {
-      tracked.isOfClient = isSo;
-      if (this.#tracked.get(name) === tracked) this.#extend(tracked, streamed, database);
-    });
-  }
-
-  #extend(tracked: Tracked, streamed: Streamed, database: string): void {
-    const { spool, dispatched, offered } = this.#options;
-    const { name, records } = streamed;
-    if (!tracked.isOfClient) return;
-    if (streamed.hasDdl || streamed.hasNestedDdl) return this.#withdraw(tracked);
-    const length = Math.max(stableLength(streamed), records.length - tracked.margin);
-    if (length <= (tracked.offer?.length ?? 0)) return;
+    const { name: key, xid, records, spans } = streamed;
+    if (streamed.hasGid || streamed.hasOrigin || records.length < this.#options.from) return;
+    if (streamed.hasDdl || streamed.hasNestedDdl) return this.#stepIfActive({ type: 'ended', key });
     records.flush();
-    spool.spill(name);
-    const offerName = tracked.offer?.name ?? (`open:${randomUUID()}` as Gid);
-    tracked.offer = { name: offerName, database, length, dependsOn: dispatched() };
-    offered(tracked.offer);
-    this.#repeater.start(REPEAT_INTERVAL);
+    const stable = stableLength(streamed);
+    this.#step({
+      type: 'block',
+      key,
+      xid,
+      database,
+      length: records.length,
+      stable,
+      dependsOn: this.#options.dispatched(),
+      lastWriterWithin: (length) => (length > stable ? spans.lastWriterWithin(length) : undefined) ?? xid,
+    });
   }
 
   /** Whether members may have bytes of the transaction that a rollback to a savepoint can still undo. */
   isTentative(streamed: Streamed): boolean {
-    return (this.#tracked.get(streamed.name)?.offer?.length ?? 0) > stableLength(streamed);
+    return (this.#core.offerOf(streamed.name)?.length ?? 0) > stableLength(streamed);
   }
 
-  /**
-   * Withdraws an offer that has lost bytes. The next block makes a new one, which the members replay from the start.
-   * The margin at least doubles each time, so that happens only a few times.
-   */
-  #onRollback(name: Gid, kept: number): void {
-    const tracked = this.#tracked.get(name);
-    if (tracked === undefined) return;
-    tracked.margin = Math.max(tracked.margin, 2 * (this.#options.spool.lengthOf(name) - kept));
-    if (kept < (tracked.offer?.length ?? 0)) this.#withdraw(tracked);
+  /** Implements `Commits.endHeadStarts`. */
+  endHeadStarts(database: string, backend: number, hasEnded: boolean): Promise<boolean> {
+    const request = ++this.#requests;
+    return new Promise((release) => {
+      this.#held.set(request, { database, hasEnded, release });
+      this.#step({ type: 'reply-held', request, backend });
+    });
   }
 
-  #onNamed(from: Gid, gid: Gid): void {
-    this.end(gid);
-    const tracked = this.#tracked.get(from);
-    this.#tracked.delete(from);
-    if (tracked?.offer === undefined) return;
-    tracked.offer = { ...tracked.offer, gid };
-    this.#tracked.set(gid, tracked);
-    this.#options.offered(tracked.offer);
-  }
-
-  /** Withdraws the offer, if any, of the transaction that has this name in the spool. */
-  end(name: Gid): void {
-    const tracked = this.#tracked.get(name);
-    if (tracked === undefined) return;
-    this.#tracked.delete(name);
-    this.#withdraw(tracked);
-  }
-
-  #withdraw(tracked: Tracked): void {
-    if (tracked.offer !== undefined) this.#options.withdrawn(tracked.offer.name);
-    tracked.offer = undefined;
-  }
-
-  #repeat(): void {
-    for (const [name, { offer }] of this.#tracked) {
-      if (this.#options.spool.lengthOf(name) === 0) this.end(name);
-      else if (offer !== undefined) this.#options.offered(offer);
-    }
-    if (this.#tracked.size > 0) this.#repeater.start(REPEAT_INTERVAL);
+  onConfirmed(from: NodeId, name: Gid): void {
+    this.#step({ type: 'confirmed', from, name });
   }
 
   /** Reads a piece of the offer with this name. Returns undefined if there is no such offer. */
   read(name: Gid, offset: number, limit: number): Promise<Piece> | undefined {
-    for (const [spooled, tracked] of this.#tracked) {
-      if (tracked.offer?.name !== name) continue;
-      return this.#options.spool.read(spooled, offset, Math.min(limit, tracked.offer.length - offset)).then((piece) => {
-        // After a rollback during the read, other changes may have overwritten these.
-        if (tracked.offer?.name !== name) throw new Error('they were rolled back');
-        return piece;
-      });
+    const key = this.#core.keyOf(name);
+    const offer = key && this.#core.offerOf(key);
+    if (key === undefined || offer === undefined) return undefined;
+    return this.#options.spool.read(key, offset, Math.min(limit, offer.length - offset)).then((piece) => {
+      // After a rollback during the read, other changes may have overwritten these.
+      if (this.#core.keyOf(name) === undefined) throw new Error('they were rolled back');
+      return piece;
+    });
+  }
+
+  /** Saves the step for the many small transactions that pass through the spool while nothing is offered. */
+  #stepIfActive(event: OriginEvent): void {
+    if (this.#core.needsTicks) this.#step(event);
+  }
+
+  #step(event: OriginEvent): void {
+    for (const effect of this.#core.step(event, performance.now())) this.#perform(effect);
+    if (this.#core.needsTicks) this.#ticker.start(TICK);
+  }
+
+  #tick(): void {
+    for (const key of this.#core.keys) if (this.#options.spool.lengthOf(key) === 0) this.#step({ type: 'ended', key });
+    this.#step({ type: 'tick' });
+  }
+
+  #perform(effect: OriginEffect): void {
+    switch (effect.type) {
+      case 'send':
+        return this.#options.events.sendToPeer(effect.to, effect.message);
+      case 'offered':
+        this.#options.spool.spill(effect.key);
+        setImmediate(faultPoint, `coordinator.head-start.${effect.offer.gid === undefined ? 'offered' : 'named'}`);
+        return;
+      case 'find':
+        return void this.#find(effect).then((backend) => this.#step({ type: 'found', key: effect.key, backend }));
+      case 'verify':
+        return void this.#verify(effect).then((isAlive) => this.#step({ ...effect, type: 'verified', isAlive }));
+      case 'check':
+        return void this.#check(effect).then((aborted) => this.#step({ ...effect, type: 'checked', aborted }));
+      case 'release-reply':
+        this.#held.get(effect.request)?.release(effect.isOffered);
+        return void this.#held.delete(effect.request);
     }
-    return undefined;
+  }
+
+  /**
+   * Returns the backend of the client that runs a transaction. The stream does not show whether there is one:
+   * PostgreSQL 15 omits the replication origin of a replay that begins with a logical message.
+   */
+  async #find({ xid, database }: Extract<OriginEffect, { type: 'find' }>): Promise<number | undefined> {
+    const { queries, session, log } = this.#options;
+    try {
+      const backend = await queries(database).backendOf(xid);
+      return backend !== undefined && session(backend)?.watchRollbacks !== undefined ? backend : undefined;
+    } catch (error) {
+      log.warn({ err: error, xid }, 'could not find the session of a large transaction');
+      return undefined;
+    }
+  }
+
+  async #verify({ database, backend, prefix }: Extract<OriginEffect, { type: 'verify' }>): Promise<boolean> {
+    const isWatched = (await this.#options.session(backend)?.watchRollbacks?.()) === true;
+    return isWatched && (await this.#abortedAmong(database, [prefix.lastWriter])).size === 0;
+  }
+
+  async #check({ request, xids }: Extract<OriginEffect, { type: 'check' }>): Promise<ReadonlySet<number>> {
+    const held = this.#held.get(request);
+    // The backend of a session that has ended may not have noticed that yet.
+    return held?.hasEnded === false ? await this.#abortedAmong(held.database, xids) : new Set(xids);
+  }
+
+  /** Returns all of them after a failure, because it is always safe to withdraw an offer. */
+  async #abortedAmong(database: string, xids: readonly number[]): Promise<ReadonlySet<number>> {
+    try {
+      return await this.#options.queries(database).abortedAmong(xids);
+    } catch (error) {
+      this.#options.log.warn({ err: error, xids }, 'could not check whether a large transaction is still running');
+      return new Set(xids);
+    }
   }
 
   stop(): void {
     this.#lifecycle.stop();
+    for (const { release } of this.#held.values()) release(false);
+    this.#held.clear();
   }
 }

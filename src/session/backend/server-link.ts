@@ -55,6 +55,10 @@ export interface LinkEvents {
   activityRequest(notice: string): void;
   /** Called when an UPDATE or DELETE has changed no row. */
   changedNoRow(): void;
+  /** Whether `holds` must also be asked about each CommandComplete. */
+  watchesRollbacks?(): boolean;
+  /** Returns true if the message and all later ones must wait for `ServerLink.resume`. */
+  holds?(type: number, message: Buffer): boolean;
 }
 
 /** The length of a CommandComplete with the tag `UPDATE 0` or `DELETE 0`. */
@@ -126,6 +130,18 @@ export class ServerLink implements ServerSink {
     this.#stream.push(chunk);
   }
 
+  holds(type: number, message: Buffer): boolean {
+    return this.#events.holds?.(type, message) === true;
+  }
+
+  get isHeld(): boolean {
+    return this.#stream.isHeld;
+  }
+
+  resume(): void {
+    this.#stream.resume();
+  }
+
   /** True if only part of a message has been forwarded to the client so far. */
   get midMessage(): boolean {
     return this.#stream.midMessage;
@@ -172,6 +188,7 @@ export class ServerLink implements ServerSink {
         return true;
       case Backend.commandComplete:
         if (this.queue.length === 0) return false;
+        if (this.#events.watchesRollbacks?.() === true) return true;
         if (length === NO_ROW_LENGTH && (this.status === 'T' || !(this.queue[0] instanceof PassSegment))) return true;
         return this.queue[0].forgets.length > 0 || this.queue[0].wants(type);
       default:

@@ -111,6 +111,10 @@ export class RemoteCommits implements Commits {
     return this.#core.request('releaseNotifications', database, gid);
   }
 
+  endHeadStarts(database: string, pid: number, hasEnded: boolean): Promise<boolean> {
+    return this.#core.request('endHeadStarts', database, pid, hasEnded);
+  }
+
   beforePrepare(database: string, pid: number): Promise<void> {
     return this.#core.request('beforePrepare', database, pid);
   }

@@ -21,7 +21,10 @@ export class RemoteVictims implements VictimRegistry {
 
   constructor(core: ToCore) {
     this.#core = core;
-    core.serve({ abort: (pid, error) => this.#victims.get(pid)?.victim.abort(error) ?? false });
+    core.serve({
+      abort: (pid, error) => this.#victims.get(pid)?.victim.abort(error) ?? false,
+      watchRollbacks: (pid) => this.#victims.get(pid)?.victim.watchRollbacks?.() ?? false,
+    });
   }
 
   add(pid: number, victim: ConflictVictim): void {

@@ -47,14 +47,18 @@ export class ServedClients {
       },
       victim: (pid, precedence, unpreparedGid, usesLease) => {
         this.#backends.add(pid);
+        // A failure is harmless if the worker has exited, because its transactions end with its connections.
+        const failed = (message: string) => (failure: unknown) => {
+          if (!this.#hasExited) log.error({ err: failure, pid }, message);
+          return false;
+        };
         const abort = (error: PgError) =>
-          worker.request('abort', pid, error).catch((failure: unknown) => {
-            // A failure is harmless if the worker has exited, because its transactions end with its connections.
-            if (!this.#hasExited)
-              log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
-            return false;
-          });
-        ports.registry.add(pid, { precedence, unpreparedGid, usesLease, abort, isClient: true });
+          worker
+            .request('abort', pid, error)
+            .catch(failed('a worker could not roll back a transaction that blocks a replay'));
+        const watchRollbacks = () =>
+          worker.request('watchRollbacks', pid).catch(failed('a worker could not watch a large transaction'));
+        ports.registry.add(pid, { precedence, unpreparedGid, usesLease, abort, watchRollbacks, isClient: true });
       },
       removeVictim: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);

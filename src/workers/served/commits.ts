@@ -79,6 +79,7 @@ export class ServedCommits {
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
       stillOpen: (gid, question) => this.#transactions.get(gid)?.stillOpen(question),
       beforePrepare: (database, pid) => commits.beforePrepare(database, pid),
+      endHeadStarts: (database, pid, hasEnded) => commits.endHeadStarts(database, pid, hasEnded),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
       releaseNotifications: (database, gid) => commits.releaseNotifications(database, gid),
       listClientPrepared: () => twoPhase.known(),

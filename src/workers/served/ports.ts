@@ -14,7 +14,15 @@ export interface CorePorts extends Pick<
 > {
   readonly commits: Commits &
     Required<
-      Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'beforePrepare' | 'holdNotifications' | 'releaseNotifications'>
+      Pick<
+        Commits,
+        | 'twoPhase'
+        | 'canCommitUnprepared'
+        | 'beforePrepare'
+        | 'endHeadStarts'
+        | 'holdNotifications'
+        | 'releaseNotifications'
+      >
     > &
     GidSource & { setHasClients(hasClients: boolean): void };
   readonly ddl: Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;

@@ -20,6 +20,7 @@ const SCHEMA = `
   CREATE TABLE small (id int PRIMARY KEY, s text);
   CREATE TABLE other (id int PRIMARY KEY, s text);
   CREATE TABLE child (id int PRIMARY KEY, s text, parent int DEFAULT 1 REFERENCES small DEFERRABLE);
+  CREATE TABLE strict (parent int REFERENCES small);
   CREATE TABLE keyless (id int, s text);
   CREATE TABLE parts (id int PRIMARY KEY, s text) PARTITION BY RANGE (id);
   CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (10000);
@@ -36,7 +37,7 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
 
   beforeAll(() => c.on(1, SCHEMA));
   beforeEach(async () => {
-    await c.on(1, 'TRUNCATE t, small, other, child, keyless, parts, zoned', rows(1, 3, 'small'));
+    await c.on(1, 'TRUNCATE t, small, other, child, strict, keyless, parts, zoned', rows(1, 3, 'small'));
     servers = await Promise.all([1, 2, 3].map((node) => c.direct(node)));
     before = await Promise.all([1, 2, 3].map((node) => headStartsOf(c.cluster, node)));
     batch = await c.connect(1);
@@ -214,10 +215,14 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     expect(await count(`other WHERE s = 'seen'`)).toBe(5);
   });
 
-  it('checks foreign keys early, and accepts a parent that comes later', async () => {
-    await begin(`SET CONSTRAINTS ALL DEFERRED; ${rows(1, 5, 'child')}; INSERT INTO child VALUES (6, '', 9)`);
-    const locked = servers[1].query('SELECT FROM small WHERE id = 1 FOR UPDATE NOWAIT');
-    await expect(locked).rejects.toMatchObject({ code: '55P03' });
+  it('checks a foreign key early, unless the origin may have deferred it', async () => {
+    const deferred = `${rows(1, 5, 'child')}; INSERT INTO child VALUES (6, '', 9)`;
+    await begin(`SET CONSTRAINTS ALL DEFERRED; ${deferred}; INSERT INTO strict VALUES (2)`);
+    for (const server of servers)
+      expect((await server.query('SELECT id FROM small ORDER BY id FOR UPDATE SKIP LOCKED')).rows).toEqual([
+        { id: 1 },
+        { id: 3 },
+      ]);
     await batch.query(rows(9, 9, 'small'));
     await commit();
     expect(await count('child')).toBe(6);
@@ -269,29 +274,93 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     expect([await count('t'), await count(`small WHERE s = 'batch+'`)]).toEqual([2000, 1]);
   });
 
-  it.each([
-    ['NOWAIT', 'seats', 'SELECT FROM seats FOR UPDATE NOWAIT', 3],
-    ['SKIP LOCKED', 'jobs', 'SELECT FROM jobs FOR UPDATE SKIP LOCKED', 3],
-    ['LOCK TABLE', '"a.B"', 'LOCK "a.B" NOWAIT', null],
-  ])('is not noticed by %s after a rollback that the decoder has not read', async (_name, table, sql, found) => {
-    // Each case has its own table, because head starts avoid it afterwards.
-    await c.on(1, `CREATE TABLE ${table} (LIKE t INCLUDING ALL)`, rows(1, 3, table));
-    await begin(`UPDATE ${table} SET s = 'batch'`);
+  /** Runs `action` while node 1 decodes nothing, and so cannot learn of a rollback from the WAL. */
+  async function withoutDecoder(action: () => Promise<unknown>): Promise<void> {
     const idle = `SELECT pid FROM pg_stat_activity
       WHERE application_name LIKE '%decoder' AND datname = current_database() AND wait_event ILIKE '%WaitForWal'`;
     const { pid } = await waitFor('the walsender is idle', async () =>
       (await servers[0].query<{ pid: number }>(idle)).rows.at(0),
     );
-    const client = await c.connect(2);
     process.kill(pid, 'SIGSTOP');
     try {
-      await batch.query('ROLLBACK');
-      await client.query('BEGIN');
-      expect((await client.query(sql)).rowCount).toBe(found);
-      await client.query('ROLLBACK');
+      await action();
     } finally {
       process.kill(pid, 'SIGCONT');
     }
+  }
+
+  it.each([
+    ['NOWAIT', 'seats', 'SELECT FROM seats FOR UPDATE NOWAIT', 3],
+    ['SKIP LOCKED', 'jobs', 'SELECT FROM jobs FOR UPDATE SKIP LOCKED', 3],
+    ['LOCK TABLE', '"a.B"', 'LOCK "a.B" NOWAIT', null],
+  ])('is not noticed by %s after its backend was terminated', async (_name, table, sql, found) => {
+    // Each case has its own table, because head starts avoid it afterwards.
+    await c.on(1, `CREATE TABLE ${table} (LIKE t INCLUDING ALL)`, rows(1, 3, table));
+    const { pid } = (await batch.on('error', () => undefined).query<{ pid: number }>('SELECT pg_backend_pid() pid'))
+      .rows[0];
+    await begin(`UPDATE ${table} SET s = 'batch'`);
+    const client = await c.connect(2);
+    await withoutDecoder(async () => {
+      await servers[0].query('SELECT pg_terminate_backend($1, 60000)', [pid]);
+      await client.query('BEGIN');
+      expect((await client.query(sql)).rowCount).toBe(found);
+      await client.query('ROLLBACK');
+    });
+  });
+
+  describe('has no locks left when the client learns of a rollback', () => {
+    const UPDATE = `UPDATE small SET s = 'batch'`;
+
+    /** Asks the servers themselves, so that no proxy can make room for the statement. */
+    async function expectNoLocks(): Promise<void> {
+      const found = await Promise.all(servers.map((one) => one.query('SELECT FROM small FOR UPDATE SKIP LOCKED')));
+      expect(found.map(({ rowCount }) => rowCount)).toEqual([3, 3, 3]);
+    }
+
+    const fails = (sql: string, values?: unknown[]) => () =>
+      expect(batch.query(sql, values)).rejects.toMatchObject({ code: '22012' });
+
+    it.each([
+      ['ROLLBACK', UPDATE, () => batch.query('ROLLBACK')],
+      ['ROLLBACK AND CHAIN', UPDATE, () => batch.query('ROLLBACK AND CHAIN')],
+      ['an error', UPDATE, fails('SELECT 1 / 0')],
+      ['an error in the extended protocol', UPDATE, fails('SELECT 1 / $1', [0])],
+      ['ROLLBACK TO', `SAVEPOINT a; ${UPDATE}`, () => batch.query('ROLLBACK TO a')],
+      ['ROLLBACK TO an outer savepoint', `SAVEPOINT a; SAVEPOINT b; ${UPDATE}`, () => batch.query('ROLLBACK TO a')],
+      ['an error after a savepoint', `SAVEPOINT a; ${UPDATE}`, fails('SELECT 1 / 0')],
+    ])('by %s', async (_name, first, undo) => {
+      await begin(first);
+      await withoutDecoder(async () => {
+        await undo();
+        await expectNoLocks();
+      });
+    });
+
+    it.each([
+      ['an exception block', 'BEGIN;', 'RAISE division_by_zero; EXCEPTION WHEN division_by_zero THEN'],
+      ['a procedure', '', 'ROLLBACK;'],
+    ])('by %s', async (_name, before, undo) => {
+      const holder = await c.direct(1);
+      await holder.query('BEGIN; LOCK other');
+      if (before !== '') await batch.query(before);
+      const call = batch.query(`DO $$ BEGIN ${UPDATE}; ${rows(1, 2000)}; PERFORM FROM other; ${undo} END $$`);
+      await reach('rows', 1000);
+      await withoutDecoder(async () => {
+        await holder.query('ROLLBACK');
+        await call;
+        await expectNoLocks();
+      });
+    });
+
+    it('by the advisory lock of a session that has left', async () => {
+      await batch.query('SELECT pg_advisory_lock(110)');
+      await begin(UPDATE);
+      const next = await c.connect(2);
+      await withoutDecoder(async () => {
+        await Promise.all([next.query('SELECT pg_advisory_lock(110)'), batch.end()]);
+        await expectNoLocks();
+      });
+    });
   });
 
   it('yields to a schema change of another session', async () => {

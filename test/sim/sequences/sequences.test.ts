@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { compile } from '../compile.ts';
+import { load as loadModule } from '../compile.ts';
 import type { Mutation } from '../mutations.ts';
 import { isCalm, SCENES, type runSeed } from './run.ts';
 
@@ -7,9 +7,7 @@ const SEEDS = Number(process.env['SEEDS'] ?? 12);
 const CORE = 'src/features/sequences/core';
 
 async function load(mutation?: Mutation): Promise<typeof runSeed> {
-  const script = await compile('test/sim/sequences/run.ts', 'esm', mutation);
-  const url = `data:text/javascript;base64,${Buffer.from(script).toString('base64')}`;
-  return ((await import(/* @vite-ignore */ url)) as { runSeed: typeof runSeed }).runSeed;
+  return (await loadModule<{ runSeed: typeof runSeed }>('test/sim/sequences/run.ts', mutation)).runSeed;
 }
 
 describe('turns at sequences', () => {

@@ -36,6 +36,7 @@ function setUp() {
     resolveLocks: unused(),
     tableUsers: unused(),
     standIns: { hold: unused(), drop: unused(), gidOf: unused() },
+    offers: { onConfirmed: unused(), endHeadStarts: unused() },
     headStarts: { onOffer: unused(), onWithdrawn: unused(), onLinkDown: () => undefined, reserve: unused() },
     readChanges: unused(),
     expectWrite: unused(),

@@ -1,9 +1,11 @@
 import { setImmediate as tick } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { StreamedTransactions } from '../../../src/replication/decode/streamed-transactions.ts';
-import { HeadStart, type OfferingNode } from '../../../src/replication/head-start/head-start.ts';
+import type { HeadStartMessage, Offer } from '../../../src/replication/core/offer.ts';
+import { ReceivedOffers } from '../../../src/replication/core/received-offers.ts';
+import type { HeadStart } from '../../../src/replication/head-start/head-start.ts';
 import { HeadStarts, type HeadStartsOptions } from '../../../src/replication/head-start/head-starts.ts';
-import { Offers, type Offer } from '../../../src/replication/head-start/offers.ts';
+import { Offers } from '../../../src/replication/head-start/offers.ts';
 import { logIndex, type Gid, type NodeId } from '../../../src/runtime/ids.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 import { openSpool } from '../../support/spool.ts';
@@ -17,31 +19,41 @@ const offerOf = (length: number, dependsOn = 0): Offer => ({
   dependsOn: logIndex(dependsOn),
 });
 
-function originOf(state: { committed: number; isMember: boolean }): OfferingNode {
-  return {
-    id: 1 as NodeId,
-    changes: { type: 'remote', read: () => new Promise(() => undefined) },
-    isMember: () => state.isMember,
-    hasCommitted: (index) => index <= state.committed,
-  };
-}
+const PEER = 2 as NodeId;
 
 describe('the offers of an origin', () => {
   const [TOP, SUB] = [100, 101];
   const RECORD = 1000;
+  const BACKEND = 55;
 
   async function setUp(isOfClient = true) {
     const directory = makeTempDir('offers');
     onTestFinished(() => removeTempDir(directory));
     const spool = await openSpool({ directory, inline: 100, memory: 1 << 20 });
     const [offered, withdrawn]: [Offer[], Gid[]] = [[], []];
+    const aborted = new Set<number>();
+    const sent = new Set<string>();
     const offers = new Offers({
       spool,
       from: 2 * RECORD,
-      isOfClient: () => Promise.resolve(isOfClient),
+      queries: () => ({
+        backendOf: () => Promise.resolve(BACKEND),
+        abortedAmong: (xids) => Promise.resolve(aborted.intersection(new Set(xids))),
+      }),
+      session: () => (isOfClient ? { watchRollbacks: () => true } : {}),
       dispatched: () => logIndex(7),
-      offered: (offer) => offered.push(offer),
-      withdrawn: (name) => withdrawn.push(name),
+      events: {
+        headStartPeers: () => [PEER],
+        sendToPeer: (_to, message) => {
+          // Omit the repetitions, whose number depends on the clock.
+          if (!sent.has(JSON.stringify(message))) {
+            if (message.t === 'offer') offered.push(message);
+            else withdrawn.push(message.name);
+          }
+          sent.add(JSON.stringify(message));
+        },
+      },
+      log: createLogger('silent'),
     });
     onTestFinished(() => offers.stop());
     const unused = (): never => expect.unreachable();
@@ -65,7 +77,8 @@ describe('the offers of an origin', () => {
       await tick();
     }
     const abort = (xid: number): unknown => streams.abort(message('A', [TOP, xid]), 0);
-    return { offers, offered, withdrawn, block, abort, isTentative: () => offers.isTentative(streams.find(TOP)!) };
+    const isTentative = (): boolean => offers.isTentative(streams.find(TOP)!);
+    return { offers, offered, withdrawn, aborted, block, abort, isTentative };
   }
 
   it('keep a margin in a subtransaction, and survive a rollback within it', async () => {
@@ -94,6 +107,27 @@ describe('the offers of an origin', () => {
     expect((await offers.read(offered[2].name, 3 * RECORD, 1 << 20))?.bytes).toHaveLength(2 * RECORD);
   });
 
+  it('omit rows whose rollback the decoder has not read yet', async () => {
+    const { offered, aborted, block } = await setUp();
+    await block(TOP, 3);
+    aborted.add(SUB);
+    await block(SUB, 5);
+    expect(offered).toMatchObject([{ length: 3 * RECORD }]);
+  });
+
+  it('delay the report of a rollback only if it undoes offered rows, and until it is confirmed', async () => {
+    const { offers, offered, withdrawn, aborted, block } = await setUp();
+    await block(SUB, 5);
+    await block(SUB + 1, 2);
+    aborted.add(SUB + 1);
+    expect([await offers.endHeadStarts('db', BACKEND, false), withdrawn]).toEqual([true, []]);
+    aborted.add(SUB);
+    const ended = offers.endHeadStarts('db', BACKEND, false);
+    expect([await Promise.race([ended, tick('waits')]), withdrawn]).toEqual(['waits', [offered[0].name]]);
+    offers.onConfirmed(PEER, offered[0].name);
+    expect(await ended).toBe(false);
+  });
+
   it('are not made for a transaction that no client runs', async () => {
     const { offered, block } = await setUp(false);
     await block(TOP, 3);
@@ -102,39 +136,28 @@ describe('the offers of an origin', () => {
   });
 });
 
-describe('a head start', () => {
-  const hooks = { beforePiece: () => undefined, isReserved: () => false, replayed: vi.fn(), ended: vi.fn() };
-
-  it('advances although each new offer depends on a later commit', () => {
-    const state = { committed: 0, isMember: true };
-    const headStart = new HeadStart(offerOf(10, 1), originOf(state), hooks);
-    const ready = [2, 3, 4].map((index) => {
-      headStart.update(offerOf(10 * index, index));
-      state.committed += 1;
-      return headStart.ready;
-    });
-    expect(ready).toEqual([0, 10, 10]);
-    headStart.update();
-    expect(headStart.ready).toBe(30);
+it('a head start advances although each new offer depends on a later commit', () => {
+  let committed = 0;
+  const core = new ReceivedOffers({ isPeer: () => true, committed: () => logIndex(committed) });
+  for (const index of [1, 2]) core.step({ type: 'offer', from: PEER, offer: offerOf(10 * index, index) }, 0);
+  core.step({ type: 'begun', name: NAME }, 0);
+  const ready = [3, 4].map((index) => {
+    committed += 1;
+    core.step({ type: 'offer', from: PEER, offer: offerOf(10 * index, index) }, 0);
+    return core.running[0].ready;
   });
-
-  it('does not wait for a piece when it is adopted', async () => {
-    const headStart = new HeadStart(offerOf(10), originOf({ committed: 0, isMember: true }), hooks);
-    headStart.update();
-    headStart.begin();
-    const read = headStart.read(0);
-    await tick();
-    headStart.adopt();
-    expect(await read).toBeUndefined();
-  });
+  committed += 1;
+  core.step({ type: 'tick' }, 0);
+  expect([...ready, core.running[0].ready]).toEqual([10, 10, 30]);
 });
 
 describe('the head starts of a member', () => {
   function setUp() {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
     onTestFinished(() => void vi.useRealTimers());
-    const state = { committed: 0, isMember: true };
+    const state = { isMember: true };
     const ended: string[] = [];
+    const sent: HeadStartMessage[] = [];
     const runs: { headStart: HeadStart; pid: number }[] = [];
     const beginHeadStart = (headStart: HeadStart): void => {
       headStart.begin();
@@ -144,24 +167,49 @@ describe('the head starts of a member', () => {
     const database = { pool, lockQueries: { blockersAmong: () => Promise.resolve([]) } };
     const headStarts = new HeadStarts({
       database: (() => database) as unknown as HeadStartsOptions['database'],
-      events: { headStartReplayed: () => undefined, headStartEnded: (outcome) => ended.push(outcome) },
+      events: {
+        headStartReplayed: () => undefined,
+        headStartEnded: (outcome) => ended.push(outcome),
+        headStartPeers: () => (state.isMember ? [PEER] : []),
+        committedIndex: () => logIndex(0),
+        sendToPeer: (_to, message) => sent.push(message),
+        offeredChanges: () => ({ type: 'remote', read: () => new Promise(() => undefined) }),
+      },
       log: createLogger('silent'),
     });
-    const offer = (): void => headStarts.onOffer(offerOf(10), originOf(state));
+    const offer = (): void => headStarts.onOffer(PEER, offerOf(10));
     offer();
-    return { headStarts, state, pool, ended, runs, offer };
+    return { headStarts, state, pool, ended, sent, runs, offer };
   }
 
+  it('do not wait for a piece when they are adopted', async () => {
+    const [{ headStart }] = setUp().runs;
+    const read = headStart.read(0);
+    await tick();
+    headStart.adopt();
+    expect(await read).toBeUndefined();
+  });
+
+  it('confirm a withdrawal only after their rollback', () => {
+    const { headStarts, runs, sent } = setUp();
+    headStarts.onWithdrawn(PEER, NAME);
+    expect(sent).toEqual([]);
+    runs[0].headStart.rolledBack();
+    expect(sent).toEqual([{ t: 'offer-ended', name: NAME }]);
+  });
+
   it('last while the offer is repeated, and end after silence', async () => {
-    const { ended, offer } = setUp();
+    const { ended, runs, offer } = setUp();
     for (let second = 0; second < 10; second++) await vi.advanceTimersByTimeAsync(1000).then(offer);
     expect(ended).toEqual([]);
     await vi.advanceTimersByTimeAsync(6000);
+    runs[0].headStart.rolledBack();
+    await vi.advanceTimersByTimeAsync(50);
     expect([ended, vi.getTimerCount()]).toEqual([['withdrawn'], 0]);
   });
 
   it.each<[string, (parts: ReturnType<typeof setUp>) => unknown, string]>([
-    ['the link is lost', ({ headStarts }) => headStarts.onLinkDown(1 as NodeId), 'withdrawn'],
+    ['the link is lost', ({ headStarts }) => headStarts.onLinkDown(PEER), 'withdrawn'],
     ['a node is excluded', ({ state }) => (state.isMember = false), 'withdrawn'],
     ['replays lack sessions', ({ pool }) => (pool.lacksSessions = true), 'yielded'],
   ])('end when %s', async (_name, cause, outcome) => {

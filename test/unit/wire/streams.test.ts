@@ -163,4 +163,25 @@ describe('the stream from the server', () => {
       expect(Buffer.concat(out).equals(Buffer.concat([message('T', 'rows'), ...rows, message('Z', 'I')]))).toBe(true);
     }
   });
+
+  it('holds back a message and all later ones until it is resumed, although the chunks are overwritten', () => {
+    for (const [a, b] of cuts(all.length)) {
+      const out: Buffer[] = [];
+      const stream = new ServerStream({
+        wants: (type) => type === 0x74 || type === 0x5a,
+        holds: () => true,
+        stream: () => true,
+        whole: () => true,
+        forward: (bytes, start, end) => out.push(Buffer.from(bytes.subarray(start, end))),
+      });
+      for (const chunk of [all.subarray(0, a), all.subarray(a, b), all.subarray(b)].map((one) => Buffer.from(one))) {
+        stream.push(chunk);
+        chunk.fill(0);
+      }
+      for (const end of [all.indexOf(message('t', 'dropped')), all.length - 6, all.length]) {
+        expect([Buffer.concat(out).equals(all.subarray(0, end)), stream.isHeld]).toEqual([true, end < all.length]);
+        stream.resume();
+      }
+    }
+  });
 });

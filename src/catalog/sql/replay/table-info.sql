@@ -29,6 +29,7 @@ BEGIN
         'parentColumns', {{column_names(k.confrelid, k.confkey)}},
         'parentOperators', {{operator_names(k.conpfeqop)}},
         'childOperators', {{operator_names(k.conffeqop)}},
+        'deferrable', k.condeferrable,
         'period', to_jsonb(k) @> '{"conperiod": true}'
       ))
       FROM pg_constraint k

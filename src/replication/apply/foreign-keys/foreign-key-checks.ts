@@ -76,6 +76,8 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
  * have diverged. That makes it safe to tolerate a missing parent whenever the origin may have skipped the check.
  */
 export class ForeignKeyChecks {
+  /** While this is set, the values of DEFERRABLE keys stay pending: the origin may not have locked their parents yet. */
+  postponesDeferrable = false;
   #checks = new Map<string, ForeignKeyCheck>();
   /** The keys of the entries in `#checks` that the origin is known to have checked too. */
   #confirmed = new Set<string>();
@@ -117,10 +119,10 @@ export class ForeignKeyChecks {
     }
   }
 
-  /** Discards all pending checks except `checks`. */
+  /** Discards all pending checks except `checks` and the postponed ones. */
   keepOnly(checks: readonly ForeignKeyCheck[]): void {
     const kept = new Set(checks);
-    this.#checks = new Map([...this.#checks].filter(([, check]) => kept.has(check)));
+    this.#checks = new Map([...this.#checks].filter(([, check]) => kept.has(check) || this.#isPostponed(check)));
     this.#left = this.#checks.size;
   }
 
@@ -140,7 +142,11 @@ export class ForeignKeyChecks {
   }
 
   [Symbol.iterator](): Iterator<ForeignKeyCheck> {
-    return this.#checks.values();
+    return this.#checks.values().filter((check) => !this.#isPostponed(check));
+  }
+
+  #isPostponed({ placed }: ForeignKeyCheck): boolean {
+    return this.postponesDeferrable && placed.foreignKey.deferrable === true;
   }
 
   /**

@@ -3,6 +3,7 @@ import type { Migration, RelationLock, TableUser } from '../../../ports/migratio
 import type { ControlClient } from '../../../postgres/control-client.ts';
 import type { Gid } from '../../../runtime/ids.ts';
 import { readDecoderBlockers, type DecoderBlocker } from '../../decode/decoder-blockers.ts';
+import { subtransactionsOf } from '../../decode/subtransactions.ts';
 import type { ApplyPool } from '../apply-pool.ts';
 import { BackendProgress } from './backend-progress.ts';
 import { findBlockers, readAllWaits, readAwaited, type Blocked } from './blockers.ts';
@@ -72,6 +73,11 @@ export class LockQueries {
   /** Returns the backend that is running a transaction. */
   async backendOf(xid: number): Promise<number | undefined> {
     return (await this.#client.ask<{ pid: number }>(BACKEND_OF, [String(xid)])).rows.at(0)?.pid;
+  }
+
+  /** Returns those of these transactions and subtransactions that have been rolled back. */
+  abortedAmong(xids: readonly number[]): Promise<ReadonlySet<number>> {
+    return subtransactionsOf(this.#client).abortedAmong(xids);
   }
 
   processKinds(pids: readonly number[]): Promise<ReadonlyMap<number, ProcessKind>> {

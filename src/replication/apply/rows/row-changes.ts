@@ -16,7 +16,7 @@ import type { TableStatements, Statement } from './statements.ts';
 /** Turns the row changes of one replay into statements, and checks the row count of each. */
 export class RowChanges {
   readonly #context: ReplayContext;
-  readonly #checks: ForeignKeyChecks;
+  readonly checks: ForeignKeyChecks;
   readonly #careful: boolean;
   readonly #isDecided: boolean;
   readonly bulk: BulkChanges | undefined;
@@ -43,7 +43,7 @@ export class RowChanges {
     beforeLookup: () => Promise<void>,
   ) {
     this.#context = context;
-    this.#checks = checks;
+    this.checks = checks;
     this.#careful = careful;
     this.#isDecided = isDecided;
     this.identity = new IdentityColumns(context.role.asProxy);
@@ -106,7 +106,7 @@ export class RowChanges {
     if (info.deferrable && named.info.access.hasCode) this.#context.waived.openKeys(name);
     this.assumesIdentity ||= type === 'update' && !this.#careful && named.hasHiddenIdentity;
     const sink = this.#context.role.writeRows(named, type);
-    if (type === 'update') this.#checks.compareKeys(named, sink);
+    if (type === 'update') this.checks.compareKeys(named, sink);
     return sink;
   }
 

@@ -24,6 +24,7 @@ export interface ForeignKey {
   readonly childOperators: readonly string[];
   /** True for FOREIGN KEY ... PERIOD (PostgreSQL 18): the parent rows together must cover the last column's range. */
   readonly period: boolean;
+  readonly deferrable?: boolean;
 }
 
 export interface ColumnInfo {
