@@ -1,5 +1,5 @@
 import type { PgError } from '../runtime/errors.ts';
-import type { Gid } from '../runtime/ids.ts';
+import type { Gid, Lsn } from '../runtime/ids.ts';
 
 /** A local session whose transaction may have to be aborted because it blocks a replay. */
 export interface ConflictVictim {
@@ -41,9 +41,14 @@ export interface ConflictVictim {
   abort(error: PgError): boolean | Promise<boolean>;
   /**
    * Makes a client's session call `Commits.endHeadStarts` before it acts on a rollback, because more of its changes are
-   * about to be offered. Returns false if the session has ended. Never rejects.
+   * about to be offered. Returns undefined if the session has ended. Never rejects.
    */
-  watchRollbacks?(): boolean | Promise<boolean>;
+  watchRollbacks?(): WatchedTransaction | undefined | Promise<WatchedTransaction | undefined>;
+}
+
+export interface WatchedTransaction {
+  /** `PossibleLocks.from`, if the transaction's statements so far require a search of its WAL. */
+  readonly searchFrom: Lsn | undefined;
 }
 
 /** The sessions by backend process ID, so that the session that blocks a replay can be found. */

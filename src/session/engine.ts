@@ -25,7 +25,7 @@ import type { RunningRead } from './running-reads.ts';
 import { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Outbox } from './outbox.ts';
 import type { Commits, LockCarrier } from '../ports/commits.ts';
-import type { ConflictVictim } from '../ports/conflicts.ts';
+import type { ConflictVictim, WatchedTransaction } from '../ports/conflicts.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { CancelKey } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
@@ -260,9 +260,10 @@ export class Engine implements ConflictVictim {
     this.#pump();
   }
 
-  watchRollbacks(): boolean {
+  watchRollbacks(): WatchedTransaction | undefined {
     this.#rollbacks.beforeOffer();
-    return this.#context.activity.state !== 'closed';
+    const { activity, possibleLocks } = this.#context;
+    return activity.state === 'closed' ? undefined : { searchFrom: possibleLocks?.from };
   }
 
   /** True while a reply of the server is held back, so that its socket should be paused. */

@@ -11,6 +11,7 @@ import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
 import type { Logins } from '../ports/logins.ts';
 import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '../ports/commits.ts';
+import type { WatchedTransaction } from '../ports/conflicts.ts';
 import type { ClaimNotice, ClaimStep, LeaseRequest, TicketState } from '../ports/lease.ts';
 import type { Migration, MigrationStep, SchemaWaits } from '../ports/migrations.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
@@ -149,6 +150,8 @@ export interface CommitCalls
     Pick<LockCarrier, 'carry'> {
   /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */
   reserveGids(count: number): number;
+  /** Resumes the database's decoder, so that a large transaction is decoded while it runs. */
+  expectWrite(database: string): void;
   /** Calls `Lease.admit`. `after` is on the monotonic clock that all processes share (machine-clock.ts). */
   admitSerializable(after: number): LogIndex | PgError;
   /** Requests that this node hold the lease for a transaction. The core replies through `leaseChanged`. */
@@ -243,7 +246,7 @@ export interface WorkerCalls {
   cancel(pid: number, key: Buffer): Promise<boolean>;
   awaitRunningReads(database: string): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
-  watchRollbacks(pid: number): boolean | Promise<boolean>;
+  watchRollbacks(pid: number): WatchedTransaction | undefined | Promise<WatchedTransaction | undefined>;
   leaseChanged(gid: Gid, state: TicketState): void;
   claimNotice(gid: Gid, notice: ClaimNotice): void;
   blocked(gid: Gid): void;

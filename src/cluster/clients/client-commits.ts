@@ -231,8 +231,12 @@ export class ClientCommits implements Commits {
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
 
-  allocate(database: string, senior?: Gid, isLeased = false): Gid {
+  expectWrite(database: string): void {
     this.#options.replica.expectWrite(database);
+  }
+
+  allocate(database: string, senior?: Gid, isLeased = false): Gid {
+    this.expectWrite(database);
     const { cluster, self } = this.#options;
     const { clock, core } = this.#node;
     this.#sequence += 1;

@@ -38,8 +38,9 @@ export interface DecoderHandlers {
    * - `checksum` covers those changes, and the handler must append it to them.
    * - `end` is the LSN after the transaction's last WAL record.
    * - `isUnprepared` is true for an unprepared transaction, which is still open (docs/internals/unprepared.md).
+   * - `streamed` is the object that `DecoderOptions.onBlock` has received, if the transaction was streamed.
    */
-  prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, isUnprepared: boolean): void;
+  prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, isUnprepared: boolean, streamed?: Streamed): void;
   /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy, and committed at `end`. */
   bypass(xid: number, relations: ChangedTables, end: Lsn): void;
   /**

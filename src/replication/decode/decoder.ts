@@ -450,7 +450,7 @@ export class Decoder {
     reportDdl(handlers, gid, streamed);
     reportFeatures(handlers, gid, streamed.records);
     this.#needed.add(gid, lsn(at.from - 1n));
-    handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.isUnprepared);
+    handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.isUnprepared, streamed);
   }
 
   #onStreamCommit(xid: number, end: Lsn, time: number): void {

@@ -11,10 +11,12 @@ import type { Offers } from '../head-start/offers.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from '../databases/known-schema.ts';
 import type { Notifications } from '../notifications.ts';
+import type { EarlyScan } from '../row-locks/early-scan.ts';
 import type { LockCompletion } from '../row-locks/lock-completion.ts';
 import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
 import { STALE_SNAPSHOT } from './stale-snapshots.ts';
+import type { Streamed } from './streamed-transactions.ts';
 import { NOT_STREAMED_YET, notStreamed, positionAfter, undecodable } from './undecodable.ts';
 import { replacementTest } from './walsender-replacement.ts';
 
@@ -61,6 +63,12 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     const gid = answer?.rows.at(0)?.gid;
     if (gid !== undefined && decoder.offer(xid, gid)) events.partlyDecoded(gid, key);
   };
+  const scans = new WeakMap<Streamed, EarlyScan>();
+  const onBlock = (streamed: Streamed): void => {
+    offers.onBlock(streamed, key);
+    const from = offers.searchFrom(streamed.name);
+    if (from !== undefined) scans.getOrInsertComputed(streamed, ({ xid }) => locks.earlyScan(xid, from)).advance();
+  };
   const decoder = new Decoder({
     connection,
     slot,
@@ -69,7 +77,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     isQuiet: options.isQuiet,
     needsReplacement: replacementTest(options.control, slot, log),
     streams: offers.store,
-    onBlock: (streamed) => offers.onBlock(streamed, key),
+    onBlock,
     isTentative: (streamed) => offers.isTentative(streamed),
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),
@@ -91,14 +99,20 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       decoding: () => events.decoding(key),
       large: (xid) => void offerIfPrepared(xid),
       ...commitEffects(options),
-      prepared: (gid, checksum, xid, to, isUnprepared) => {
+      prepared: (gid, checksum, xid, to, isUnprepared, streamed) => {
         schema.prepared(gid);
         // Report an unsupported feature here. Normally a peer gets the error when it reads the spool, but there is no
         // such peer if this node is the only member.
         const failure = spool.failureOf(gid);
         if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
         const possible = own.possibleLocks(gid);
-        if (possible !== undefined) return void locks.complete(gid, checksum, { ...possible, xid, to, isUnprepared });
+        if (possible !== undefined)
+          return void locks.complete(
+            gid,
+            checksum,
+            { ...possible, xid, to, isUnprepared },
+            streamed && scans.get(streamed),
+          );
         spool.append(gid, checksumRecord(gid, checksum));
         own.onDecoded(gid, key, spool.complete(gid));
       },

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { STREAMING_THRESHOLD } from '../../catalog/unprepared-message.ts';
 import type { ConflictVictim } from '../../ports/conflicts.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
-import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Gid, LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { LockQueries } from '../apply/locks/lock-queries.ts';
@@ -39,6 +39,8 @@ export class Offers {
   readonly #options: OffersOptions;
   readonly #core: SentOffers;
   readonly #held = new Map<number, HeldReply>();
+  /** By the transaction's name in the spool. */
+  readonly #searchFrom = new Map<Gid, Lsn>();
   #requests = 0;
   readonly #lifecycle = new Lifecycle();
   readonly #ticker = this.#lifecycle.timer(() => this.#tick(), { ref: false });
@@ -101,6 +103,11 @@ export class Offers {
     return (this.#core.offerOf(streamed.name)?.length ?? 0) > stableLength(streamed);
   }
 
+  /** Returns where an offered transaction's WAL begins, if its commit will have to search or audit that. */
+  searchFrom(key: Gid): Lsn | undefined {
+    return this.#searchFrom.get(key);
+  }
+
   /** Implements `Commits.endHeadStarts`. */
   endHeadStarts(database: string, backend: number, hasEnded: boolean): Promise<boolean> {
     const request = ++this.#requests;
@@ -133,11 +140,13 @@ export class Offers {
 
   #step(event: OriginEvent): void {
     for (const effect of this.#core.step(event, performance.now())) this.#perform(effect);
-    if (this.#core.needsTicks) this.#ticker.start(TICK);
+    if (this.#core.needsTicks || this.#searchFrom.size > 0) this.#ticker.start(TICK);
   }
 
   #tick(): void {
-    for (const key of this.#core.keys) if (this.#options.spool.lengthOf(key) === 0) this.#step({ type: 'ended', key });
+    const { keys } = this.#core;
+    for (const key of this.#searchFrom.keys()) if (!keys.includes(key)) this.#searchFrom.delete(key);
+    for (const key of keys) if (this.#options.spool.lengthOf(key) === 0) this.#step({ type: 'ended', key });
     this.#step({ type: 'tick' });
   }
 
@@ -176,9 +185,10 @@ export class Offers {
     }
   }
 
-  async #verify({ database, backend, prefix }: Extract<OriginEffect, { type: 'verify' }>): Promise<boolean> {
-    const isWatched = (await this.#options.session(backend)?.watchRollbacks?.()) === true;
-    return isWatched && (await this.#abortedAmong(database, [prefix.lastWriter])).size === 0;
+  async #verify({ key, database, backend, prefix }: Extract<OriginEffect, { type: 'verify' }>): Promise<boolean> {
+    const watched = await this.#options.session(backend)?.watchRollbacks?.();
+    if (watched?.searchFrom !== undefined) this.#searchFrom.set(key, watched.searchFrom);
+    return watched !== undefined && (await this.#abortedAmong(database, [prefix.lastWriter])).size === 0;
   }
 
   async #check({ request, xids }: Extract<OriginEffect, { type: 'check' }>): Promise<ReadonlySet<number>> {

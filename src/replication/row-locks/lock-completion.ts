@@ -6,7 +6,7 @@ import {
   type Checksum,
 } from '../../commit/checksum.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { Gid } from '../../runtime/ids.ts';
+import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { AuditFailure } from '../audit/audit.ts';
@@ -14,6 +14,7 @@ import { readSentChanges } from '../audit/sent-changes.ts';
 import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
+import { EarlyScan } from './early-scan.ts';
 import { LockSurvey, type SurveyTarget } from './lock-survey.ts';
 import type { SharedWalIndex } from './wal-index.ts';
 import { UnknownWalFormat } from '../../runtime/postgres-versions.ts';
@@ -47,17 +48,29 @@ export class LockCompletion {
     this.#options = options;
   }
 
+  /** Returns a scan for a running transaction whose WAL begins after `from`. Pass it to `complete`. */
+  earlyScan(xid: number, from: Lsn): EarlyScan {
+    return new EarlyScan(
+      xid,
+      from,
+      async (findings) => await (await this.#opened()).scanAhead(findings, from),
+      // A rollback lets PostgreSQL remove the WAL. `complete` reports any other cause, if it lasts.
+      (error) => this.#options.log.debug({ err: error, xid }, 'could not examine the WAL of a running transaction'),
+    );
+  }
+
   /**
    * Appends the transaction's locks and final checksum to the spool. If the locks cannot be determined, the transaction
    * fails, because it must not be replayed without them. `decoded` is the checksum of its changes.
    */
-  async complete(gid: Gid, decoded: Checksum, target: SurveyTarget): Promise<void> {
+  async complete(gid: Gid, decoded: Checksum, target: SurveyTarget, scan?: EarlyScan): Promise<void> {
     const { spool, key, own, events, isClosed } = this.#options;
     try {
       const survey = await this.#opened();
       const isAudited = target.isAudited === true && own.mayCommit(gid) && spool.failureOf(gid) === undefined;
       const sent = isAudited ? await readSentChanges(verified(gid, spool.appended(gid), decoded)) : undefined;
-      const records = await survey.findLocks(target, () => events.decoding(key), sent);
+      const early = await scan?.finish(target.from);
+      const records = await survey.findLocks({ ...target, early }, () => events.decoding(key), sent);
       // It is safe to stop here: after a reconnect, the transaction is decoded again and this method runs again.
       if (isClosed()) return;
       let checksum = decoded;

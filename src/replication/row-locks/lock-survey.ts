@@ -5,15 +5,15 @@ import { lruCache } from '../../runtime/lru.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
 import { audit, PREPARE_AUDIT } from '../audit/audit.ts';
-import { HeapWrites } from '../audit/heap-writes.ts';
 import type { SentChanges } from '../audit/sent-changes.ts';
+import { noFindings, type Findings } from './early-scan.ts';
 import { GeneralKeyReader, nameOf, PreparedKeyReader } from './key-readers.ts';
 import type { KeyReader, LockHolder, TableDescription } from './key-readers.ts';
 import { encodeLocks, type TableLock } from './lock-record.ts';
 import type { LockedFile, RowChoice } from './locked-file.ts';
 import { RowKeys } from './row-keys.ts';
 import { PREPARE_TABLE_LOCKS, readTableLock, REPLICATED, SHARED, TableLocks } from './table-locks.ts';
-import { TransactionLocks } from './transaction-locks.ts';
+import type { TransactionLocks } from './transaction-locks.ts';
 import { SharedWalIndex } from './wal-index.ts';
 import type { RelationFile } from './wal-record.ts';
 import { WalScanner, type ScanHooks } from './wal-scanner.ts';
@@ -29,6 +29,8 @@ export interface SurveyTarget extends Partial<PossibleLocks> {
   /** An LSN before the transaction's first WAL record, and an LSN after its last. */
   readonly from: Lsn;
   readonly to: Lsn;
+  /** What `scanAhead` has found while the transaction was running. */
+  readonly early?: Findings | undefined;
 }
 
 /** A lock of an open transaction on a table or materialized view. */
@@ -120,11 +122,11 @@ export class LockSurvey {
    */
   async findLocks(target: SurveyTarget, progress: () => void = () => undefined, sent?: SentChanges): Promise<Buffer[]> {
     const { xid, from, to, isUnprepared = false, onlyRows = false, omitsKeyShare = false } = target;
-    const found = new TransactionLocks(xid);
+    const findings = target.early ?? noFindings(xid);
+    const { found, writes } = findings;
     const listing = onlyRows ? Promise.resolve([]) : this.#tables.of(xid, isUnprepared);
-    const writes = new HeapWrites((one) => found.includes(one));
     const hooks = { progress, observe: sent && writes.observe };
-    const [tables] = await Promise.all([listing, this.read(found, from, to, hooks)]);
+    const [tables] = await Promise.all([listing, this.#scanUpTo(findings, from, to, hooks)]);
     if (sent !== undefined) await audit(this.#connection, writes, sent);
     const transferred = isUnprepared ? undefined : (): Promise<void> => this.#tables.transferred(xid);
     const choice = { ...BEYOND_CHANGES, omitsKeyShare };
@@ -136,6 +138,17 @@ export class LockSurvey {
       if (found.allowsUpdates && !omitsKeyShare) scanned = await this.#wal.scanRest(found, scanned, { progress });
       if (found.followed === followed) return records;
     }
+  }
+
+  /** Adds the flushed WAL of a running transaction, which begins after `from`, to the findings. */
+  async scanAhead(findings: Findings, from: Lsn): Promise<void> {
+    await this.#scanUpTo(findings, from, await this.#wal.flushed(), { observe: findings.writes.observe });
+  }
+
+  async #scanUpTo(findings: Findings, from: Lsn, to: Lsn, hooks: ScanHooks): Promise<void> {
+    findings.position ??= await this.#wal.startOf(from, to);
+    if (findings.position < to)
+      findings.position = await this.#wal.scanFrom(findings.found, findings.position, to, hooks);
   }
 
   /** Describes the transaction that a backend has open, in one round trip. */

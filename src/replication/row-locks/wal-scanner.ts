@@ -74,18 +74,25 @@ export class WalScanner {
    * if `isEnough` stopped the scan early.
    */
   async scan(found: TransactionLocks, from: Lsn, to: Lsn, hooks: ScanHooks): Promise<boolean> {
-    const start = roundDown(await this.#firstRetained(from, to), PAGE);
-    return (await this.#scanFrom(found, start, to, hooks)) !== undefined;
+    return (await this.scanFrom(found, await this.startOf(from, to), to, hooks)) !== undefined;
+  }
+
+  /** Returns where the scan of a transaction's records between `from` and `to` begins. */
+  async startOf(from: Lsn, to: Lsn): Promise<Lsn> {
+    return lsn(roundDown(await this.#firstRetained(from, to), PAGE));
+  }
+
+  async flushed(): Promise<Lsn> {
+    return parseLsn((await this.#connection.query('EXECUTE flushed'))[0][0] ?? '');
   }
 
   /** Continues a scan that ended at `from` up to the end of the flushed WAL. Returns where to continue next. */
   async scanRest(found: TransactionLocks, from: Lsn, hooks: ScanHooks): Promise<Lsn> {
-    const to = parseLsn((await this.#connection.query('EXECUTE flushed'))[0][0] ?? '');
-    return (await this.#scanFrom(found, from, to, hooks)) ?? from;
+    return (await this.scanFrom(found, from, await this.flushed(), hooks)) ?? from;
   }
 
   /** Returns the LSN before which all records have been added, or undefined if `isEnough` stopped the scan. */
-  async #scanFrom(
+  async scanFrom(
     found: TransactionLocks,
     from: bigint,
     to: Lsn,

@@ -1,3 +1,4 @@
+import { LRUCache } from 'lru-cache';
 import { formatGid } from '../../commit/gid.ts';
 import { priorityOf, seniority } from '../../commit/seniority.ts';
 import type { RetrySlot } from '../../commit/retry-queue.ts';
@@ -45,6 +46,8 @@ export class RemoteCommits implements Commits {
   readonly #committing = new Map<Gid, Committing>();
   #sequence = 0;
   #gidsLeft = 0;
+  /** The databases whose decoder has just been resumed. It then runs for at least ten seconds. */
+  readonly #expected = new LRUCache<string, true>({ max: 1000, ttl: 1000, ttlResolution: 0 });
   /** A counter for the IDs of requests that wait in the core until a session may read or retry. */
   #number = 0;
 
@@ -123,7 +126,11 @@ export class RemoteCommits implements Commits {
     return this.#mirror.state.canCommitUnprepared;
   }
 
-  allocate(_database: string, senior?: Gid, isLeased = false): Gid {
+  allocate(database: string, senior?: Gid, isLeased = false): Gid {
+    if (!this.#expected.has(database)) {
+      this.#expected.set(database, true);
+      this.#core.notify('expectWrite', database);
+    }
     const { clock, state, settings } = this.#mirror;
     if (this.#gidsLeft === 0)
       [this.#sequence, this.#gidsLeft] = [

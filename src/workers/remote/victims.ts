@@ -23,7 +23,7 @@ export class RemoteVictims implements VictimRegistry {
     this.#core = core;
     core.serve({
       abort: (pid, error) => this.#victims.get(pid)?.victim.abort(error) ?? false,
-      watchRollbacks: (pid) => this.#victims.get(pid)?.victim.watchRollbacks?.() ?? false,
+      watchRollbacks: (pid) => this.#victims.get(pid)?.victim.watchRollbacks?.(),
     });
   }
 

@@ -48,16 +48,20 @@ export class ServedClients {
       victim: (pid, precedence, unpreparedGid, usesLease) => {
         this.#backends.add(pid);
         // A failure is harmless if the worker has exited, because its transactions end with its connections.
-        const failed = (message: string) => (failure: unknown) => {
-          if (!this.#hasExited) log.error({ err: failure, pid }, message);
-          return false;
-        };
+        const failed =
+          <Result>(message: string, result: Result) =>
+          (failure: unknown) => {
+            if (!this.#hasExited) log.error({ err: failure, pid }, message);
+            return result;
+          };
         const abort = (error: PgError) =>
           worker
             .request('abort', pid, error)
-            .catch(failed('a worker could not roll back a transaction that blocks a replay'));
+            .catch(failed('a worker could not roll back a transaction that blocks a replay', false));
         const watchRollbacks = () =>
-          worker.request('watchRollbacks', pid).catch(failed('a worker could not watch a large transaction'));
+          worker
+            .request('watchRollbacks', pid)
+            .catch(failed('a worker could not watch a large transaction', undefined));
         ports.registry.add(pid, { precedence, unpreparedGid, usesLease, abort, watchRollbacks, isClient: true });
       },
       removeVictim: (pid) => {

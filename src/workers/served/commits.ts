@@ -32,6 +32,7 @@ export class ServedCommits {
       refusal: (database) => commits.refusal(database),
       readRefusal: () => commits.readRefusal(),
       reserveGids: (count) => commits.reserveGids(count),
+      expectWrite: (database) => commits.expectWrite(database),
       outcome: (name) => commits.outcome(name),
       inDoubt: () => commits.inDoubt(),
       overview: () => commits.overview(),

@@ -42,4 +42,6 @@ interface GidSource {
   readClock(): number;
   /** Reserves `count` sequence numbers for a worker's gids, and returns the first number. */
   reserveGids(count: number): number;
+  /** Resumes the database's decoder, as the allocation of a gid does. */
+  expectWrite(database: string): void;
 }

@@ -30,7 +30,9 @@ const SCHEMA = `
   CREATE TABLE zoned (id int PRIMARY KEY, s text, zone text GENERATED ALWAYS AS (zone(id)) STORED)`;
 
 describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin }) => {
-  const c = useCluster({ postgresBin, asSuperuser: true, settings: { apply: { sessions: 4 } } });
+  // The newest version runs its sessions in workers.
+  const env = { PGMM_AUTO_WORKERS: postgresBin === undefined ? '2' : '0' };
+  const c = useCluster({ postgresBin, env, asSuperuser: true, settings: { apply: { sessions: 4 } } });
   let servers: pg.Client[];
   let before: HeadStartCounts[];
   let batch: pg.Client;
@@ -226,6 +228,32 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     await batch.query(rows(9, 9, 'small'));
     await commit();
     expect(await count('child')).toBe(6);
+  });
+
+  describe('has its WAL read on the origin before COMMIT', () => {
+    async function beginAndScan(first: string): Promise<void> {
+      const { now } = (await servers[0].query<{ now: string }>('SELECT now()::text')).rows[0];
+      await begin(first);
+      await batch.query(rows(2001, 4000));
+      await reach('rows', 3000);
+      const scans = `SELECT FROM pg_stat_activity WHERE query ~ '^EXECUTE (wal|flushed)' AND query_start > '${now}'`;
+      await waitFor('the WAL is read', async () => (await servers[0].query(scans)).rowCount !== 0);
+    }
+
+    it('and sends the locks from before and after', async () => {
+      const lock = (id: number): string => `SELECT FROM small WHERE id = ${id} FOR UPDATE`;
+      await beginAndScan(`${lock(1)}; SAVEPOINT a; ${lock(2)}`);
+      await batch.query(`ROLLBACK TO a; ${lock(3)}`);
+      await batch.query(`PREPARE TRANSACTION 'scanned'`);
+      const free = await servers[1].query('SELECT id FROM small FOR UPDATE SKIP LOCKED');
+      await batch.query(`COMMIT PREPARED 'scanned'`);
+      expect(free.rows).toEqual([{ id: 2 }]);
+    });
+
+    it('and is refused for an early write that is not decoded', async () => {
+      await beginAndScan(`DO $$ BEGIN UPDATE information_schema.sql_parts SET comments = 'x'; END $$`);
+      await expect(batch.query('COMMIT')).rejects.toMatchObject({ code: '0A000' });
+    });
   });
 
   it('continues beside writers of other rows and tables on all nodes', async () => {

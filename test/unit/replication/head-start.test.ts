@@ -40,7 +40,7 @@ describe('the offers of an origin', () => {
         backendOf: () => Promise.resolve(BACKEND),
         abortedAmong: (xids) => Promise.resolve(aborted.intersection(new Set(xids))),
       }),
-      session: () => (isOfClient ? { watchRollbacks: () => true } : {}),
+      session: () => (isOfClient ? { watchRollbacks: () => ({ searchFrom: undefined }) } : {}),
       dispatched: () => logIndex(7),
       events: {
         headStartPeers: () => [PEER],
