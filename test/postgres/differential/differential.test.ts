@@ -1,12 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { ACTIONS, log } from '../../differential/features.ts';
+import { countingHeadStarts } from '../../differential/head-starts.ts';
 import { throughRouter } from '../../differential/routed.ts';
 import { search } from '../../differential/search.ts';
 import { prepareTargets } from '../../differential/target.ts';
 import { openClient } from '../../support/clients.ts';
 import { startCluster, AUDIT_ALL } from '../../support/cluster.ts';
-import { FLUSH, headStartsOf } from '../../support/head-starts.ts';
+import { FLUSH } from '../../support/head-starts.ts';
 import { BOTH_VERSIONS, startPostgres } from '../../support/postgres.ts';
 import { RUN_SEED } from '../../support/seed.ts';
 import { startWriters } from '../../support/writers.ts';
@@ -36,11 +37,18 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: FIRST
   },
 );
 
-/** Actions that write a row and end with a pause, in which the other nodes replay. Few of them change the schema. */
+/** Writes a row, and pauses within the same statement, so that even an autocommit transaction is replayed early. */
+const writeAndPause = (n: number): string =>
+  log(`${n} FROM generate_series(1, 2) i WHERE i = 1 OR pg_sleep(0.2 + 0 * i) IS NULL`);
+
+/** A schema change ends a head start, so it follows one. Few of the actions change the schema. */
 const PAUSING_ACTIONS = ACTIONS.filter(({ feature }) => !/temporary|jobs|discard/.test(feature)).map((action) => ({
   ...action,
   feature: 'pausing',
-  statements: (n: number) => [log(`${n}`), ...action.statements(n), 'SELECT pg_sleep(0.15)'],
+  statements: (n: number) =>
+    action.feature === 'schema'
+      ? [writeAndPause(n), ...action.statements(n)]
+      : [...action.statements(n), writeAndPause(n)],
 }));
 
 it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`, { timeout: 900_000 }, async () => {
@@ -49,7 +57,7 @@ it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`,
     startCluster({
       asSuperuser: true,
       relays: false,
-      env: { PGMM_HEAD_START_FROM: '1' },
+      env: { PGMM_HEAD_START_FROM: '1', PGMM_AUTO_WORKERS: '0' },
       // PostgreSQL streams each change as soon as it is flushed.
       serverSettings: ['debug_logical_replication_streaming = immediate'],
     }),
@@ -57,23 +65,26 @@ it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`,
   onTestFinished(async () => {
     await Promise.all([plain.stop(), cluster.stop()]);
   });
-  const targets = await prepareTargets(plain, await cluster.ready());
+  const [expected, direct] = await prepareTargets(plain, await cluster.ready());
+  const counted = countingHeadStarts(cluster, direct);
   // The decoders read only flushed WAL.
-  const servers = await Promise.all(targets[1].servers.map((uri) => openClient(uri)));
+  const servers = await Promise.all(direct.servers.map((uri) => openClient(uri)));
   const flushers = startWriters(servers, (server) => server.query(FLUSH), { pause: () => sleep(20) });
   const findings: string[] = [];
-  await search(targets, {
+  await search([expected, counted], {
     firstSeed: RUN_SEED,
     continues: (done) => done < PROGRAMS,
-    without: ACTIONS.map(({ feature }) => feature),
+    // A domain that calls a function stops all head starts in its database.
+    without: [...ACTIONS.map(({ feature }) => feature), 'domain'],
     also: PAUSING_ACTIONS,
     shown: 1,
     report: (one) => findings.push(one),
   });
   await flushers.stop();
   expect(findings).toEqual([]);
-  const counts = await Promise.all([1, 2, 3].map((node) => headStartsOf(cluster, node)));
-  expect(counts.reduce((sum, { used }) => sum + used, 0)).toBeGreaterThan(PROGRAMS);
+  const { replays, used } = counted.totals;
+  expect(replays).toBeGreaterThan(PROGRAMS);
+  expect(used / replays).toBeGreaterThan(0.5);
 });
 
 it(

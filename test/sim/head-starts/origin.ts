@@ -137,8 +137,15 @@ export class Origin {
     const write = (): void => this.#write(transaction, () => this.#reply(transaction, [], false, next));
     const statements = [
       ...[write, write, write, write, write, write],
-      () => (this.#savepoint(transaction), write()),
-      () => (savepoints.splice(-1).forEach((children) => savepoints.at(-1)?.push(...children)), next()),
+      () => {
+        this.#savepoint(transaction);
+        write();
+      },
+      () => {
+        const released = savepoints.pop() ?? [];
+        savepoints.at(-1)?.push(...released);
+        next();
+      },
       () => this.#reply(transaction, this.#rollBackTo(transaction, rng.below(savepoints.length)), true, next),
       // An exception block rolls back without the tag ROLLBACK.
       () => {
@@ -185,19 +192,28 @@ export class Origin {
     wal.push(how === 'commit' ? 'prepare' : 'abort');
     if (how === 'commit') return this.#reply(transaction, [], true, () => this.#begin(backend));
     const abort = (): void => [xid, ...rows.map(({ writer }) => writer)].forEach((one) => this.#aborted.add(one));
-    if (how === 'rollback') return (abort(), this.#reply(transaction, rows, true, () => this.#begin(backend)));
+    if (how === 'rollback') {
+      abort();
+      return this.#reply(transaction, rows, true, () => this.#begin(backend));
+    }
     // The backend notices the disconnection later.
     this.#host.later(30, abort);
     const session = this.#sessions.get(backend);
     this.#sessions.delete(backend);
-    const released = (): void => (report(rows), this.#connect());
+    const released = (): void => {
+      report(rows);
+      this.#connect();
+    };
     if (session?.isWatching === true) this.#hold(backend, true, released);
     else released();
   }
 
   #reply({ backend }: Transaction, undone: readonly Row[], hasTag: boolean, next: () => void): void {
     const session = this.#sessions.get(backend);
-    if (session?.isWatching !== true || !(hasTag || session.isDue)) return (report(undone), next());
+    if (session?.isWatching !== true || !(hasTag || session.isDue)) {
+      report(undone);
+      return next();
+    }
     const { offers } = session;
     session.isDue = false;
     this.#hold(backend, false, (isOffered) => {

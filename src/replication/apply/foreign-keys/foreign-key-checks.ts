@@ -76,7 +76,7 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
  * have diverged. That makes it safe to tolerate a missing parent whenever the origin may have skipped the check.
  */
 export class ForeignKeyChecks {
-  /** While this is set, the values of DEFERRABLE keys stay pending: the origin may not have locked their parents yet. */
+  /** While set, the values of DEFERRABLE keys stay pending: the origin may not have locked their parents yet. */
   postponesDeferrable = false;
   #checks = new Map<string, ForeignKeyCheck>();
   /** The keys of the entries in `#checks` that the origin is known to have checked too. */
