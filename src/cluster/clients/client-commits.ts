@@ -60,6 +60,7 @@ export interface ClientCommitsOptions {
     | 'unregisterUnprepared'
     | 'notificationsOf'
     | 'standIns'
+    | 'offers'
     | 'headStarts'
     | 'openLocks'
     | 'lockSchema'
@@ -230,8 +231,12 @@ export class ClientCommits implements Commits {
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
 
-  allocate(database: string, senior?: Gid, isLeased = false): Gid {
+  expectWrite(database: string): void {
     this.#options.replica.expectWrite(database);
+  }
+
+  allocate(database: string, senior?: Gid, isLeased = false): Gid {
+    this.expectWrite(database);
     const { cluster, self } = this.#options;
     const { clock, core } = this.#node;
     this.#sequence += 1;
@@ -408,6 +413,10 @@ export class ClientCommits implements Commits {
 
   beforePrepare(database: string, pid: number): Promise<void> {
     return this.#options.replica.beforePrepare(database, pid);
+  }
+
+  endHeadStarts(database: string, pid: number, hasEnded: boolean): Promise<boolean> {
+    return this.#options.replica.offers.endHeadStarts(database, pid, hasEnded);
   }
 
   canCommitUnprepared(): boolean {

@@ -14,7 +14,15 @@ export interface CorePorts extends Pick<
 > {
   readonly commits: Commits &
     Required<
-      Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'beforePrepare' | 'holdNotifications' | 'releaseNotifications'>
+      Pick<
+        Commits,
+        | 'twoPhase'
+        | 'canCommitUnprepared'
+        | 'beforePrepare'
+        | 'endHeadStarts'
+        | 'holdNotifications'
+        | 'releaseNotifications'
+      >
     > &
     GidSource & { setHasClients(hasClients: boolean): void };
   readonly ddl: Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
@@ -34,4 +42,6 @@ interface GidSource {
   readClock(): number;
   /** Reserves `count` sequence numbers for a worker's gids, and returns the first number. */
   reserveGids(count: number): number;
+  /** Resumes the database's decoder, as the allocation of a gid does. */
+  expectWrite(database: string): void;
 }
