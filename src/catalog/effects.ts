@@ -10,12 +10,12 @@ const SUBJECTS: Partial<Record<StatementType, 'roles' | 'ownership'>> = {
   ReassignOwnedStmt: 'ownership',
 };
 
-/** Returns the call that precedes a statement. A replay passes no ordinal. */
+/** Returns the call that precedes a statement. A replay passes no `origin`. */
 export function beginEffects(
   { statement, role, sessionRole }: Readonly<Record<'statement' | 'role' | 'sessionRole', string>>,
-  ordinal?: number,
+  origin?: { readonly ordinal: number; readonly type: StatementType | undefined },
 ): string {
-  const type = typeOf(statement, /\b(?:grant|revoke|group|role|user|reassign)\b/i);
+  const { ordinal, type } = origin ?? { type: typeOf(statement, /\b(?:grant|revoke|group|role|user|reassign)\b/i) };
   const subject = type && SUBJECTS[type];
   if (subject === undefined) return `multimaster.begin_effects(${ordinal ?? 'NULL'}, NULL, NULL)`;
   const named = statement.replace(

@@ -1,6 +1,6 @@
 import { caselessName, FRESH_FUNCTIONS, MAX_PARSED } from '../sql/scopes/schema.ts';
 import type { Column, GeneralSchema, Key, Relation, Routine, Trigger, Uses, ValueKind } from '../sql/scopes/schema.ts';
-import { comparesXmin, UNREPEATABLE } from '../sql/unrepeatable.ts';
+import { UNREPEATABLE } from '../sql/unrepeatable.ts';
 import { NEXTVAL, SET_CONFIG, type Expression } from './model/expression.ts';
 import type { Definitions, FunctionDefinition } from './model/objects.ts';
 import { FIRST_USER_OID } from './model/query.ts';
@@ -188,9 +188,11 @@ export class LockSchemaBuilder {
     // An untrusted language, such as plpython3u, can have effects outside the database.
     const isUnrepeatable =
       schema !== 'pg_catalog' &&
-      (routine.language.endsWith('u') || [routine.source, ...settings].some((text) => UNREPEATABLE.test(text)));
+      (routine.language.endsWith('u') ||
+        routine.facts.isUnrepeatable ||
+        settings.some((text) => UNREPEATABLE.test(text)));
     const searchPath = setting('search_path');
-    const repetition = { isUnrepeatable, comparesXmin: isUnrepeatable && comparesXmin(routine.source) };
+    const repetition = { isUnrepeatable, comparesXmin: isUnrepeatable && routine.facts.comparesXmin };
     const head = { oid, schema, name, takesRow, parameters, searchPath, runsAs, ...repetition } as const;
     const body = ['sql', 'plpgsql'].includes(routine.language) ? routine.source : '';
     if (body.length > MAX_PARSED) return { ...head, language: '', body: '' };

@@ -1,19 +1,11 @@
-import type { ObjectType } from '@pgsql/types';
 import { PgError } from '../runtime/errors.ts';
 import { parse } from '../sql/text/parser.ts';
 import type { RawStatement } from '../sql/text/parser.ts';
+import { firesEventTriggers } from '../sql/schema/captured-statements.ts';
 import { hasComputedBound, withBound } from '../sql/schema/partition-bounds.ts';
 import { refuseIfTooLarge } from '../sql/schema/size-limit.ts';
 import { sessionValues } from '../sql/session-values.ts';
-import {
-  descendants,
-  fieldsOf,
-  intoClause,
-  isOneOf,
-  objectTypeOf,
-  rolesIn,
-  type StatementType,
-} from '../sql/text/tree.ts';
+import { descendants, fieldsOf, rolesIn } from '../sql/text/tree.ts';
 import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
@@ -139,84 +131,6 @@ const unknownText = (tag: string): PgError =>
     detail: 'The other nodes must run the same statement.',
     hint: 'Send it as a separate statement.',
   });
-
-/** Statement types that fire no event trigger, or that the proxy's event triggers ignore. */
-const UNCAPTURED_STATEMENTS = new Set<StatementType>([
-  'SelectStmt',
-  'InsertStmt',
-  'UpdateStmt',
-  'DeleteStmt',
-  'MergeStmt',
-  'TruncateStmt',
-  'CopyStmt',
-  'CallStmt',
-  'DoStmt',
-  'ExecuteStmt',
-  'ExplainStmt',
-  'PrepareStmt',
-  'DeallocateStmt',
-  'TransactionStmt',
-  'VariableSetStmt',
-  'VariableShowStmt',
-  'NotifyStmt',
-  'ListenStmt',
-  'UnlistenStmt',
-  'LockStmt',
-  'ConstraintsSetStmt',
-  'DeclareCursorStmt',
-  'FetchStmt',
-  'ClosePortalStmt',
-  'DiscardStmt',
-  'LoadStmt',
-  'CheckPointStmt',
-  'VacuumStmt',
-  'ClusterStmt',
-  'ReindexStmt',
-  'CreateRoleStmt',
-  'AlterRoleStmt',
-  'AlterRoleSetStmt',
-  'DropRoleStmt',
-  'GrantRoleStmt',
-  'ReassignOwnedStmt',
-  'CreatedbStmt',
-  'AlterDatabaseStmt',
-  'AlterDatabaseSetStmt',
-  'AlterDatabaseRefreshCollStmt',
-  'DropdbStmt',
-  'CreateTableSpaceStmt',
-  'DropTableSpaceStmt',
-  'AlterTableSpaceOptionsStmt',
-  'AlterSystemStmt',
-  'CreateEventTrigStmt',
-  'AlterEventTrigStmt',
-]);
-/** Object types whose statements fire no event trigger. */
-const UNCAPTURED_OBJECTS: readonly ObjectType[] = [
-  'OBJECT_DATABASE',
-  'OBJECT_TABLESPACE',
-  'OBJECT_ROLE',
-  'OBJECT_EVENT_TRIGGER',
-  'OBJECT_PARAMETER_ACL',
-];
-
-function firesEventTriggers(statement: RawStatement): boolean {
-  if (statement.name === 'SelectStmt') return intoClause(statement.node) !== undefined;
-  return !UNCAPTURED_STATEMENTS.has(statement.name) && !isOneOf(objectTypeOf(statement), UNCAPTURED_OBJECTS);
-}
-
-/** Whether the event triggers take part in replicating a top-level statement. */
-export const needsEventTriggers = (sql: string): boolean => parse(sql)?.some(firesEventTriggers) ?? true;
-
-/**
- * Whether the replay of a top-level statement repeats the changes of roles that happened during it. Otherwise a
- * function or an event trigger has made those changes, and may not run on the other nodes.
- */
-export function replaysRoleChanges(sql: string): boolean {
-  const statement = parse(sql)?.at(0);
-  if (statement === undefined) return true;
-  if (isOneOf(statement.name, ['CreateExtensionStmt', 'AlterExtensionStmt', 'DropOwnedStmt'])) return true;
-  return statement.name !== 'ExplainStmt' && !firesEventTriggers(statement);
-}
 
 /** Returns the text of the statement, with `user` substituted wherever SESSION_USER is used as a role name. */
 function withSessionUser(source: string, { node, start, end }: RawStatement, user: string): string {

@@ -144,13 +144,13 @@ async function readCalls(definitions: Definitions): Promise<Calls> {
     const { name, support, mayWrite } = routine;
     if (support.length > 0 ? support.some((oid) => functions.get(oid)?.isVolatile) : mayWrite) calls.unsafe.push(name);
     // A function in the language `internal` can be another name for an advisory lock function.
-    if (routine.isCompiled && mentionsLocks(routine.source)) calls.locking.push(name);
+    if (routine.facts.mentionsLocks) calls.locking.push(name);
     if (routine.isCompiled) return;
     const called = routine.body?.functions.map(nameOf) ?? [];
     const body = `${called.join(' ')} ${routine.source}`;
-    const words = [...called, ...wordsOf(called.join(' ')), ...routine.words];
+    const words = [...called, ...wordsOf(called.join(' ')), ...routine.facts.words];
     if (!mayWrite && words.some((word) => UNSAFE_WORDS.has(word) || isUnsafeBuiltin(word))) calls.unsafe.push(name);
-    if (mentionsLocks(body)) calls.locking.push(name);
+    if (!routine.facts.mentionsLocks && called.some(mentionsLocks)) calls.locking.push(name);
     if (migrates({ name, body })) calls.migrating.push({ name, body });
     for (const word of words) if (names.has(word)) calls.graph.add(name, word);
   });

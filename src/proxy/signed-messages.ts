@@ -1,7 +1,6 @@
 import { DdlMessages } from '../catalog/ddl-message.ts';
 import { encodeUnprepared } from '../catalog/unprepared-message.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
-import { withoutRows } from '../sql/schema/without-rows.ts';
 
 /**
  * Returns the functions that encode the signed WAL messages for schema statements and unprepared transactions. They
@@ -14,7 +13,7 @@ export function signedMessages(
     temporaryTables: true,
     unpreparedMessage: (xid, gid) => encodeUnprepared(secret(), xid, gid),
     announce: (gid, ordinal, ddl) => ({
-      message: new DdlMessages(secret()).encode(gid, ordinal, { ...ddl, statement: withoutRows(ddl.statement) }),
+      message: new DdlMessages(secret()).encode(gid, ordinal, ddl),
       token: `${gid}/${ordinal}`,
     }),
   };

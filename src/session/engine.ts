@@ -367,7 +367,10 @@ export class Engine implements ConflictVictim {
   }
 
   wake(): void {
-    this.#options.run(() => this.#pump());
+    this.#options.run(() => {
+      this.#routed?.channel.resume();
+      this.#pump();
+    });
   }
 
   #pump(): void {

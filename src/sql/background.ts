@@ -4,6 +4,13 @@ import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
 import type { LexicalSettings } from './text/reading.ts';
 
+/**
+ * The longest texts, in bytes, that the lexer and the parser handle on the main thread. All sessions of the process
+ * wait meanwhile: about 8 ns per byte for the lexer, and 150 ns for the parser.
+ */
+export const MAX_EXAMINED = 256 * 1024;
+export const MAX_PARSED = 16 * 1024;
+
 /** Reports to the background thread which functions and relations of a database may write or lock. */
 export interface NamesMessage {
   readonly type: 'names';
@@ -24,6 +31,13 @@ export interface Request {
   readonly reading: LexicalSettings;
 }
 
+/** Asks for the result of a function in analyses.ts. */
+export interface AnalysisRequest {
+  readonly type: 'analysis';
+  readonly name: string;
+  readonly parameters: readonly unknown[];
+}
+
 interface SyntaxFailure {
   readonly type: 'syntax-error';
   /** See text/unparsed.ts. */
@@ -33,14 +47,15 @@ interface SyntaxFailure {
 export type Answer =
   | { readonly type: 'some'; readonly statements: readonly Statement[] }
   | { readonly type: 'all' }
+  | { readonly type: 'result'; readonly value: unknown }
   | SyntaxFailure
   | { readonly type: 'failed'; readonly reason: string };
 
 export type BackgroundResult =
   { readonly type: 'statements'; readonly statements: readonly Statement[] } | SyntaxFailure;
 
-/** The background thread could not classify a text. */
-class ClassificationFailure extends Error {}
+/** The background thread could not classify or analyze a text. */
+class BackgroundFailure extends Error {}
 
 interface Text {
   readonly classifier: number;
@@ -49,10 +64,11 @@ interface Text {
   readonly reading: LexicalSettings;
 }
 
-interface Task extends Text {
+interface Task {
+  readonly send: (thread: Thread) => void;
   readonly statements: Statement[];
-  readonly resolve: (classified: BackgroundResult) => void;
-  readonly reject: (error: ClassificationFailure) => void;
+  readonly resolve: (result: unknown) => void;
+  readonly reject: (error: BackgroundFailure) => void;
 }
 
 interface Thread {
@@ -83,17 +99,35 @@ function startWorker(): Worker {
 }
 
 /**
- * Classifies SQL texts in background threads, if they would block the main thread for too long or overflow its stack.
- * A thread handles one text at a time, because the parser can be stopped only together with its thread.
+ * Classifies or analyzes SQL texts in background threads, if they would block the main thread for too long or overflow
+ * its stack. A thread handles one text at a time, because the parser can be stopped only together with its thread.
  */
-export class BackgroundThreads {
+class BackgroundThreads {
   readonly #threads = new Set<Thread>();
   readonly #queue = new Set<Task>();
   #growth: NodeJS.Timeout | undefined;
 
-  classify(text: Text, signal?: AbortSignal): Promise<BackgroundResult> {
+  classify({ classifier, names, text, reading }: Text, signal?: AbortSignal): Promise<BackgroundResult> {
+    const request: Request = { type: 'request', classifier, text: shared(text), reading };
+    const send = ({ worker, known }: Thread): void => {
+      if (known.get(classifier) !== names.safety) {
+        known.set(classifier, names.safety);
+        worker.postMessage({ type: 'names', classifier, ...names } satisfies NamesMessage);
+      }
+      worker.postMessage(request);
+    };
+    return this.#submit(send, signal) as Promise<BackgroundResult>;
+  }
+
+  analyze(name: string, given: readonly unknown[], signal?: AbortSignal): Promise<unknown> {
+    const parameters = given.map((one) => (one instanceof Uint8Array ? shared(one) : one));
+    const request: AnalysisRequest = { type: 'analysis', name, parameters };
+    return this.#submit(({ worker }) => worker.postMessage(request), signal);
+  }
+
+  #submit(send: Task['send'], signal: AbortSignal | undefined): Promise<unknown> {
     return new Promise((resolve, reject) => {
-      const task: Task = { ...text, text: shared(text.text), statements: [], resolve, reject };
+      const task: Task = { send, statements: [], resolve, reject };
       signal?.addEventListener('abort', () => this.#abandon(task));
       this.#queue.add(task);
       this.#dispatch();
@@ -107,7 +141,7 @@ export class BackgroundThreads {
 
   #abandon(task: Task): void {
     const reason = 'the text is no longer needed';
-    if (this.#queue.delete(task)) task.reject(new ClassificationFailure(reason));
+    if (this.#queue.delete(task)) task.reject(new BackgroundFailure(reason));
     for (const thread of this.#threads) if (thread.task === task) this.#end(thread, reason);
   }
 
@@ -130,15 +164,9 @@ export class BackgroundThreads {
   }
 
   #run(thread: Thread, task: Task): void {
-    const { worker, known } = thread;
-    const { classifier, names, text, reading } = task;
     clearTimeout(thread.idle);
     thread.task = task;
-    if (known.get(classifier) !== names.safety) {
-      known.set(classifier, names.safety);
-      worker.postMessage({ type: 'names', classifier, ...names } satisfies NamesMessage);
-    }
-    worker.postMessage({ type: 'request', classifier, text, reading } satisfies Request);
+    task.send(thread);
   }
 
   #start(): void {
@@ -160,7 +188,8 @@ export class BackgroundThreads {
       return;
     }
     thread.task = undefined;
-    if (answer.type === 'failed') task.reject(new ClassificationFailure(answer.reason));
+    if (answer.type === 'failed') task.reject(new BackgroundFailure(answer.reason));
+    else if (answer.type === 'result') task.resolve(answer.value);
     else task.resolve(answer.type === 'all' ? { type: 'statements', statements: task.statements } : answer);
     thread.idle = setTimeout(() => this.#end(thread, 'the thread was idle'), IDLE_TIMEOUT_MS).unref();
     this.#dispatch();
@@ -169,12 +198,14 @@ export class BackgroundThreads {
   #end(thread: Thread, reason: string): void {
     if (!this.#threads.delete(thread)) return;
     clearTimeout(thread.idle);
-    thread.task?.reject(new ClassificationFailure(reason));
+    thread.task?.reject(new BackgroundFailure(reason));
     thread.task = undefined;
     void thread.worker.terminate();
     this.#dispatch();
   }
 }
+
+export const THREADS = new BackgroundThreads();
 
 /**
  * Returns the text in a SharedArrayBuffer, copying it if necessary. ClientStream receives long texts directly into

@@ -1,6 +1,7 @@
 import { parentPort } from 'node:worker_threads';
 import pLimit from 'p-limit';
-import type { Answer, NamesMessage, ReleaseMessage, Request } from './background.ts';
+import { ANALYSES } from './analyses.ts';
+import type { AnalysisRequest, Answer, NamesMessage, ReleaseMessage, Request } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory-locks/advisory.ts';
 import { classifyLong } from './classify-long.ts';
 import type { KnownNames } from './classify-long.ts';
@@ -10,7 +11,7 @@ import { loadParser } from './text/parser.ts';
 import { mayControl } from './text/unparsed.ts';
 import { showSourcesInStackTraces } from '../runtime/stack-traces.ts';
 
-/** The entry point of the thread that classifies long or deeply nested texts; see background.ts. */
+/** The entry point of the thread that classifies or analyzes long or deeply nested texts; see background.ts. */
 
 showSourcesInStackTraces();
 
@@ -29,7 +30,18 @@ function classifyRequest({ classifier, text, reading }: Request): Statement[] | 
   }
 }
 
-async function handleMessage(message: NamesMessage | ReleaseMessage | Request): Promise<void> {
+function analyzeRequest({ name, parameters }: AnalysisRequest): Answer {
+  const run = ANALYSES[name as keyof typeof ANALYSES].run as (...given: readonly unknown[]) => unknown;
+  try {
+    return { type: 'result', value: run(...parameters) };
+  } catch (error) {
+    return { type: 'failed', reason: error instanceof Error ? error.message : String(error) };
+  }
+}
+
+type Message = NamesMessage | ReleaseMessage | Request | AnalysisRequest;
+
+async function handleMessage(message: Message): Promise<void> {
   if (message.type === 'release') return void names.delete(message.classifier);
   if (message.type === 'names') {
     const { safety, followsLocks } = message;
@@ -38,9 +50,13 @@ async function handleMessage(message: NamesMessage | ReleaseMessage | Request): 
     return;
   }
   await loadParser();
+  const answer = (one: Answer): void => parentPort?.postMessage(one);
+  if (message.type === 'analysis') {
+    answer(analyzeRequest(message));
+    return;
+  }
   const { text } = message;
   const result = classifyRequest(message);
-  const answer = (one: Answer): void => parentPort?.postMessage(one);
   if (typeof result === 'string') answer({ type: 'failed', reason: result });
   else if (result === undefined)
     answer({ type: 'syntax-error', mayControl: mayControl(Buffer.from(text.buffer, text.byteOffset, text.length)) });
@@ -52,6 +68,6 @@ async function handleMessage(message: NamesMessage | ReleaseMessage | Request): 
 }
 
 const queue = pLimit(1);
-parentPort?.on('message', (message: NamesMessage | ReleaseMessage | Request) => {
+parentPort?.on('message', (message: Message) => {
   void queue(handleMessage, message);
 });

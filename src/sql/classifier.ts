@@ -1,7 +1,7 @@
 import type { LRUCache } from 'lru-cache';
 import type { Lsn } from '../runtime/ids.ts';
 import { lruCache } from '../runtime/lru.ts';
-import { BackgroundThreads } from './background.ts';
+import { MAX_EXAMINED, MAX_PARSED, THREADS } from './background.ts';
 import type { BackgroundResult } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory-locks/advisory.ts';
 import { classify } from './classify.ts';
@@ -28,12 +28,6 @@ import type { SchemaEffects } from './session-effects.ts';
 /** The longest text to cache, in bytes. Longer texts seldom repeat, and would push useful entries out of the cache. */
 const MAX_CACHED_LENGTH = 8192;
 const MAX_CACHED = 1000;
-/**
- * The longest texts, in bytes, that the lexer and the parser handle on the main thread. All sessions of the process
- * wait meanwhile: about 8 ns per byte for the lexer, and 150 ns for the parser.
- */
-export const MAX_EXAMINED = 256 * 1024;
-const MAX_PARSED = 16 * 1024;
 
 export type Classified =
   | { readonly type: 'statements'; readonly statements: readonly Statement[] }
@@ -45,7 +39,6 @@ const STANDARD: LexicalSettings = { encoding: 'UTF8', standardStrings: true };
 
 const NO_NAMES: ReadonlySet<number> = new Set();
 
-const THREADS = new BackgroundThreads();
 let count = 0;
 
 /**
@@ -208,7 +201,7 @@ export class Classifier {
   }
 
   /**
-   * Classifies a text of any size in the background thread. Rejects with ClassificationFailure
+   * Classifies a text of any size in the background thread. Rejects with BackgroundFailure
    * if the thread fails. `signal` stops the work.
    */
   classifyLater(text: Uint8Array, reading: LexicalSettings, signal?: AbortSignal): Promise<BackgroundResult> {

@@ -9,7 +9,7 @@
  *    starting at session/query/route.ts. Also review the predicates in kinds.ts and every `default:` branch over kinds,
  *    which the compiler does not flag: `takesSnapshot` and `needsTransaction` silently return false for a new variant.
  * 3. If the statement blocks the writers of a table, add its locks to sql/schema/table-locks.ts.
- * 4. If it fires no event trigger, add it to `UNCAPTURED_STATEMENTS` (catalog/nested-statement.ts).
+ * 4. If it fires no event trigger, add it to `UNCAPTURED_STATEMENTS` (schema/captured-statements.ts).
  * 5. If it locks nothing, add it to `LOCKS_NOTHING` (scopes/statements.ts). By default its scope is the whole database.
  * 6. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
  *    not simply replicated. A schema statement also needs an example in test/unit/sql/classify.test.ts.

@@ -145,6 +145,12 @@ export function findXidUse(tokens: readonly string[], known: StoredXids): string
   return firing && `a trigger of relation "${firing}"`;
 }
 
+/** Whether a definition stores snapshots or compares IDs. `query` has the tokens of its parsed part. */
+export function concernsXids(source: string, query: readonly string[], known: StoredXids): boolean {
+  const tokens = [...tokensOf(source), ...query];
+  return findXidUse(tokens, known) !== undefined || ignoresEpoch(tokens);
+}
+
 /** Lists the objects that an operator must know of. */
 export const describeStoredXids = ({ snapshotTables, functions, views }: StoredXids): string[] => [
   ...snapshotTables.map((name) => `table ${name}`),

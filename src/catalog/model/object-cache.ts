@@ -28,13 +28,13 @@ export interface ObjectKind<Definition> {
   readonly list: OidQuery<{ oids: number[] }>;
   readonly versions: OidQuery<Version>;
   readonly definitions: OidQuery<{ oid: number; version: string; json: string }>;
-  readonly read: (json: string) => Definition;
+  readonly read: (json: string) => Definition | Promise<Definition>;
 }
 
 export function objectKind<Definition>(
   name: string,
   { from, version, weight, columns }: KindSql,
-  convert: (row: never) => Definition,
+  convert: (row: never) => Definition | Promise<Definition>,
 ): ObjectKind<Definition> {
   const select = (more: string): string =>
     `SELECT o.oid, (${version})::text AS version, ${more} FROM ${from} AND o.oid = ANY ($1)`;
@@ -98,9 +98,10 @@ export class ObjectCache<Definition> {
   async refresh(oids: Iterable<number>): Promise<void> {
     for (const page of pages(await this.#compare(oids), WEIGHT_PER_QUERY, ({ weight }) => weight)) {
       const missing = new Set(page.map(({ oid }) => oid));
-      await forEachPaced(await this.#kind.definitions.run(this.#client, [...missing]), ({ oid, version, json }) => {
+      const rows = await this.#kind.definitions.run(this.#client, [...missing]);
+      await forEachPaced(rows, async ({ oid, version, json }) => {
         missing.delete(oid);
-        this.#store(oid, version, this.#kind.read(json));
+        this.#store(oid, version, await this.#kind.read(json));
       });
       await forEachPaced(missing, (oid) => this.#store(oid, '0', undefined));
     }

@@ -1,5 +1,6 @@
 // The kinds of objects in the schema model, other than relations.
-import { wordsOf } from '../../sql/advisory-locks/advisory.ts';
+import { analyze } from '../../sql/analyses.ts';
+import type { SourceFacts } from '../../sql/routine-source.ts';
 import type { Role, RoutineParameter } from '../../sql/scopes/schema.ts';
 import { IS_VOLATILE, KEEPS_NO_STATE, MAY_WRITE, OPERATOR_AND_CAST_FUNCTIONS } from '../compiled-functions.ts';
 import { NOT_BUILT_IN } from '../sql/fragments.ts';
@@ -62,8 +63,7 @@ export interface FunctionDefinition {
   readonly isCompiled: boolean;
   /** The body, or the symbol of a compiled function. Empty for the proxy's own functions. */
   readonly source: string;
-  /** The distinct words of `source`. */
-  readonly words: readonly string[];
+  readonly facts: SourceFacts;
   readonly isVolatile: boolean;
   /** See MAY_WRITE in catalog/compiled-functions.ts. */
   readonly mayWrite: boolean;
@@ -136,9 +136,9 @@ export const FUNCTIONS = objectKind(
         FROM pg_catalog.pg_aggregate WHERE aggfnoid = p.oid), '{}') AS support,
       p.prosqlbody::text AS body, p.proargdefaults::text AS defaults`,
   },
-  (row: WithTrees<Omit<FunctionDefinition, 'words'>, 'body' | 'defaults'>): FunctionDefinition => ({
+  async (row: WithTrees<Omit<FunctionDefinition, 'facts'>, 'body' | 'defaults'>): Promise<FunctionDefinition> => ({
     ...row,
-    words: [...new Set(wordsOf(row.source))],
+    facts: await analyze('sourceFacts', [row.source, row.language]),
     body: readExpression(row.body),
     defaults: readExpression(row.defaults),
   }),

@@ -1,5 +1,5 @@
 import { forEachPaced } from '../../runtime/pace.ts';
-import { addSetting, builtInEffects, Effect, findEffects, HIDDEN_STATE } from '../../sql/session-effects.ts';
+import { addSetting, builtInEffects, Effect, HIDDEN_STATE } from '../../sql/session-effects.ts';
 import { nameKey, UNKNOWN_CODE, withEffects, writeKey } from '../../sql/session-effects.ts';
 import type { SchemaEffects, TextEffects } from '../../sql/session-effects.ts';
 import { DependencyGraph } from './dependency-graph.ts';
@@ -9,8 +9,6 @@ import type { RelationDefinition } from './relations.ts';
 
 /** The commands that fire event triggers. */
 const SCHEMA_COMMANDS = ['create', 'alter', 'drop', 'grant', 'revoke', 'comment'];
-
-const bodies = new WeakMap<FunctionDefinition, TextEffects>();
 
 /** The functions in known libraries that do affect a session or a server. */
 const EXCEPTIONS: ReadonlyMap<string, number> = new Map([
@@ -30,9 +28,7 @@ function effectsOfBody(routine: FunctionDefinition): TextEffects {
   // The symbol of a built-in function begins with that function's name.
   const builtIn = language === 'internal' ? builtInEffects(source) : 0;
   if (isCompiled) return withEffects(effectsOfCompiled(routine) | builtIn);
-  if (language !== 'sql' && language !== 'plpgsql') return withEffects(UNKNOWN_CODE);
-  if (!bodies.has(routine)) bodies.set(routine, findEffects(Buffer.from(source), true));
-  return bodies.get(routine)!;
+  return routine.facts.effects ?? withEffects(UNKNOWN_CODE);
 }
 
 /** Returns the expressions that a change of a relation's rows evaluates. */

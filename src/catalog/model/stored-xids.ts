@@ -1,14 +1,7 @@
 import type { ClientBase } from 'pg';
 import { forEachPaced } from '../../runtime/pace.ts';
-import {
-  CURRENT_ID_FUNCTIONS,
-  findXidUse,
-  ID_COLUMN,
-  ignoresEpoch,
-  SNAPSHOT_FUNCTIONS,
-  tokensOf,
-  type StoredXids,
-} from '../../sql/stored-xids.ts';
+import { analyze } from '../../sql/analyses.ts';
+import { CURRENT_ID_FUNCTIONS, ID_COLUMN, SNAPSHOT_FUNCTIONS, type StoredXids } from '../../sql/stored-xids.ts';
 import type { Expression } from './expression.ts';
 import type { Definitions } from './objects.ts';
 import { OidQuery } from './query.ts';
@@ -92,17 +85,16 @@ export async function findStoredXids(client: ClientBase, definitions: Definition
     for (const column of kind === 'v' ? [] : columns.filter(isId))
       if (!found.idColumns.includes(column.name)) found.idColumns.push(column.name);
   });
-  for (const { name, words, source, body, isInSystemSchema, isCompiled } of functions.values())
+  for (const { name, facts, source, body, isInSystemSchema, isCompiled } of functions.values())
     if (!isInSystemSchema && !isCompiled)
-      candidates.push({ list: found.functions, name, words, source, query: asTokens(body) });
+      candidates.push({ list: found.functions, name, words: facts.words, source, query: asTokens(body) });
   // Each round examines the definitions that name an object of the previous round.
   const first = [...SNAPSHOT_FUNCTIONS, ...CURRENT_ID_FUNCTIONS, ...found.defaultTables, ...found.idTables];
   for (let added = first; added.length > 0;) {
     const [names, next] = [new Set(added), [] as string[]];
-    await forEachPaced(candidates, ({ list, name, words, source, query }) => {
+    await forEachPaced(candidates, async ({ list, name, words, source, query }) => {
       if (list.includes(name) || ![words, query].some((all) => all.some((word) => names.has(word)))) return;
-      const tokens = [...tokensOf(source), ...query];
-      if (findXidUse(tokens, found) === undefined && !ignoresEpoch(tokens)) return;
+      if (!(await analyze('concernsXids', [source, query, found]))) return;
       list.push(name);
       next.push(name);
     });

@@ -337,7 +337,7 @@ export class BatchExecutor {
     const context = this.#context;
     yield* this.#block.job(job, text, 0);
     if (this.#sender.failed || !commitsInternally(job) || context.stream.peek() === Frontend.sync) return;
-    if (job.tag !== 'VACUUM' && (yield* concernsTemporary(context, 'extended', text))) return;
+    if (job.tag !== 'VACUUM' && (yield* concernsTemporary(context, 'extended', text)) === true) return;
     yield* this.#ensureBlock(POSSIBLE_WRITE);
     this.#hasExecuted = true;
   }

@@ -6,7 +6,7 @@ import { Analysis } from '../analysis.ts';
 import { recordClassification, searchLongText } from './effects.ts';
 import { watchedIn } from './node-state.ts';
 import { readable } from '../../sql/text/reading.ts';
-import { MAX_EXAMINED } from '../../sql/classifier.ts';
+import { MAX_EXAMINED } from '../../sql/background.ts';
 import type { Statement } from '../../sql/classify.ts';
 import type { ClassifyState } from './classify-state.ts';
 

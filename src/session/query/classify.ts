@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { MAX_EXAMINED } from '../../sql/classifier.ts';
+import { MAX_EXAMINED } from '../../sql/background.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isAsciiSafe } from '../../sql/text/encodings.ts';
 import type { StatementKind } from '../../sql/kinds.ts';

@@ -6,7 +6,7 @@ import { unwrapAll } from '../text/tree.ts';
 /** A CREATE ROLE or ALTER ROLE statement whose password has been removed. */
 export interface WithoutPassword {
   /** The statement with PASSWORD NULL, which requires the same privileges as any other password. */
-  readonly bytes: Buffer;
+  readonly bytes: Uint8Array;
   /** The name of the role, or null if only the server can determine it. */
   readonly role: string | null;
 }
@@ -14,7 +14,8 @@ export interface WithoutPassword {
 const NO_PASSWORD = Buffer.from('PASSWORD NULL ');
 
 /** Removes the password from a statement in a client's encoding. Returns undefined if it sets no role's password. */
-export function withoutPassword(text: Buffer, settings: LexicalSettings): WithoutPassword | undefined {
+export function withoutPassword(bytes: Uint8Array, settings: LexicalSettings): WithoutPassword | undefined {
+  const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   const source = text.toString('latin1');
   if (!/password/i.test(source) || !/\b(?:role|user|group)\b/i.test(source)) return undefined;
   const statement = readRoleStatement(text, settings);

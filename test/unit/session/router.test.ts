@@ -4,6 +4,8 @@ import { afterEach, beforeAll, expect, it, vi } from 'vitest';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 import { ACKNOWLEDGMENT, routerMessage } from '../../../src/wire/router-messages.ts';
 import { send } from '../../postgres/session/session-raw.ts';
+import { watchMainThread } from '../../support/main-thread.ts';
+import { waitFor } from '../../support/wait-for.ts';
 import { Bench } from './bench.ts';
 
 setFlagsFromString('--expose-gc');
@@ -11,7 +13,7 @@ const collectGarbage = runInNewContext('gc') as () => void;
 const heapInUse = () => (collectGarbage(), process.memoryUsage().heapUsed);
 
 beforeAll(loadParser);
-afterEach(() => void vi.useRealTimers());
+afterEach(() => void vi.useRealTimers().restoreAllMocks());
 
 it.each<[string, (bench: Bench) => unknown, string | undefined]>([
   ['the router acknowledges', (bench) => bench.say(ACKNOWLEDGMENT), undefined],
@@ -62,4 +64,20 @@ it('short messages that wait for an acknowledgment take no room on the heap, and
   await bench.say(ACKNOWLEDGMENT);
   const numbers = () => bench.server.executed.flatMap((sql) => /^SELECT (\d)\b/.exec(sql)?.[1] ?? []);
   await expect.poll(numbers).toEqual(['1', '2', '3']);
+});
+
+const LONG_RELOAD = `SELECT /* ${'padding '.repeat(50_000)}*/ pg_reload_conf()`;
+
+it.each([
+  ['Query', [send.query(LONG_RELOAD)]],
+  ['Parse', [send.parse(LONG_RELOAD), send.bind(), send.execute(), send.sync()]],
+])('the effects of a long %s are found in another thread, before it runs', async (_, messages) => {
+  const bench = new Bench({ isRouted: true });
+  const longest = watchMainThread();
+  await bench.say(...messages);
+  expect(longest().scanned).toBeLessThan(256 * 1024);
+  await waitFor('the router is told', async () => (await bench.say(), bench.lastReply.includes('"external"')));
+  expect(bench.server.executed).not.toContain(LONG_RELOAD);
+  await bench.say(ACKNOWLEDGMENT);
+  await waitFor('the statement runs', () => bench.server.executed.includes(LONG_RELOAD));
 });

@@ -48,7 +48,9 @@ export function* runJob(
   if (job.vacuum !== undefined) return yield* runVacuum(context, style, { ...statement, vacuum: job.vacuum });
   if (job.action === 'alter-system' && context.ddl.jobs !== undefined)
     return yield* alterSystem(context, style, context.ddl.jobs, statement);
-  if (yield* concernsTemporary(context, style, text)) return yield* runOnTemporary(context, style, job, text);
+  const isTemporary = yield* concernsTemporary(context, style, text);
+  if (isTemporary instanceof PgError) return errorResponse(isTemporary);
+  if (isTemporary) return yield* runOnTemporary(context, style, job, text);
   if (context.ddl.jobs === undefined) return errorResponse(NO_JOBS);
   if (context.link.clientReadOnly) return errorResponse(READ_ONLY(job.tag));
   const firing = yield* checkEventTriggers(context, style, job);

@@ -1,6 +1,6 @@
+import { analyze } from '../../../sql/analyses.ts';
 import { LARGE_OBJECT_OIDS } from '../../../sql/names.ts';
-import { readable } from '../../../sql/text/reading.ts';
-import { addSetting, Effect, findEffects, HIDDEN_STATE, UNKNOWN_CODE } from '../../../sql/session-effects.ts';
+import { addSetting, Effect, HIDDEN_STATE, UNKNOWN_CODE } from '../../../sql/session-effects.ts';
 import { withEffects, writeKey, type SchemaEffects, type TextEffects } from '../../../sql/session-effects.ts';
 import { Frontend } from '../../../wire/codes.ts';
 import { readBind, readParameters, readParse, readStatementName } from '../../../wire/frontend-fields.ts';
@@ -17,7 +17,8 @@ const MAX_ASSUMED = 2000;
 const [MAX_BYTES, OVERHEAD] = [8 * 1024 * 1024, 1024];
 
 interface Analyzed {
-  readonly text: TextEffects;
+  /** Assumes unknown code until the analysis of a long text has succeeded. */
+  text: TextEffects;
   readonly size: number;
   /** The statement that the name meant before. It remains if the Parse fails. */
   readonly older?: Analyzed | undefined;
@@ -39,6 +40,10 @@ export class EffectTracker {
   /** The effects of all texts that may have prepared a statement. An unknown statement may have any of them. */
   #preparedEffects = 0;
   #unknownCode: string | undefined;
+  /** The number of long texts that another thread is analyzing. */
+  #unfinished = 0;
+  /** The Query that waits for those. */
+  #query: Analyzed | undefined;
 
   constructor(context: BaseContext) {
     this.#context = context;
@@ -108,16 +113,24 @@ export class EffectTracker {
     this.#recentBytes = 0;
   }
 
-  /** Returns the effects of a message, given its first piece. */
-  examine({ type, bytes, isLast }: Piece): number {
+  /**
+   * Returns the effects of a message, given its first piece. Returns undefined while a long text is being analyzed. The
+   * session is then woken, and must pass the same piece again.
+   */
+  examine({ type, bytes, isLast }: Piece): number | undefined {
     switch (type) {
-      case Frontend.query:
-        return isLast ? this.#run(this.#analyze(bytes.subarray(5, -1))) : HIDDEN_STATE;
+      case Frontend.query: {
+        if (!isLast) return HIDDEN_STATE;
+        const query = this.#query ?? this.#analyze(bytes.subarray(5, -1));
+        this.#query = this.#isAnalyzed(query) ? undefined : query;
+        return this.#query === undefined ? this.#run(query) : undefined;
+      }
       case Frontend.parse:
         return isLast ? this.#parse(bytes) : HIDDEN_STATE;
       case Frontend.bind: {
         const name = readBind(bytes, 0, bytes.length)?.statement ?? '';
-        return this.#run(this.#parsed.get(name) ?? this.#confirmed(name), bytes);
+        const statement = this.#parsed.get(name) ?? this.#confirmed(name);
+        return this.#isAnalyzed(statement) ? this.#run(statement, bytes) : undefined;
       }
       case Frontend.close: {
         const name = readStatementName(bytes, 0, bytes.length);
@@ -135,7 +148,26 @@ export class EffectTracker {
 
   #analyze(text: Buffer, older?: Analyzed): Analyzed {
     const size = text.length + OVERHEAD + (older?.size ?? 0);
-    return { text: findEffects(readable(text, this.#context.link)), size, older };
+    const { link, hooks, wake } = this.#context;
+    const found = analyze('sessionEffects', [text, { encoding: link.encoding, standardStrings: link.standardStrings }]);
+    if (!(found instanceof Promise)) return { text: found, size, older };
+    const analyzed: Analyzed = { text: withEffects(UNKNOWN_CODE), size, older };
+    this.#unfinished++;
+    void found
+      .then((effects) => (analyzed.text = effects))
+      .catch((err: unknown) => hooks.log.warn({ err, bytes: text.length }, 'could not analyze a query for the router'))
+      .finally(() => {
+        this.#unfinished--;
+        wake();
+      });
+    return analyzed;
+  }
+
+  /** Begins to analyze the prepared statements that a statement executes, and returns whether all texts are done. */
+  #isAnalyzed(statement: Analyzed | undefined): boolean {
+    for (let one = statement; one !== undefined; one = one.older)
+      for (const name of one.text.executes) this.#confirmed(name);
+    return this.#unfinished === 0;
   }
 
   #parse(message: Buffer): number {

@@ -71,7 +71,10 @@ export class RoutedSession implements RouterHooks {
     this.#onMoved = onMoved;
     this.#tracker = new EffectTracker(context);
     this.channel = new RouterChannel(context, {
-      examine: (piece) => this.#record(this.#tracker.examine(piece), this.channel.passed + 1),
+      examine: (piece) => {
+        const effects = this.#tracker.examine(piece);
+        return effects === undefined ? undefined : this.#record(effects, this.channel.passed + 1);
+      },
       rewrite: (piece) => (this.#hasSequenceValues ? withSequenceValues(piece) : piece),
       request: (message) => this.#onRequest(message),
     });

@@ -13,7 +13,7 @@ import type { FromRouter, ToRouter } from '../../../wire/router-messages.ts';
 import type { ContextWith } from '../../context.ts';
 import { PieceQueue } from './piece-queue.ts';
 
-/** The longest message whose text is analyzed, in bytes. All sessions of the process wait meanwhile. */
+/** The longest message whose text is analyzed, in bytes. */
 const MAX_ANALYZED = 4 * 1024 * 1024;
 const HAZARDS = [
   ['lock', Effect.lock | Effect.explicitLock],
@@ -22,8 +22,8 @@ const HAZARDS = [
 ] as const;
 
 interface Handlers {
-  /** Returns the effects of a client's message, before the session gets it. */
-  examine(piece: Piece): number;
+  /** Returns the effects of a client's message, before the session gets it. Undefined if they are not known yet. */
+  examine(piece: Piece): number | undefined;
   /** Returns the message that the session gets in place of the client's. */
   rewrite(piece: Piece): Piece;
   request(message: FromRouter | ToRouter): void;
@@ -39,6 +39,8 @@ export class RouterChannel {
   readonly #waiting = new PieceQueue();
   /** Whether the hazards of the first waiting message have been sent. */
   #isAnnounced = false;
+  /** Whether the effects of the first waiting message are not known yet. */
+  #awaitsAnalysis = false;
   #unacknowledged = 0;
   /** Whether the server has got a Flush since it last sent something. */
   #hasFlushed = false;
@@ -100,6 +102,13 @@ export class RouterChannel {
     this.#advance();
   }
 
+  /** Called when the session is woken. */
+  resume(): void {
+    if (!this.#awaitsAnalysis) return;
+    this.#awaitsAnalysis = false;
+    this.#advance();
+  }
+
   #advance(): void {
     const requests: Buffer[] = [];
     const admits = (piece: Piece): boolean => this.#admits(piece);
@@ -132,8 +141,11 @@ export class RouterChannel {
     if (!piece.isFirst) return true;
     if (!this.#isAnnounced) {
       if (!this.#canSend()) return false;
+      const found = this.#handlers.examine(piece);
+      this.#awaitsAnalysis = found === undefined;
+      if (found === undefined) return false;
       // A router cannot acknowledge in the middle of a long message. It never sends such a message again.
-      const effects = this.#handlers.examine(piece) & (piece.isLast ? ~0 : ~Effect.external);
+      const effects = found & (piece.isLast ? ~0 : ~Effect.external);
       this.sendHazards(effects);
       if ((effects & Effect.external) === 0) return true;
     }

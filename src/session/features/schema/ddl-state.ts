@@ -1,15 +1,13 @@
-import { renamesWithoutLock } from '../../../sql/schema/renames.ts';
+import type { StatementFacts } from '../../../sql/schema/statement-facts.ts';
 import { NewTables } from './new-tables.ts';
 
 const EXPLAIN = /^explain\b/i;
 const REFRESH = /^refresh\b/i;
-/** Matches CREATE EXTENSION and ALTER EXTENSION, also with comments. A false positive only sends a verifier again. */
-const RUNS_SCRIPT = /(?:\b(?:create|alter)|\*\/|[\n\r])[ \t\f\v]*extension\b/i;
 
 /** The schema statements of one transaction (ddl.ts). */
 export class SchemaChanges {
   /** The announced statement that is in progress, and the count of changed rows of roles before it. */
-  running: { readonly statement: string; readonly roleRows: string | null } | undefined;
+  running: { readonly statement: string; readonly facts: StatementFacts; readonly roleRows: string | null } | undefined;
   /** True if a wait for another schema change has reached its limit. Later statements then do not wait. */
   hasStoppedWaiting = false;
   #changedAt: number | undefined;
@@ -65,10 +63,10 @@ export class SchemaChanges {
   }
 
   /** Records a schema statement that is about to run. Returns its number in the transaction, counted from 1. */
-  add(statement: string, passwordRole?: string | null): number {
-    this.#passwordRole = RUNS_SCRIPT.test(statement) ? null : passwordRole;
+  add(statement: string, facts: StatementFacts, passwordRole?: string | null): number {
+    this.#passwordRole = facts.mayRunScript ? null : passwordRole;
     this.#changesDefinitions ||= !REFRESH.test(statement);
-    this.#renames ||= renamesWithoutLock(statement);
+    this.#renames ||= facts.renamesWithoutLock;
     this.#isLastExplained = EXPLAIN.test(statement);
     this.#changedAt ??= performance.now();
     return ++this.#count;

@@ -1,22 +1,22 @@
+import { isAscii } from 'node:buffer';
+import { analyzeText } from '../../analyze-text.ts';
 import { answered, refused } from '../../context.ts';
 import type { Coroutine } from '../../context.ts';
 import { ORDINAL_STEP } from '../../../catalog/ddl-message.ts';
 import { beginEffects } from '../../../catalog/effects.ts';
-import { needsEventTriggers, replaysRoleChanges } from '../../../catalog/nested-statement.ts';
 import { ROLE_ROWS } from '../../../catalog/sql/commit/row-counts.ts';
 import { PROXY_MARK } from '../../../catalog/sql/constants.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../../catalog/statement-settings.ts';
 import { IN_BLOCKS } from '../../../upgrade/readers/sequence-scheme.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { literal } from '../../../runtime/sql-text.ts';
+import { TextSearch } from '../../../runtime/text-search.ts';
 import { GrammarFailure } from '../../../sql/text/grammar.ts';
 import { Words } from '../../../sql/text/words.ts';
-import { withoutPassword } from '../../../sql/schema/role-password.ts';
+import type { StatementFacts } from '../../../sql/schema/statement-facts.ts';
 import { sendPositions } from '../sequences/sequences.ts';
-import { readyForBounds } from '../../../sql/sequences/sequence-bounds.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { AnnouncedDdl } from '../../../ports/schema.ts';
-import { sessionValues } from '../../../sql/session-values.ts';
 import { errorResponse } from '../../../wire/backend-messages.ts';
 import { SelectList } from '../../backend/select-list.ts';
 import type { ClientText } from '../../backend/statements.ts';
@@ -84,13 +84,15 @@ export function* describeDdl(
     if (value !== null) settings[name] = value;
   });
   let statement = known ? bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
-  for (const { start, end, expression } of sessionValues(statement, STATEMENT_SETTINGS).reverse()) {
+  const parts = yield* analyzeText(context, 'sessionValues', statement, STATEMENT_SETTINGS);
+  if (parts instanceof PgError) return errorResponse(parts);
+  for (const { start, end, expression } of parts.reverse()) {
     const query = context.inject(style, `SELECT ${inUtf8(expression)}`);
     yield* answered(query);
     if (query.failed !== undefined) return failureOf(context, query.failed);
     statement = statement.slice(0, start) + fromHex(query.rows[0][0] ?? '') + statement.slice(end);
   }
-  const custom = yield* readCustomSettings(context, style, statement);
+  const custom = mayEvaluate(text.bytes) ? yield* readCustomSettings(context, style, statement) : undefined;
   if (Buffer.isBuffer(custom)) return custom;
   return {
     statement,
@@ -101,12 +103,13 @@ export function* describeDdl(
   };
 }
 
+const EVALUATING = TextSearch.of(/\b(?:add|type|validate|attach|expression)\b/i);
+
 /** Whether a statement may evaluate an expression for the stored rows. */
-function mayEvaluate(statement: string): boolean {
-  if (!/\b(?:add|type|validate|attach|expression)\b/i.test(statement)) return false;
-  const bytes = Buffer.from(statement);
-  const words = new Words(bytes, 0, bytes.length);
-  return words.next() && words.is('alter') && words.next() && (words.is('table') || words.is('domain'));
+function mayEvaluate(text: Buffer): boolean {
+  const words = new Words(text, 0, text.length);
+  const alters = words.next() && words.is('alter') && words.next() && (words.is('table') || words.is('domain'));
+  return alters && EVALUATING.finds(text);
 }
 
 /** Returns the custom settings that a replay of the statement needs, or an ErrorResponse. */
@@ -115,7 +118,6 @@ function* readCustomSettings(
   style: Style,
   statement: string,
 ): Coroutine<AnnouncedDdl['custom'] | Buffer> {
-  if (!mayEvaluate(statement)) return undefined;
   const depends = context.classifier.dependsOnSession;
   const known = literal(`{${typeof depends === 'object' ? depends.names.join(',') : ''}}`);
   const text = `multimaster.from_utf8(pg_catalog.decode('${Buffer.from(statement).toString('hex')}', 'hex'))`;
@@ -187,28 +189,45 @@ const WITHOUT_EVENT_TRIGGERS = refused(
 
 function* announce(context: DdlContext, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.transaction.schema.running = undefined;
-  context.backend.temporary.beginSchemaStatement({ isChanged: yield* concernsTemporary(context, style, text) });
+  const isChanged = yield* concernsTemporary(context, style, text);
+  if (isChanged instanceof PgError) return errorResponse(isChanged);
+  context.backend.temporary.beginSchemaStatement({ isChanged });
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const { standardStrings } = context.link;
-  const redacted = withoutPassword(text.bytes, { encoding: text.encoding, standardStrings });
-  const ddl = yield* describeDdl(context, style, text, redacted?.bytes);
+  const reading = { encoding: text.encoding, standardStrings };
+  const redacted = yield* analyzeText(context, 'withoutPassword', text.bytes, reading);
+  if (redacted instanceof PgError) return errorResponse(redacted);
+  const ddl = yield* describeDdl(context, style, text, redacted && Buffer.from(redacted.bytes));
   if (Buffer.isBuffer(ddl)) return ddl;
-  const use = temporarySchemaUse(ddl);
+  const facts = yield* analyzeText(context, 'statementFacts', ddl.statement);
+  if (facts instanceof PgError) return errorResponse(facts);
+  const use = temporarySchemaUse(ddl, facts);
   if (use === 'creates') return yield* leaveUnannounced(context, style);
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
   const waitError = yield* awaitSchemaChanges(context, style, ddl);
   if (waitError !== undefined) return failureOf(context, errorResponse(waitError));
-  const unsent = yield* sendPositions(context, style, readyForBounds(ddl.statement, 'position_for_bounds'));
+  const unsent = yield* sendPositions(context, style, facts.boundsPositions);
   if (unsent !== undefined) return failureOf(context, unsent);
-  const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement, redacted?.role);
-  const { message, token } = context.ddl.announce(context.ensureGid(), ordinal, ddl);
+  return yield* emitStatement(context, style, ddl, facts, redacted?.role);
+}
+
+function* emitStatement(
+  context: DdlContext,
+  style: Style,
+  ddl: AnnouncedDdl,
+  facts: StatementFacts,
+  passwordRole: string | null | undefined,
+): Coroutine<Buffer | undefined> {
+  const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement, facts, passwordRole);
+  const replayed = { ...ddl, statement: facts.withoutRows ?? ddl.statement };
+  const { message, token } = context.ddl.announce(context.ensureGid(), ordinal, replayed);
   // Hexadecimal is independent of client_encoding and standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
   const announcement = `multimaster.emit_message('pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
   const setToken = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
   const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
-  const bounds = readyForBounds(ddl.statement).map((call) => `${call}::pg_catalog.text`);
+  const bounds = facts.boundsPreparations.map((call) => `${call}::pg_catalog.text`);
   // Earlier functions and DO blocks may have changed catalogs without the proxy's knowledge. Send or refuse those
   // changes first, because afterwards they could not be distinguished from this statement's.
   const columns = new SelectList({
@@ -218,7 +237,7 @@ function* announce(context: DdlContext, style: Style, text: ClientText): Corouti
     noteRoles,
     readyForBounds: bounds.length === 0 ? undefined : `ARRAY[${bounds.join(', ')}]`,
     sendOwners: 'multimaster.tell_owners()',
-    beginEffects: beginEffects(ddl, ordinal),
+    beginEffects: beginEffects(ddl, { ordinal, type: facts.type }),
     roleRows: ROLE_ROWS,
     awaitsSharedObjects:
       `CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ` +
@@ -228,7 +247,7 @@ function* announce(context: DdlContext, style: Style, text: ClientText): Corouti
   yield* answered(query);
   if (query.failed !== undefined) return failureOf(context, query.failed);
   const announced = columns.read(query.rows[0]);
-  if (announced.eventTriggers === 'off' && needsEventTriggers(ddl.statement)) {
+  if (announced.eventTriggers === 'off' && facts.needsEventTriggers) {
     context.hooks.count('refused');
     return errorResponse(WITHOUT_EVENT_TRIGGERS);
   }
@@ -239,12 +258,10 @@ function* announce(context: DdlContext, style: Style, text: ClientText): Corouti
     yield* answered(late);
     if (late.failed !== undefined) return failureOf(context, late.failed);
   }
-  context.transaction.schema.running = { statement: ddl.statement, roleRows: announced.roleRows };
+  context.transaction.schema.running = { statement: ddl.statement, facts, roleRows: announced.roleRows };
   context.takeConflictPriority();
   return undefined;
 }
-
-const isAscii = (bytes: Buffer): boolean => bytes.every((byte) => byte < 0x80);
 
 /** Returns an SQL expression that decodes a client's text on the server, as the proxy does not know every encoding. */
 const asServerReads = ({ bytes, encoding }: ClientText): string =>
@@ -303,6 +320,6 @@ function* endDdl(context: DdlContext, style: Style): Coroutine<Buffer | undefine
   if (running !== undefined) recordNewTable(context, running.statement);
   const changedRoles = running !== undefined && running.roleRows !== ended.roleRows;
   if (changedRoles)
-    failed ??= yield* (replaysRoleChanges(running.statement) ? recordSentRoles : sendSharedObjects)(context, style);
+    failed ??= yield* (running.facts.replaysRoleChanges ? recordSentRoles : sendSharedObjects)(context, style);
   return failed && failureOf(context, failed);
 }

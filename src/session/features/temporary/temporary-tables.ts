@@ -1,9 +1,9 @@
 import type { AnnouncedDdl } from '../../../ports/schema.ts';
 import { PgError } from '../../../runtime/errors.ts';
-import { concernedRelations } from '../../../sql/schema/concerned-relations.ts';
+import { TextSearch } from '../../../runtime/text-search.ts';
 import type { StatementKind } from '../../../sql/kinds.ts';
-import { parse } from '../../../sql/text/parser.ts';
-import { callsTemporary, createsInPath } from '../../../sql/temporary/temporary-tables.ts';
+import type { StatementFacts } from '../../../sql/schema/statement-facts.ts';
+import { analyzeText } from '../../analyze-text.ts';
 import { answered, answeredOrLost } from '../../context.ts';
 import type { BaseContext, ContextWith, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -103,6 +103,7 @@ export function* recordSessionEffects(
   yield* recordDefinition(context, sql, 'session');
 }
 
+const VIEW = TextSearch.of(/\bview\b/i);
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';
 const IS_ORIGIN = `pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.<>) 'replica'`;
 
@@ -111,9 +112,10 @@ const IS_ORIGIN = `pg_catalog.current_setting('session_replication_role') OPERAT
  * relations, so they must not receive its text. If it creates a permanent object, the event triggers send a description
  * of that object instead (catalog/sql/ddl/ddl.sql).
  */
-export function* concernsTemporary(context: BaseContext, style: Style, text: ClientText): Coroutine<boolean> {
+export function* concernsTemporary(context: BaseContext, style: Style, text: ClientText): Coroutine<boolean | PgError> {
   const sql = context.decode(text.bytes, 0, text.bytes.length);
-  const relations = concernedRelations(sql);
+  const relations = yield* analyzeText(context, 'concernedRelations', sql);
+  if (relations instanceof PgError) return relations;
   if (relations.length === 0) return false;
   // DROP TABLE IF EXISTS often precedes CREATE TEMPORARY TABLE. If it finds no table, it is not a schema change. In
   // replica mode it must still be announced, or the event triggers refuse it.
@@ -129,7 +131,7 @@ export function* concernsTemporary(context: BaseContext, style: Style, text: Cli
   );
   yield* answered(query);
   const concerns = query.rows.at(0)?.at(0) === 't';
-  context.backend.temporary.hasViews ||= concerns && /\bview\b/i.test(text.bytes.toString('latin1'));
+  context.backend.temporary.hasViews ||= concerns && VIEW.finds(text.bytes);
   if (concerns) recordTemporaryDdl(context, sql);
   return concerns;
 }
@@ -140,12 +142,10 @@ export function* concernsTemporary(context: BaseContext, style: Style, text: Cli
  * - `creates`: it creates an object there, because pg_temp is first in search_path.
  * - `calls`: it calls a temporary function.
  */
-export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'creates' | 'calls' | undefined {
+export function temporarySchemaUse({ settings }: AnnouncedDdl, facts: StatementFacts): 'creates' | 'calls' | undefined {
   const isFirst = /^\s*"?pg_temp\b/.test(settings['search_path'] ?? '');
-  const only = isFirst || /pg_temp/i.test(statement) ? parse(statement)?.at(0) : undefined;
-  if (only === undefined) return undefined;
-  if (isFirst && createsInPath(only)) return 'creates';
-  return callsTemporary(only.node) ? 'calls' : undefined;
+  if (isFirst && facts.createsInPath) return 'creates';
+  return facts.callsTemporary ? 'calls' : undefined;
 }
 
 /**

@@ -6,7 +6,7 @@ beforeAll(loadParser);
 
 function redact(sql: string, encoding = 'UTF8', standardStrings = true): unknown {
   const found = withoutPassword(Buffer.from(sql, 'latin1'), { encoding, standardStrings });
-  return found && [found.bytes.toString('latin1').trim(), found.role];
+  return found && [Buffer.from(found.bytes).toString('latin1').trim(), found.role];
 }
 
 describe('a role statement without its password', () => {
