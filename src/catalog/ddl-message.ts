@@ -1,7 +1,6 @@
 import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
-import { readyForBounds } from '../sql/sequences/sequence-bounds.ts';
-import { storesRole } from '../sql/schema/stores-role.ts';
+import type { ReplayFacts } from '../sql/schema/replay-facts.ts';
 import { readSequenceScheme, SEQUENCES } from '../upgrade/readers/sequence-scheme.ts';
 import { beginEffects } from './effects.ts';
 import { signed, verified } from './signature.ts';
@@ -93,7 +92,7 @@ export function unverifiedStatement(
  * Returns the SQL that replays a schema statement in the apply session's transaction, and then restores the session's
  * settings.
  */
-export function replayStatements(ddl: DdlStatement): string[] {
+export function replayStatements(ddl: DdlStatement, facts: ReplayFacts): string[] {
   if (ddl.own === true) return [ddl.statement];
   const { scheme, settings: sent } = readSequenceScheme(ddl.settings);
   const { search_path: path = 'pg_catalog, pg_temp', ...others } = sent;
@@ -106,12 +105,12 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const values = settings.map((setting) => `(${setting.map(literal).join(', ')})`).join(', ');
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
   return [
-    `SELECT pg_catalog.set_config('${SEQUENCES}', '${scheme}', true), ${beginEffects(ddl)}`,
+    `SELECT pg_catalog.set_config('${SEQUENCES}', '${scheme}', true), ${beginEffects(ddl, facts.type)}`,
     // The WHERE clause skips settings that this server's version does not have, and those that already have the value.
     // Setting timezone_abbreviations, for example, reads and parses a file.
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting)
      WHERE pg_catalog.current_setting(v.name, true) OPERATOR(pg_catalog.<>) v.setting`,
-    ...(storesRole(ddl.statement) ? unrestricted(ddl, path) : restricted(ddl, path)),
+    ...(facts.storesRole ? unrestricted(ddl, path) : restricted(ddl, path, facts.boundsPreparations)),
     // A null value resets a setting to the value that it had at the start of the session.
     `SELECT pg_catalog.set_config(v.name, NULL, true)
      FROM pg_catalog.unnest(${literal(`{${names}}`)}::pg_catalog.text[]) v (name) WHERE ${exists}`,
@@ -124,11 +123,15 @@ export function replayStatements(ddl: DdlStatement): string[] {
  * from switching back to the proxy's superuser role. That role also sets the custom settings, so that PostgreSQL checks
  * its privileges if a module defines one of them on this server.
  */
-function restricted({ statement, role, sessionRole, custom = {} }: DdlStatement, path: string): string[] {
+function restricted(
+  { statement, role, sessionRole, custom = {} }: DdlStatement,
+  path: string,
+  bounds: readonly string[],
+): string[] {
   const assignments = Object.entries(custom).map(
     (one) => `pg_catalog.set_config(${one.map(literal).join(', ')}, true)`,
   );
-  const statements = [...[...assignments, ...readyForBounds(statement)].map((call) => `SELECT ${call}`), statement];
+  const statements = [...[...assignments, ...bounds].map((call) => `SELECT ${call}`), statement];
   return [
     // run_as() restores all settings, so the statement's effects are passed out as its answer.
     `SELECT pg_catalog.set_config('multimaster.effects', answer, true) IS NULL

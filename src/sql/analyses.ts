@@ -2,6 +2,8 @@
 import { MAX_EXAMINED, MAX_PARSED, THREADS } from './background.ts';
 import { sourceFactsOf } from './routine-source.ts';
 import { concernedRelations } from './schema/concerned-relations.ts';
+import { nestedTextOrError } from './schema/nested-text.ts';
+import { replayFactsOf } from './schema/replay-facts.ts';
 import { withoutPassword } from './schema/role-password.ts';
 import { factsOf } from './schema/statement-facts.ts';
 import { findEffects } from './session-effects.ts';
@@ -18,6 +20,8 @@ export const ANALYSES = {
   withoutPassword: { run: withoutPassword, limit: MAX_PARSED },
   sessionValues: { run: sessionValues, limit: MAX_PARSED },
   statementFacts: { run: factsOf, limit: MAX_PARSED },
+  replayFacts: { run: replayFactsOf, limit: MAX_PARSED },
+  nestedText: { run: nestedTextOrError, limit: MAX_PARSED },
   sourceFacts: { run: sourceFactsOf, limit: MAX_EXAMINED },
   concernsXids: { run: concernsXids, limit: MAX_EXAMINED },
   sessionEffects: {

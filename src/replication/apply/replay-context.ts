@@ -2,7 +2,7 @@ import type { Batching } from './bulk/bulk-changes.ts';
 import type { NewTypes } from './schema/new-types.ts';
 import type { RolePipeline } from './roles/role-pipeline.ts';
 import type { ReplayRole } from './roles/role.ts';
-import type { SchemaRename } from './schema/schema-names.ts';
+import type { SchemaRename } from '../../sql/schema/replay-facts.ts';
 import type { TableCache } from './rows/statements.ts';
 import type { WaivedChecks } from './rows/waived-checks.ts';
 
@@ -27,12 +27,12 @@ export interface ReplayContext {
   readonly waived: WaivedChecks;
   readonly cache: TableCache;
   readonly types: NewTypes;
-  /** Verifies a DDL message and returns the statements to run. Throws a PgError if the signature is invalid. */
-  readonly ddl: (content: Buffer, ordinal: number) => ReplayedDdl;
+  /** Verifies a DDL message and returns the statements to run. Rejects with a PgError if the signature is invalid. */
+  readonly ddl: (content: Buffer, ordinal: number) => Promise<ReplayedDdl>;
   /**
    * Returns the statements to run for DDL that a function executed, and the DDL message to write to this node's WAL.
    */
-  readonly nestedDdl: (body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
+  readonly nestedDdl: (body: Buffer, ordinal: number) => Promise<ReplayedDdl & { readonly message: Buffer }>;
   /** Verifies the signature of a message about sequences, and returns the statements to run. */
   readonly sequences: (content: Buffer) => readonly string[];
   /** Receives the notifications to deliver at commit, as one set for each transaction of a group. */

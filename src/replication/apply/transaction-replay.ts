@@ -487,7 +487,7 @@ export class TransactionReplay {
     // higher ordinal than the previous one, so a copy of an earlier message fails verification.
     const ordinal = Math.max(unverifiedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
-    const ddl = this.#context.ddl(content, ordinal);
+    const ddl = await this.#context.ddl(content, ordinal);
     if (ddl.isSkippable === true) this.#skippable = { ddl, content: Buffer.from(content) };
     else await this.#onStatement(ddl, content);
   }
@@ -501,7 +501,7 @@ export class TransactionReplay {
 
   async #runNestedDdl(body: Buffer): Promise<void> {
     if (!this.#isDecided && !isUtf8(body)) throw notUtf8('a schema statement');
-    const ddl = this.#context.nestedDdl(body, this.#nextOrdinal++);
+    const ddl = await this.#context.nestedDdl(body, this.#nextOrdinal++);
     await this.#onStatement(ddl, ddl.message);
   }
 

@@ -372,8 +372,9 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         originPrefix: 'pgmm_pool_',
         holdOrigin: (connection, name) => holdOrigin(connection, pair.control, name),
         statements: {
-          ddl: () => ({ statements: [], renamed: undefined, runsScript: false }),
-          nestedDdl: () => ({ statements: [], renamed: undefined, runsScript: false, message: Buffer.alloc(0) }),
+          ddl: () => Promise.resolve({ statements: [], renamed: undefined, runsScript: false }),
+          nestedDdl: () =>
+            Promise.resolve({ statements: [], renamed: undefined, runsScript: false, message: Buffer.alloc(0) }),
           sequences: () => [],
         },
         notifications: { addReplayed: () => undefined },

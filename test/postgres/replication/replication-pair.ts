@@ -4,7 +4,7 @@ import { checksumRecord } from '../../../src/commit/checksum.ts';
 import type { SignatureSecrets } from '../../../src/catalog/signature.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import { ApplySession } from '../../../src/replication/apply/apply-session.ts';
-import { runsScript } from '../../../src/replication/apply/schema/extension-scripts.ts';
+import { replayFactsOf } from '../../../src/sql/schema/replay-facts.ts';
 import type { ApplyResult, ApplySessionOptions } from '../../../src/replication/apply/apply-session.ts';
 import type { RecordSource } from '../../../src/replication/apply/pieces.ts';
 import { ControlClient } from '../../../src/postgres/control-client.ts';
@@ -125,11 +125,12 @@ export class ReplicationPair {
       statements: {
         // In these tests a DDL message is not signed, and contains only the SQL text.
         sequences: () => [],
-        ddl: (_gid, content) => ({
-          statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
-          renamed: undefined,
-          runsScript: runsScript(content.toString('utf8')),
-        }),
+        ddl: (_gid, content) =>
+          Promise.resolve({
+            statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
+            renamed: undefined,
+            runsScript: replayFactsOf(content.toString('utf8')).runsScript,
+          }),
         nestedDdl: () => {
           throw new Error('no catalog is installed here');
         },

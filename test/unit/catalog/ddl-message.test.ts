@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { replayFactsOf } from '../../../src/sql/schema/replay-facts.ts';
 import { DdlMessages, replayStatements, unverifiedOrdinal } from '../../../src/catalog/ddl-message.ts';
 
 const messages = new DdlMessages('0123456789abcdef');
@@ -39,12 +40,15 @@ describe('the message of a schema statement', () => {
 describe('replay of a schema statement', () => {
   it('runs it as its role with its settings, and then resets both', () => {
     expect(
-      replayStatements({
-        statement: 'DROP TABLE t',
-        role: `a"b`,
-        sessionRole: 'c',
-        settings: { check_function_bodies: 'on', search_path: 'x, y', DateStyle: `SQL, '\\` },
-      }),
+      replayStatements(
+        {
+          statement: 'DROP TABLE t',
+          role: `a"b`,
+          sessionRole: 'c',
+          settings: { check_function_bodies: 'on', search_path: 'x, y', DateStyle: `SQL, '\\` },
+        },
+        replayFactsOf('DROP TABLE t'),
+      ),
     ).toEqual([
       `SELECT pg_catalog.set_config('multimaster.sequences', 'steps', true), multimaster.begin_effects(NULL, NULL, NULL)`,
       expect.stringContaining(`('DateStyle', E'SQL, ''\\\\')) v (name, setting)`),

@@ -1,5 +1,7 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { readNestedStatement } from '../../../src/catalog/nested-statement.ts';
+import { STATEMENT_SETTINGS } from '../../../src/catalog/statement-settings.ts';
+import { nestedTextOf } from '../../../src/sql/schema/nested-text.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
@@ -8,7 +10,7 @@ const BLOCK = 'PL/pgSQL function inline_code_block line 1 at SQL statement';
 
 function read(more: { stack: string; number?: number; source?: string }, isDecided = false): string {
   const nested = { tag: 'ANY', number: 0, role: 'owner', sessionRole: 'a "b"', settings: {}, ...more };
-  return readNestedStatement(JSON.stringify(nested), isDecided).statement;
+  return nestedTextOf(JSON.stringify(nested), isDecided, STATEMENT_SETTINGS).statement;
 }
 const within = (text: string, callers = BLOCK) => ({ stack: `SQL statement "${text}"${callers && `\n${callers}`}` });
 
@@ -49,12 +51,12 @@ describe('a schema statement inside a function', () => {
     expect(() => read({ stack: `SQL function "f" statement 3`, source })).toThrow('could not determine the text');
   });
 
-  it("has SESSION_USER replaced by the user's name", () => {
+  it("has SESSION_USER replaced by the user's name", async () => {
     expect(read(within(`ALTER TABLE "é" OWNER TO SESSION_USER`))).toBe(`ALTER TABLE "é" OWNER TO "a ""b"""`);
     expect(read(within('GRANT SELECT ON t TO x, session_user, current_user'))).toBe(
       'GRANT SELECT ON t TO x, "a ""b""", current_user',
     );
-    const { role, sessionRole } = readNestedStatement(
+    const { role, sessionRole } = await readNestedStatement(
       JSON.stringify({
         ...within('DROP TABLE t'),
         tag: 'DROP TABLE',

@@ -1,15 +1,6 @@
 import { literal, quote } from '../../../runtime/sql-text.ts';
-import { parse } from '../../../sql/text/parser.ts';
 import type { ServerConnection } from '../../../postgres/connection.ts';
-import { isOneOf, type StatementType } from '../../../sql/text/tree.ts';
 import type { Relation } from '../../pgoutput/messages.ts';
-
-const STATEMENTS: readonly StatementType[] = ['CreateExtensionStmt', 'AlterExtensionStmt'];
-
-/** Whether a schema statement runs the script of an extension, which may fill the extension's own tables. */
-export function runsScript(statement: string): boolean {
-  return /\bextension\b/i.test(statement) && isOneOf(parse(statement)?.at(0)?.name, STATEMENTS);
-}
 
 /**
  * Identifies the row changes that an extension's script made on the origin. Replay skips them, because the script runs

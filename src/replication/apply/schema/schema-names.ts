@@ -1,18 +1,4 @@
-import { parse } from '../../../sql/text/parser.ts';
-
-export interface SchemaRename {
-  readonly from: string;
-  readonly to: string;
-}
-
-/** Returns the old and new name of an ALTER SCHEMA ... RENAME TO, or undefined for any other statement. */
-export function schemaRename(statement: string): SchemaRename | undefined {
-  // This cheap test avoids parsing most statements, including some that are nested too deeply for the parser.
-  if (!/\bschema\b/i.test(statement)) return undefined;
-  const only = parse(statement)?.at(0);
-  if (only?.name !== 'RenameStmt' || only.node.renameType !== 'OBJECT_SCHEMA') return undefined;
-  return { from: only.node.subname ?? '', to: only.node.newname ?? '' };
-}
+import type { SchemaRename } from '../../../sql/schema/replay-facts.ts';
 
 /** Tracks the schemas that one transaction has renamed. */
 export class SchemaNames {

@@ -1,13 +1,10 @@
 import { DdlMessages, replayStatements, type DdlStatement } from '../../../catalog/ddl-message.ts';
-import { isSkippable } from '../../../catalog/effects.ts';
 import { readNestedStatement } from '../../../catalog/nested-statement.ts';
 import { SequenceMessages } from '../../../catalog/sequence-message.ts';
 import { withAnySecret, type SignatureSecrets } from '../../../catalog/signature.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import type { Gid } from '../../../runtime/ids.ts';
-import { withoutRows } from '../../../sql/schema/without-rows.ts';
-import { runsScript } from './extension-scripts.ts';
-import { schemaRename } from './schema-names.ts';
+import { analyze } from '../../../sql/analyses.ts';
 import type { ReplayedDdl } from '../replay-context.ts';
 
 /**
@@ -34,12 +31,12 @@ export class SignedStatements {
     return isDecided ? this.#secrets.known : this.#secrets.forUndecided(gid);
   }
 
-  ddl(gid: Gid, content: Buffer, ordinal: number, isDecided: boolean): ReplayedDdl {
+  async ddl(gid: Gid, content: Buffer, ordinal: number, isDecided: boolean): Promise<ReplayedDdl> {
     const secrets = this.#secretsFor(gid, isDecided);
     const ddl = withAnySecret(secrets, (secret) => new DdlMessages(secret).decode(content, gid, ordinal));
     if (ddl !== undefined) {
       if (ddl.own === true) this.#onOwn(gid, ddl.statement);
-      return replayed(ddl);
+      return await replayed(ddl);
     }
     throw new PgError('42501', 'a schema change was not announced by a proxy of this cluster', {
       detail: `Statement ${ordinal + 1} of transaction "${gid}" has no valid signature.`,
@@ -50,9 +47,17 @@ export class SignedStatements {
    * Decodes the record of a schema statement that ran inside a function. Also returns the statement as a signed DDL
    * message. The replay writes that message to the WAL, for nodes that later catch up from this node.
    */
-  nestedDdl(gid: Gid, body: Buffer, ordinal: number, isDecided: boolean): ReplayedDdl & { readonly message: Buffer } {
-    const ddl = readNestedStatement(body.toString(), isDecided);
-    return { ...replayed(ddl), message: Buffer.from(new DdlMessages(this.#secrets.signing).encode(gid, ordinal, ddl)) };
+  async nestedDdl(
+    gid: Gid,
+    body: Buffer,
+    ordinal: number,
+    isDecided: boolean,
+  ): Promise<ReplayedDdl & { readonly message: Buffer }> {
+    const ddl = await readNestedStatement(body.toString(), isDecided);
+    return {
+      ...(await replayed(ddl)),
+      message: Buffer.from(new DdlMessages(this.#secrets.signing).encode(gid, ordinal, ddl)),
+    };
   }
 
   sequences(gid: Gid, content: Buffer, isDecided: boolean): readonly string[] {
@@ -73,10 +78,9 @@ export class SignedStatements {
  * replicated separately. The clause is added here because the origin does not add it to a statement that ran inside a
  * function.
  */
-const replayed = (ddl: DdlStatement): ReplayedDdl => ({
-  statements: replayStatements({ ...ddl, statement: withoutRows(ddl.statement) }),
-  renamed: schemaRename(ddl.statement),
-  runsScript: runsScript(ddl.statement),
-  recordsEffects: ddl.own !== true,
-  isSkippable: isSkippable(ddl.statement),
-});
+async function replayed(ddl: DdlStatement): Promise<ReplayedDdl> {
+  const facts = await analyze('replayFacts', [ddl.statement]);
+  const { renamed, runsScript, isSkippable, withoutRows: statement = ddl.statement } = facts;
+  const statements = replayStatements({ ...ddl, statement }, facts);
+  return { statements, renamed, runsScript, recordsEffects: ddl.own !== true, isSkippable };
+}

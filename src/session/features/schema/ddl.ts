@@ -237,7 +237,7 @@ function* emitStatement(
     noteRoles,
     readyForBounds: bounds.length === 0 ? undefined : `ARRAY[${bounds.join(', ')}]`,
     sendOwners: 'multimaster.tell_owners()',
-    beginEffects: beginEffects(ddl, { ordinal, type: facts.type }),
+    beginEffects: beginEffects(ddl, facts.type, ordinal),
     roleRows: ROLE_ROWS,
     awaitsSharedObjects:
       `CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ` +

@@ -1,5 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
-import { SchemaNames, schemaRename } from '../../../../../src/replication/apply/schema/schema-names.ts';
+import { schemaRename } from '../../../../../src/sql/schema/replay-facts.ts';
+import { SchemaNames } from '../../../../../src/replication/apply/schema/schema-names.ts';
 import { loadParser } from '../../../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
