@@ -173,6 +173,14 @@ describe.each([
       ...ADD_TABLES,
       ADD_LARGE_OBJECTS,
     ]);
+    // The added sequences get their keys in the background, in transactions that node 2 replays.
+    const withoutKey = `SELECT FROM pg_sequence
+        WHERE seqrelid NOT IN (SELECT sequence::oid FROM multimaster.sequence_key) LIMIT 1`;
+    for (const node of NODES)
+      await vi.waitUntil(async () => (await queryOnce(cluster.node(node).postgresUri, withoutKey)).length === 0, {
+        timeout: 180_000,
+        interval: 500,
+      });
     await configure(LOG_ROW_READS);
   }, 300_000);
 
@@ -211,14 +219,6 @@ describe.each([
     // The models lack the tables that were added directly. A job ends only after every node has loaded them.
     beforeAll(async () => {
       await throughProxy(['CREATE INDEX CONCURRENTLY ON emptied (id)']);
-      // The added sequences get their keys in the background, in transactions that node 2 replays.
-      const withoutKey = `SELECT FROM pg_sequence
-        WHERE seqrelid NOT IN (SELECT sequence::oid FROM multimaster.sequence_key) LIMIT 1`;
-      for (const node of NODES)
-        await vi.waitUntil(async () => (await queryOnce(cluster.node(node).postgresUri, withoutKey)).length === 0, {
-          timeout: 180_000,
-          interval: 500,
-        });
       // Each node also reads the added sequences, in the background. A statement that may use any waits for that.
       for (const node of NODES.toReversed())
         await inNewSession(cluster.node(node).uri, ['ALTER TABLE emptied ALTER id SET STATISTICS -1']);
