@@ -126,11 +126,19 @@ export class Offers {
     const key = this.#core.keyOf(name);
     const offer = key && this.#core.offerOf(key);
     if (key === undefined || offer === undefined) return undefined;
-    return this.#options.spool.read(key, offset, Math.min(limit, offer.length - offset)).then((piece) => {
-      // After a rollback during the read, other changes may have overwritten these.
-      if (this.#core.keyOf(name) === undefined) throw new Error('they were rolled back');
-      return piece;
-    });
+    return this.#options.spool.read(key, offset, Math.min(limit, offer.length - offset)).then(
+      (piece) => {
+        // After a rollback during the read, other changes may have overwritten these.
+        if (this.#core.keyOf(name) === undefined) throw new Error('they were rolled back');
+        return piece;
+      },
+      (error: unknown) => {
+        // The transaction's key changes to its gid, which can happen while the read waits for the disk.
+        const again = this.#core.keyOf(name) === key ? undefined : this.read(name, offset, limit);
+        if (again === undefined) throw error;
+        return again;
+      },
+    );
   }
 
   /** Saves the step for the many small transactions that pass through the spool while nothing is offered. */

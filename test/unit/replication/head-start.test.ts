@@ -78,7 +78,8 @@ describe('the offers of an origin', () => {
     }
     const abort = (xid: number): unknown => streams.abort(message('A', [TOP, xid]), 0);
     const isTentative = (): boolean => offers.isTentative(streams.find(TOP)!);
-    return { offers, offered, withdrawn, aborted, block, abort, isTentative };
+    const keyOfTop = (): Gid => streams.find(TOP)!.name;
+    return { offers, offered, withdrawn, aborted, block, abort, isTentative, keyOfTop };
   }
 
   it('keep a margin in a subtransaction, and survive a rollback within it', async () => {
@@ -105,6 +106,14 @@ describe('the offers of an origin', () => {
     expect(offers.read(offered[1].name, 0, 1)).toBeUndefined();
     expect(offered[2].length).toBe(5 * RECORD);
     expect((await offers.read(offered[2].name, 3 * RECORD, 1 << 20))?.bytes).toHaveLength(2 * RECORD);
+  });
+
+  it('are read to the end if the transaction gets its gid before they are on disk', async () => {
+    const { offers, offered, block, keyOfTop } = await setUp();
+    await block(TOP, 3);
+    const read = offers.read(offered[0].name, 0, 1 << 20);
+    offers.store.rename(keyOfTop(), 'gid' as Gid);
+    expect((await read)?.bytes).toHaveLength(3 * RECORD);
   });
 
   it('omit rows whose rollback the decoder has not read yet', async () => {
