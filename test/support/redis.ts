@@ -112,8 +112,9 @@ export class TestRedis {
   }
 }
 
-/** Whether the error is a reply from Redis, which proves that the server is running. */
-const isReply = (error: unknown): boolean => (error as Error).name === 'ReplyError';
+/** Whether the error is a reply from a Redis that has loaded its data. */
+const isReply = (error: unknown): boolean =>
+  (error as Error).name === 'ReplyError' && !(error as Error).message.startsWith('LOADING');
 
 function program(): string {
   for (const dir of (process.env['PATH'] ?? '').split(delimiter)) {
