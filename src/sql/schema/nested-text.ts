@@ -37,7 +37,8 @@ type NestedText = Pick<NestedStatement, 'role' | 'settings' | 'custom'> & { read
 /**
  * Converts a NestedStatement, given as JSON, into a statement to replay. Throws a PgError if the text of the statement
  * cannot be determined with certainty, so that replay never runs the wrong statement. The limits of
- * schema statements apply unless the transaction `isDecided`, and so can no longer be refused. `sent` names the settings that a replay gets.
+ * schema statements apply unless the transaction `isDecided`, and so can no longer be refused.
+ * `sent` names the settings that a replay gets.
  */
 export function nestedTextOf(body: string, isDecided: boolean, sent: readonly string[]): NestedText {
   const nested = JSON.parse(body) as NestedStatement;

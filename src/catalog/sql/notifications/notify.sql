@@ -7,8 +7,8 @@
 
 -- @install
 
--- Views, rules and defaults that are older than the installation have the OID of the built-in pg_notify(). That function
--- gets the suffix `_original`, and a body that calls the wrapper. A copy with the suffix `_here` has the C code.
+-- Views, rules and defaults that are older than the installation have the OID of the built-in pg_notify(). It gets
+-- the suffix `_original`, and a body that calls the wrapper. A copy with the suffix `_here` has the C code.
 DO $do$
 BEGIN
   IF (SELECT p.proname FROM pg_proc p WHERE p.oid = {{built_in_notify}}) <> 'pg_notify_original' THEN
