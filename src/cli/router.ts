@@ -24,6 +24,7 @@ interface Flags {
   readonly metrics?: Address;
   readonly policy: Policy;
   readonly repeat: boolean;
+  readonly repeatWrites?: true;
   readonly repeatBuffer: number;
   readonly timeout: number;
   readonly nodeTimeout: number;
@@ -46,6 +47,9 @@ export function routerCommand(): Command {
     .option('--metrics <address>', 'PORT or HOST:PORT for /metrics, /sessions, /healthz and /readyz', ownAddress)
     .addOption(new Option('--policy <policy>', 'where sessions run').choices(POLICIES).default('one'))
     .option('--no-repeat', 'fail an interrupted transaction with 40001 instead of running it again')
+    .addOption(
+      new Option('--repeat-writes', 'also run a block again that loses the locks of its writes').conflicts('repeat'),
+    )
     .addOption(withDefault('--repeat-buffer <size>', 'largest transaction to run again', bufferSize, '1MB'))
     .addOption(withDefault('--timeout <time>', 'how long a session waits for a node', duration, '30s'))
     .addOption(withDefault('--node-timeout <time>', 'how long a node may be silent', duration, '3s'))
@@ -85,7 +89,7 @@ function optionsOf(seeds: readonly Address[], flags: Flags, log: Logger): Router
     log,
     listen: { ...listen, socketDirectory },
     metricsAddress: flags.metrics,
-    repeats: flags.repeat,
+    repeats: flags.repeatWrites ? 'writes' : flags.repeat ? 'unlocked' : 'nothing',
     repeatBytes: flags.repeatBuffer,
     tls: nodeTls(flags, log),
     clientTls: clientTls(flags),

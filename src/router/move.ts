@@ -8,7 +8,7 @@ import { findNode, NoNode, type Search } from './attempts.ts';
 import type { Connection, Conversation } from './core/conversation.ts';
 import type { Interruption } from './core/failures.ts';
 import type { Endpoint, Members } from './core/members.ts';
-import type { Plan } from './core/plan.ts';
+import type { Plan, Repetition } from './core/plan.ts';
 import { acceptsWrites, describe, isTransient, type Upstream } from './login.ts';
 import { formerDefaults } from './login-settings.ts';
 import type { RouterMetrics } from './metrics.ts';
@@ -26,7 +26,7 @@ export interface Shared {
   readonly tls: NodeTls | undefined;
   /** The milliseconds for which a session waits for a node. */
   readonly timeout: number;
-  readonly repeats: boolean;
+  readonly repeats: Repetition;
   readonly repeatBytes: number;
   readonly metrics: RouterMetrics;
   readonly passwords: Passwords;

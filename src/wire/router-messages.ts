@@ -153,6 +153,6 @@ export function readRouterMessage(bytes: Buffer): ToRouter | FromRouter {
 }
 
 export const NODE_LOST = new PgError('40001', 'could not serialize access because the connection to a node was lost', {
-  detail: 'The transaction was rolled back, and the router could not run it again with the same results.',
+  detail: 'The transaction was rolled back, and the router could not run it again with the same results and locks.',
   hint: 'The transaction might succeed if retried.',
 });

@@ -29,7 +29,8 @@ export interface RoutedTarget extends Target {
 
 export async function throughRouter(cluster: RunningCluster, direct: Target): Promise<RoutedTarget> {
   const taps = SESSIONS.map((node) => new Tap(addressOf(cluster, node).port));
-  const router = await startRouter(cluster, { seeds: await Promise.all(taps.map((tap) => tap.listen())) });
+  const seeds = await Promise.all(taps.map((tap) => tap.listen()));
+  const router = await startRouter(cluster, { seeds, repeats: 'writes' });
 
   async function restore(): Promise<void> {
     await Promise.all(taps.map((tap) => tap.restore()));

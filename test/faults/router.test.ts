@@ -86,8 +86,9 @@ const FAULTS: [string, () => Promise<unknown>, () => Promise<unknown>][] = [
 ];
 
 describe('a router', { timeout: 600_000 }, () => {
-  it.each(FAULTS)('keeps its sessions and their writes when their node %s', async (_, begin, end) => {
-    const router = await start();
+  it.each(FAULTS)('keeps its sessions and their writes when their node %s', async (fault, begin, end) => {
+    // A drain interrupts no block, so it needs no repetition.
+    const router = await start(fault === 'drains' ? {} : { repeats: 'writes' });
     await router.hasNodes(3);
     const clients = await Promise.all([0, 1, 2, 3].map(() => router.connect()));
     for (const [me, client] of clients.entries()) await client.query(`SET a.tenant = ${me}`);

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { expect, it } from 'vitest';
 import { Conversation } from '../../src/router/core/conversation.ts';
+import type { Repetition } from '../../src/router/core/plan.ts';
 import { commandComplete, errorResponse, message, readyForQuery, textRow } from '../../src/wire/backend-messages.ts';
 import { asPiece } from '../../src/wire/message-splitter.ts';
 import { ACKNOWLEDGMENT, NODE_LOST, routerMessage } from '../../src/wire/router-messages.ts';
@@ -15,15 +16,19 @@ const FAULTS = [
   'forgets the failed block',
   'loses a cancel request',
   'does not report a lock',
+  'hides the locks of a write',
 ] as const;
 type Fault = (typeof FAULTS)[number];
 
-const NO_SNAPSHOT = [...Buffer.from('312C33')].map((type) => message(type, Buffer.alloc(0))).concat(readyForQuery('T'));
+const emptyMessages = (types: string) => [...Buffer.from(types)].map((type) => message(type, Buffer.alloc(0)));
+/** The answers to the router's check of a repeated block. */
+const [MAY_CONTINUE, MUST_FAIL] = ['312C33', '312DC33'].map((types) => [...emptyMessages(types), readyForQuery('T')]);
 const CONNECTION = { parameters: new Map<string, string>() };
 
 interface Cluster {
   readonly rng: Rng;
   readonly fault: Fault | undefined;
+  readonly repeats: Repetition;
   readonly rows: string[];
   /** The outcome by gid, or undefined while the commit is in progress. */
   readonly outcomes: (boolean | undefined)[];
@@ -38,6 +43,7 @@ class Node {
   readonly output: Buffer[] = [];
   block: string[] | 'failed' | undefined;
   #holdsLock = false;
+  #isAskedForLocks = false;
   #commit: { gid: number; rows: string[]; reply: Buffer[] } | undefined;
   readonly #cluster: Cluster;
 
@@ -49,11 +55,13 @@ class Node {
     const { fault, rows, outcomes } = this.#cluster;
     const at = this.input.indexOf(ACKNOWLEDGMENT);
     if (at >= 0) this.input.splice(at, 1);
-    // The client sends only Query messages. The others ask whether the block has a snapshot.
+    // The client sends only Query messages. The others ask whether the block has a snapshot or locks.
     const type = this.input.at(0)?.[0] ?? 0x51;
     if (this.#commit === undefined && type !== 0x51) {
+      this.#isAskedForLocks ||= this.input[0].includes('pg_lock_status') && fault !== 'hides the locks of a write';
       this.input.shift();
-      return void this.output.push(...(type === 0x53 ? NO_SNAPSHOT : []));
+      const mustFail = this.#isAskedForLocks && this.block?.length !== 0;
+      return void this.output.push(...(type !== 0x53 ? [] : mustFail ? MUST_FAIL : MAY_CONTINUE));
     }
     if (this.#commit === undefined) return this.#run(this.input.shift()?.toString('utf8', 5).slice(0, -1));
     if (at < 0 && fault !== 'commits without acknowledgment') return;
@@ -68,14 +76,14 @@ class Node {
     if (this.#commit !== undefined) this.#cluster.outcomes[this.#commit.gid] = false;
   }
 
-  /** A statement in a block can take a lock in one run and not in another, as a trigger does. */
+  /** Beside its row lock, a write can take an advisory lock in one run and not in another, as a trigger does. */
   #mayLock(row: string, message: Buffer): void {
-    const { rng, fault, guarded } = this.#cluster;
+    const { rng, fault, guarded, repeats } = this.#cluster;
     if (!this.#holdsLock && rng.chance(0.15)) {
       this.#holdsLock = true;
       if (fault !== 'does not report a lock') this.output.push(routerMessage({ t: 'hazard', hazard: 'lock' }));
     }
-    if (this.#holdsLock) guarded.set(message, { row, node: this });
+    if (this.#holdsLock || repeats !== 'writes') guarded.set(message, { row, node: this });
   }
 
   #run(sql: string | undefined): void {
@@ -116,12 +124,13 @@ function acknowledgedIn(replies: readonly Buffer[]): string[] {
 /** Returns the plans of the moves. Throws unless exactly the acknowledged rows are committed, once and in order. */
 function simulate(seed: number, fault?: Fault): string[] {
   const rng = new Rng(seed);
-  const cluster: Cluster = { rng, fault, rows: [], outcomes: [], guarded: new Map(), origins: new Map() };
+  const repeats = rng.pick<Repetition>(['nothing', 'unlocked', 'unlocked', 'writes', 'writes']);
+  const cluster: Cluster = { rng, fault, repeats, rows: [], outcomes: [], guarded: new Map(), origins: new Map() };
   const insert = (n: number) => `${n}${rng.pick(['', '', '?'])}`;
   const script = Array.from({ length: 12 }, (_, n) =>
     rng.chance(0.5) ? insert(2 * n) : ['BEGIN', insert(2 * n), insert(2 * n + 1), 'COMMIT'],
   ).flat();
-  const options = { repeats: rng.chance(0.8), repeatBytes: rng.pick([5000, 1e6]) };
+  const options = { repeats, repeatBytes: rng.pick([5000, 1e6]) };
   const core = new Conversation(options, CONNECTION.parameters, { settings: {}, parsed: [], commands: [] });
   const [depth, plans] = [rng.pick([1, 1, 4]), [] as string[]];
   const [toClient, toNode]: Buffer[][] = [[], []];

@@ -8,11 +8,11 @@ import { routerMessage, type CommitIntent, type Hazard, type SessionState } from
 import { isAsynchronous } from '../../wire/server-stream.ts';
 import { ClientOutput } from './client-output.ts';
 import { Departure } from './departure.ts';
-import { checkSnapshot } from './exchanges.ts';
+import { checkBlock } from './exchanges.ts';
 import { failureIn, type Interruption } from './failures.ts';
 import { Journal, type Request } from './journal.ts';
 import { NodeChannel } from './node-channel.ts';
-import { CANCELLED, finalError, obstacleOf, planMove, type Plan } from './plan.ts';
+import { CANCELLED, finalError, obstacleOf, planMove, type Plan, type Repetition } from './plan.ts';
 import { isSameReply } from './replies.ts';
 import type { Statement } from './statements.ts';
 
@@ -25,7 +25,7 @@ const LEAVE = routerMessage({ t: 'leave' });
 export interface ConversationOptions {
   /** The bytes that are kept of a transaction block, and of one request with its reply. */
   readonly repeatBytes: number;
-  readonly repeats: boolean;
+  readonly repeats: Repetition;
 }
 
 /** A connection on which a session continues. */
@@ -55,7 +55,7 @@ type Phase =
    * replies that the client has received and the new node has yet to repeat, last first.
    */
   | { readonly type: 'repeating block' | 'repeating request'; readonly expected: Buffer[] }
-  /** The new node is asked whether the repeated block keeps a snapshot, which is then not the client's. */
+  /** The new node is asked whether the repeated block has a snapshot or locks, which are then not the client's. */
   | { readonly type: 'checking block' }
   /** The router has failed the first outstanding request itself, and discards the rest of it. */
   | { readonly type: 'skipping request' };
@@ -132,7 +132,8 @@ export class Conversation {
 
   get plan(): Plan {
     if (this.#client.isWithinMessage) return { type: 'end', error: this.errorFor('A long row was in transit.') };
-    return planMove(this.#journal, this.#state, this.#options.repeats && this.interruption?.type !== 'diverged');
+    const repeats = this.interruption?.type === 'diverged' ? 'nothing' : this.#options.repeats;
+    return planMove(this.#journal, this.#state, repeats);
   }
 
   errorFor(reason: string): PgError {
@@ -308,12 +309,12 @@ export class Conversation {
   }
 
   #checkBlock(): void {
-    if (!this.#journal.mayHaveSnapshot) return this.#repeatRequests();
+    if (!this.#journal.hasRunQuery) return this.#repeatRequests();
     this.#phase = { type: 'checking block' };
     this.#node.begin(
-      checkSnapshot((keepsSnapshot) => {
+      checkBlock(this.#options.repeats, (mustFail) => {
         this.#phase = FORWARDING;
-        if (keepsSnapshot) this.#interrupt({ type: 'diverged' });
+        if (mustFail) this.#interrupt({ type: 'diverged' });
         else this.#repeatRequests();
       }),
     );

@@ -5,6 +5,7 @@ import { Backend } from '../../wire/codes.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { closeStatement, describeStatement, parseStatement } from '../../wire/statement-messages.ts';
+import type { Repetition } from './plan.ts';
 import { columnsOf } from './replies.ts';
 import type { Statement } from './statements.ts';
 
@@ -71,11 +72,20 @@ const KEEPS_SNAPSHOT = `SELECT WHERE pg_catalog.current_setting('transaction_iso
     OPERATOR(pg_catalog.<>) ALL ('{read committed,read uncommitted}')
   OR EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE name OPERATOR(pg_catalog.<>) ALL ('{"",${OWN_NAME}}'))`;
 
-/** Asks whether the open transaction's later statements may read with an earlier snapshot. An error counts as yes. */
-export function* checkSnapshot(done: (keepsSnapshot: boolean) => void): Exchange {
+/** Any code that writes or locks a row first locks its table in a stronger mode than a reader's. */
+const HOLDS_LOCKS = `EXISTS (SELECT FROM pg_catalog.pg_lock_status()
+  WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND locktype OPERATOR(pg_catalog.<>) 'virtualxid'
+    AND mode OPERATOR(pg_catalog.<>) 'AccessShareLock')`;
+
+/**
+ * Asks whether a repeated block must fail: if its later statements may read with an earlier snapshot, or if it has
+ * locks that it was not allowed to lose. An error counts as yes.
+ */
+export function* checkBlock(repeats: Repetition, done: (mustFail: boolean) => void): Exchange {
   const writer = new FrontendWriter(256);
+  const query = repeats === 'writes' ? KEEPS_SNAPSHOT : `${KEEPS_SNAPSHOT} OR ${HOLDS_LOCKS}`;
   const replies = yield [
-    ...[CLOSE_OWN, parseStatement(OWN_NAME, KEEPS_SNAPSHOT), writer.bindPortal(OWN_NAME, OWN_NAME).take()],
+    ...[CLOSE_OWN, parseStatement(OWN_NAME, query), writer.bindPortal(OWN_NAME, OWN_NAME).take()],
     ...[writer.execute(OWN_NAME).take(), writer.closePortal(OWN_NAME).take(), CLOSE_OWN, writer.sync().take()],
   ];
   done((find(replies, Backend.dataRow) ?? find(replies, Backend.error)) !== undefined);

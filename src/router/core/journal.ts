@@ -11,6 +11,8 @@ const WINDOW = 64 * 1024;
 
 /** The tags of the commands that take no snapshot for their transaction. */
 const WITHOUT_SNAPSHOT = /^(?:BEGIN|START|SET|RESET|SHOW|SAVEPOINT|RELEASE)\b/;
+/** The tags of the commands that lock their table for writing. */
+const WRITING = /^(?:INSERT|UPDATE|DELETE|MERGE)\b/;
 
 /** A client's messages that one ReadyForQuery answers. */
 export class Request {
@@ -56,9 +58,25 @@ export class Request {
 
   /** Whether the client has received the end of a statement that may have taken a snapshot. */
   get hasRunQuery(): boolean {
-    return this.seen.some(
-      (one) => one[0] === Backend.commandComplete && !WITHOUT_SNAPSHOT.test(one.toString('latin1', 5)),
-    );
+    return this.#hasSeen(Backend.functionCallResponse) || this.#tags.some((tag) => !WITHOUT_SNAPSHOT.test(tag));
+  }
+
+  /** Whether a command tag has shown a write. A function can write without that. */
+  get hasWritten(): boolean {
+    return this.#tags.some((tag) => WRITING.test(tag));
+  }
+
+  /** Whether the client has received any result of a statement. */
+  get hasResults(): boolean {
+    return this.#hasSeen(Backend.dataRow) || this.#hasSeen(Backend.copyData) || this.hasRunQuery;
+  }
+
+  get #tags(): string[] {
+    return this.seen.filter(([type]) => type === Backend.commandComplete).map((one) => one.toString('latin1', 5));
+  }
+
+  #hasSeen(type: number): boolean {
+    return this.seen.some((one) => one[0] === type);
   }
 
   /** Whether the client's next message, of this type, belongs to this request. */
@@ -97,8 +115,8 @@ export class Journal {
     return this.outstanding.at(0);
   }
 
-  /** Whether the answered requests may have taken a snapshot. */
-  get mayHaveSnapshot(): boolean {
+  /** Whether the answered requests may have taken a snapshot or a lock. */
+  get hasRunQuery(): boolean {
     return this.answered?.some(({ hasRunQuery }) => hasRunQuery) === true;
   }
 

@@ -19,6 +19,13 @@ export type Plan =
     }
   | { readonly type: 'end'; readonly error: PgError };
 
+/**
+ * What may run again. Between its two runs a transaction has no locks, and another can take them and commit. With
+ * `unlocked`, a transaction therefore runs again only if its client cannot know of a lock. With `writes`, it may lose
+ * the locks that its writes have taken implicitly.
+ */
+export type Repetition = 'nothing' | 'unlocked' | 'writes';
+
 const cannotMove = (detail: string): PgError =>
   new PgError('57P01', 'terminating connection because its node is unavailable and the session cannot move', {
     severity: 'FATAL',
@@ -62,8 +69,16 @@ export function obstacleOf(journal: Journal, state: SessionState): string | unde
 const showsSnapshot = (journal: Journal, head: Request): boolean =>
   (journal.isInBlock && head.hasRunQuery) || head.seen.some(([type]) => type === Backend.portalSuspended);
 
-/** `mayRepeat` is false if that is turned off, or if a repetition has already given other results. */
-export function planMove(journal: Journal, reported: SessionState, mayRepeat: boolean): Plan {
+/**
+ * Whether the client may rely on the locks of a write. For answered requests, the new node is asked as well. That is
+ * impossible in the middle of a request, so there any result counts, unless the transaction ends without the client.
+ */
+function mayKnowOfWrite({ answered = [], head, isInBlock }: Journal): boolean {
+  if (answered.some(({ hasWritten }) => hasWritten)) return true;
+  return head !== undefined && (isInBlock || head.isInteractive || !head.isClosed) && head.hasResults;
+}
+
+export function planMove(journal: Journal, reported: SessionState, repeats: Repetition): Plan {
   const { head, outstanding, answered, status } = journal;
   const end = (reason: string): Plan => ({ type: 'end', error: finalError(journal, reason) });
   const obstacle = obstacleOf(journal, reported) ?? (head?.mayHaveCommitted === true ? UNMATCHED : undefined);
@@ -80,6 +95,7 @@ export function planMove(journal: Journal, reported: SessionState, mayRepeat: bo
     answered !== undefined &&
     outstanding.every(canSend) &&
     !(head && (head.isRepeated || showsSnapshot(journal, head)));
+  const mayRepeat = repeats === 'writes' || (repeats === 'unlocked' && !mayKnowOfWrite(journal));
   if (mayRepeat && isRepeatable && !hazards.has('lock') && !hazards.has('external')) return { type: 'repeat', state };
 
   if (journal.isInBlock && mayActExternally(journal)) return end(EXTERNAL);

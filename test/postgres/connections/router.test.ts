@@ -74,7 +74,7 @@ beforeAll(async () => {
   await direct(SCHEMA);
   taps = [1, 2, 3].map((node) => new Tap(addressOf(cluster, node).port));
   seeds = await Promise.all(taps.map((tap) => tap.listen()));
-  router = await startRouter(cluster, { seeds });
+  router = await startRouter(cluster, { seeds, repeats: 'writes' });
 });
 
 const restore = () => Promise.all(taps.map((tap) => tap.restore()));
@@ -823,7 +823,7 @@ describe('an open transaction', () => {
   });
 
   it('gets 40001 with --no-repeat', async () => {
-    const strict = await startRouter(cluster, { seeds, repeats: false });
+    const strict = await startRouter(cluster, { seeds, repeats: 'nothing' });
     onTestFinished(() => strict.stop());
     const client = await raw(strict.port);
     await client.query('BEGIN');
@@ -832,6 +832,86 @@ describe('an open transaction', () => {
     await strict.allCanMove();
     cutReply('SELECT 1');
     expect(await client.query('TABLE one')).toEqual(['E ERROR 40001', 'Z I']);
+  });
+});
+
+describe('without --repeat-writes', () => {
+  let repeating: TestRouter;
+
+  beforeAll(async () => {
+    repeating = router;
+    router = await startRouter(cluster, { seeds });
+    await direct(`CREATE SCHEMA mutex; CREATE TABLE mutex.row AS SELECT 0 AS n; CREATE TABLE mutex.key (n int UNIQUE);
+      CREATE FUNCTION mutex.write() RETURNS void LANGUAGE sql AS 'UPDATE mutex.row SET n = n';
+      CREATE FUNCTION mutex.call(name text) RETURNS void LANGUAGE plpgsql AS
+        $$ BEGIN EXECUTE format('SELECT mutex.%I()', name); END $$;
+      CREATE FUNCTION mutex.lock_row() RETURNS void LANGUAGE sql AS 'SELECT FROM mutex.row FOR UPDATE';
+      CREATE FUNCTION mutex.lock_table() RETURNS void LANGUAGE sql AS 'LOCK mutex.row IN SHARE MODE'`);
+    return async () => {
+      await router.stop();
+      router = repeating;
+      await direct('DROP SCHEMA mutex CASCADE');
+    };
+  });
+
+  it('two transactions that have held one row lock at the same time do not both commit', async () => {
+    const client = await raw();
+    await client.query('BEGIN; UPDATE mutex.row SET n = 1');
+    await router.allCanMove();
+    for (const tap of taps) tap.lose();
+    await direct('UPDATE mutex.row SET n = 2');
+    await restore();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+    expect(await client.query('TABLE mutex.row')).toContain('D |2');
+  });
+
+  it.each([
+    'INSERT INTO mutex.key VALUES (1)',
+    'WITH gone AS (DELETE FROM mutex.row RETURNING 1) TABLE gone',
+    'SELECT mutex.write()',
+    'DO $$ BEGIN PERFORM mutex.write(); END $$',
+    `SELECT mutex.call('lock_row')`,
+    `SELECT mutex.call('lock_table')`,
+    'TRUNCATE mutex.key',
+    'COPY (UPDATE mutex.row SET n = n RETURNING 1) TO STDOUT',
+  ])('a block gets 40001 and keeps its session after: %s', async (sql) => {
+    const client = await raw();
+    await client.query('BEGIN');
+    expect((await client.query(sql)).at(-1)).toBe('Z T');
+    const cut = cutAt((message, to) => to === 'node' && message.includes('COMMIT'));
+    expect([await client.query('COMMIT'), cut.isDone]).toEqual([['E ERROR 40001', 'Z I'], true]);
+    expect(await client.query('SELECT 1')).toContain('D |1');
+  });
+
+  it('a batch gets 40001 if the client has seen its write before the Sync', async () => {
+    const client = await raw();
+    client.send(send.run('UPDATE mutex.row SET n = 3'), send.flush());
+    await waitFor('the write is answered', () => client.received.some(({ type }) => type === 'C'));
+    await loseNode();
+    expect((await client.ask(send.sync())).slice(-2)).toEqual(['E ERROR 40001', 'Z I']);
+    expect(await direct('SELECT FROM mutex.row WHERE n = 3')).toEqual([]);
+  });
+
+  it('a block gets 40001 if the client has seen the first rows of its write', async () => {
+    const client = await raw();
+    await client.query('BEGIN');
+    cutReply('row 2000');
+    const reply = await client.query(`INSERT INTO mutex.key SELECT generate_series(0, 2999) RETURNING 'row ' || n`);
+    expect(reply.slice(-2)).toEqual(['E ERROR 40001', 'Z E']);
+  });
+
+  it('a block runs again if it has only read, and so does a write whose reply the client lacks', async () => {
+    const [client, n] = [await raw(), ++serial];
+    await client.query('BEGIN; SET LOCAL a.b = c; TABLE one');
+    await move();
+    for (const end of ['COMMIT', 'SELECT']) {
+      await client.query('SELECT');
+      await restore();
+      const cut = cutReply('INSERT 0 1');
+      expect([(await client.query(`INSERT INTO t (n) VALUES (${n})`))[0], cut.isDone]).toEqual(['C INSERT 0 1', true]);
+      await client.query(end);
+    }
+    expect(await idsOf(n)).toHaveLength(2);
   });
 });
 

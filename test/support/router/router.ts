@@ -19,7 +19,7 @@ export async function startRouter(cluster: RunningCluster, options: Partial<Rout
     listen: { host: '127.0.0.1', port: 0 },
     metricsAddress,
     policy: 'one',
-    repeats: true,
+    repeats: 'unlocked',
     repeatBytes: 1024 * 1024,
     timeout: 90_000,
     nodeTimeout: 20_000,
