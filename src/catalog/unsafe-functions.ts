@@ -5,7 +5,7 @@
  */
 const NAMES = [
   // Sequences.
-  ...['nextval', 'setval', 'setval_here'],
+  ...['nextval', 'setval', 'setval_here', 'setval_original'],
   // Functions that assign a transaction ID or export a snapshot.
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot'],
   // set_config() can change any setting of the session, including those that the proxy relies on.

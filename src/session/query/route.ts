@@ -245,12 +245,17 @@ export type CallRoute =
   | { readonly type: 'locking' }
   | { readonly type: 'refuse'; readonly error: PgError };
 
-/** The OID of pg_notify(), from pg_proc.dat. The OIDs of built-in functions never change. */
-const PG_NOTIFY = 3036;
+/** The built-in functions whose wrappers a FunctionCall would bypass, by their OIDs in pg_proc.dat. */
+const WRAPPED: ReadonlyMap<number, string> = new Map([
+  [1576, 'setval'],
+  [1765, 'setval'],
+  [3036, 'pg_notify'],
+]);
 
 export function routeFunctionCall({ link, commits, classifier }: RouteState, oid: number): CallRoute {
-  if (oid === PG_NOTIFY)
-    return { type: 'refuse', error: refused('pg_notify() is not supported in a FunctionCall', 'Call it in a SELECT.') };
+  const name = WRAPPED.get(oid);
+  if (name !== undefined)
+    return { type: 'refuse', error: refused(`${name}() is not supported in a FunctionCall`, 'Call it in a SELECT.') };
   const takesLocks = commits.advisoryLocks !== undefined && classifier.followsLocks !== false && LOCK_OIDS.has(oid);
   if (link.status === 'I' && (takesLocks || !link.clientReadOnly || LARGE_OBJECT_OIDS.has(oid)))
     return { type: 'wrap', takesLocks };

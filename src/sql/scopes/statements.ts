@@ -264,8 +264,9 @@ class Walker {
     const { manner, source } = context;
     const { routines, resolver, kinds } = this.#database;
     const [name, schema = ''] = stringsOf(call.funcname).reverse();
-    if (name === 'nextval' || name === 'setval') this.effects.plan.sequences.addArgument(call, source, manner);
-    this.effects.plan.sequences.setsPosition ||= name === 'setval';
+    const setsPosition = name === 'setval' || name === 'setval_original';
+    if (setsPosition || name === 'nextval') this.effects.plan.sequences.addArgument(call, source, manner);
+    this.effects.plan.sequences.setsPosition ||= setsPosition;
     const named = routines.named(name, schema);
     if (named === undefined) return this.effects.lockWholeDatabase(manner);
     this.effects.plan.mayChangePath ||= setsPath(call, source.isShape);

@@ -28,6 +28,11 @@ const OLD_OBJECTS = [
   `CREATE FUNCTION tell() RETURNS void BEGIN ATOMIC SELECT pg_notify('old', 'function'); END`,
   `CREATE TABLE told (id int PRIMARY KEY, note text DEFAULT pg_notify('old', 'default'))`,
   `CREATE RULE tell AS ON DELETE TO told DO ALSO SELECT pg_notify('old', 'rule')`,
+  'CREATE SEQUENCE ticket',
+  `CREATE VIEW resetting AS SELECT setval('ticket', 400)`,
+  `CREATE FUNCTION reset_ticket(n bigint) RETURNS bigint BEGIN ATOMIC SELECT setval('ticket', n, false); END`,
+  `CREATE TABLE resets (id int PRIMARY KEY, n bigint DEFAULT setval('ticket', 200))`,
+  `CREATE RULE reset AS ON DELETE TO resets DO ALSO SELECT setval('ticket', 100)`,
 ];
 
 /**
@@ -104,6 +109,23 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     for (const sql of ['TABLE telling', 'SELECT tell()', 'INSERT INTO told VALUES (1)', 'DELETE FROM told'])
       await c.on(3, sql);
     await expect.poll(() => heard).toEqual(['view', 'function', 'default', 'rule']);
+  });
+
+  it.each([
+    ['TABLE resetting', '401'],
+    ['SELECT reset_ticket(300)', '300'],
+    ['INSERT INTO resets VALUES (1)', '201'],
+    ['DELETE FROM resets', '101'],
+  ])('an object from before the installation sets a sequence back on all nodes: %s', async (sql, next) => {
+    await c.on(2, `SELECT setval('ticket', 1000)`);
+    await c.on(3, `SELECT nextval('ticket')`);
+    await c.on(3, sql);
+    expect((await c.on(1, `SELECT nextval('ticket')`)).rows).toEqual([{ nextval: next }]);
+  });
+
+  it('the guard stops such an object on a direct connection', async () => {
+    const direct = queryOnce(c.cluster.node(1).postgresUri, 'SET multimaster.guard = on; TABLE resetting');
+    await expect(direct).rejects.toThrow('setval()');
   });
 
   it('a transaction distinguishes its rows from frozen ones that appear to be in the future', async () => {

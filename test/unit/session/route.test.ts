@@ -105,7 +105,7 @@ describe('what an Execute in a block needs before it runs', () => {
 });
 
 describe('what a FunctionCall needs before it runs', () => {
-  const [INT4PL, PG_NOTIFY] = [177, 3036];
+  const [INT4PL, PG_NOTIFY, SETVAL, SETVAL3] = [177, 3036, 1576, 1765];
 
   it('needs a transaction block unless the client has one or is read-only', () => {
     expect(routeFunctionCall(stateOf('I'), INT4PL)).toEqual({ type: 'wrap', takesLocks: false });
@@ -113,7 +113,7 @@ describe('what a FunctionCall needs before it runs', () => {
     expect(routeFunctionCall(stateOf('I', { link: { status: 'I', clientReadOnly: true } }), INT4PL).type).toBe('pass');
   });
 
-  it('is refused for pg_notify()', () => {
-    expect(routeFunctionCall(stateOf('T'), PG_NOTIFY)).toMatchObject({ type: 'refuse', error: { sqlstate: '0A000' } });
+  it.each([PG_NOTIFY, SETVAL, SETVAL3])('is refused for the built-in function %i, which has a wrapper', (oid) => {
+    expect(routeFunctionCall(stateOf('T'), oid)).toMatchObject({ type: 'refuse', error: { sqlstate: '0A000' } });
   });
 });

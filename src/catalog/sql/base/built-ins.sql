@@ -28,7 +28,10 @@ $do$;
 -- Makes the C code of a built-in function available under the suffix `_here`. The function itself can then get an SQL
 -- body, which the planner inlines. Unlike a wrapper, it keeps its OID, so that older defaults and views get the new
 -- behavior too. It must not be declared STRICT, or a body with CASE would not be inlined.
-CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{name}}';
+{{copy_code({{name}}, {{parameters}}, {{result}}, {{name}})}}
+
+-- @define copy_code(name, parameters, result, symbol)
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{symbol}}';
 DO $do$
 DECLARE
   original regprocedure := 'pg_catalog.{{name}}_here{{parameters}}';
@@ -59,3 +62,33 @@ BEGIN
   END;
 END
 $do$;
+
+-- @define displace_built_in(oid, name, parameters, result, symbol)
+-- Frees the name of a built-in function for a wrapper. Views, rules and defaults that are older than the installation
+-- have the function's OID. It therefore gets the suffix `_original`, and must then get an SQL body that calls the
+-- wrapper, as after keep_original(). A copy with the suffix `_here` has the C code.
+DO $do$
+BEGIN
+  IF (SELECT p.proname FROM pg_proc p WHERE p.oid = {{oid}}) <> '{{name}}_original' THEN
+    EXECUTE format('ALTER FUNCTION %s RENAME TO {{name}}_original', {{oid}}::regprocedure);
+  END IF;
+END
+$do$;
+
+{{copy_code({{name}}, {{parameters}}, {{result}}, {{symbol}})}}
+
+-- @define restore_displaced(name, parameters, result, symbol)
+-- Reverts displace_built_in(), and drops the wrapper.
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.{{name}}_original{{parameters}}') IS NULL THEN RETURN; END IF;
+  DROP FUNCTION pg_catalog.{{name}}_here{{parameters}};
+  ALTER FUNCTION pg_catalog.{{name}}_original{{parameters}} RENAME TO {{name}}_here;
+  CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}}
+  LANGUAGE internal AS '{{symbol}}';
+EXCEPTION WHEN dependent_objects_still_exist THEN
+  RAISE WARNING '{{name}}_original() remains because other objects depend on {{name}}_here()';
+END
+$do$;
+
+{{restore_built_in({{name}}, {{parameters}})}}

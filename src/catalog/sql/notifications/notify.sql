@@ -7,17 +7,7 @@
 
 -- @install
 
--- Views, rules and defaults that are older than the installation have the OID of the built-in pg_notify(). It gets
--- the suffix `_original`, and a body that calls the wrapper. A copy with the suffix `_here` has the C code.
-DO $do$
-BEGIN
-  IF (SELECT p.proname FROM pg_proc p WHERE p.oid = {{built_in_notify}}) <> 'pg_notify_original' THEN
-    EXECUTE format('ALTER FUNCTION %s RENAME TO pg_notify_original', {{built_in_notify}}::regprocedure);
-  END IF;
-END
-$do$;
-
-{{keep_original(pg_notify, (text, text), void)}}
+{{displace_built_in(3036, pg_notify, (text, text), void, pg_notify)}}
 
 {{rename_built_in(pg_listening_channels, ())}}
 
@@ -91,24 +81,9 @@ $function$;
 
 -- @uninstall
 
-DO $do$
-BEGIN
-  IF to_regprocedure('pg_catalog.pg_notify_original(text, text)') IS NULL THEN RETURN; END IF;
-  DROP FUNCTION pg_catalog.pg_notify_here(text, text);
-  ALTER FUNCTION pg_catalog.pg_notify_original(text, text) RENAME TO pg_notify_here;
-  CREATE OR REPLACE FUNCTION pg_catalog.pg_notify_here(text, text) RETURNS void
-  LANGUAGE internal PARALLEL RESTRICTED AS 'pg_notify';
-EXCEPTION WHEN dependent_objects_still_exist THEN
-  RAISE WARNING 'pg_notify_original() remains because other objects depend on pg_notify_here()';
-END
-$do$;
-
-{{restore_built_in(pg_notify, (text, text))}}
+{{restore_displaced(pg_notify, (text, text), void PARALLEL RESTRICTED, pg_notify)}}
 
 {{restore_built_in(pg_listening_channels, ())}}
-
--- @define built_in_notify
-3036
 
 -- @define to_utf8(text)
 -- Converts a text to UTF-8 bytes. In a UTF8 database, the slower multimaster.to_utf8() is not called. Speed matters

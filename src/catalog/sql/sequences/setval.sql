@@ -6,9 +6,9 @@
 
 -- @install
 
-{{wrap_setval((regclass, bigint), ($1, $2))}}
+{{wrap_setval(1576, (regclass, bigint), ($1, $2), setval_oid)}}
 
-{{wrap_setval((regclass, bigint, boolean), ($1, $2, $3))}}
+{{wrap_setval(1765, (regclass, bigint, boolean), ($1, $2, $3), setval3_oid)}}
 
 -- Like setval(), but used when the proxy itself repositions a sequence. Unlike the setval() wrapper above, it does not
 -- record the call for the check at COMMIT. It also leaves a client's currval() and lastval() unchanged.
@@ -42,9 +42,9 @@ $function$;
 
 -- @uninstall
 
-{{restore_built_in(setval, (regclass, bigint))}}
+{{restore_displaced(setval, (regclass, bigint), bigint STRICT, setval_oid)}}
 
-{{restore_built_in(setval, (regclass, bigint, boolean))}}
+{{restore_displaced(setval, (regclass, bigint, boolean), bigint STRICT, setval3_oid)}}
 
 -- @define has_set_sequences
 -- Whether the transaction has called setval().
@@ -58,8 +58,8 @@ pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences
 -- @define setval_entry(sequence)
 pg_catalog.concat(' ', {{sequence}}::pg_catalog.oid, ' ')
 
--- @define wrap_setval(parameters, values)
-{{rename_built_in(setval, {{parameters}})}}
+-- @define wrap_setval(oid, parameters, values, symbol)
+{{displace_built_in({{oid}}, setval, {{parameters}}, bigint STRICT, {{symbol}})}}
 
 CREATE OR REPLACE FUNCTION pg_catalog.setval{{parameters}} RETURNS bigint
 LANGUAGE plpgsql STRICT AS $function$
@@ -73,3 +73,6 @@ BEGIN
   RETURN pg_catalog.setval_here{{values}};
 END
 $function$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.setval_original{{parameters}} RETURNS bigint
+LANGUAGE sql AS 'SELECT pg_catalog.setval{{values}}';
