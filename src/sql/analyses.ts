@@ -1,5 +1,8 @@
 // The functions that examine a whole text, and run in the threads of background.ts if it is long.
 import { MAX_EXAMINED, MAX_PARSED, THREADS } from './background.ts';
+import { classify } from './classify.ts';
+import { readIndexStatement } from './jobs/index-statement.ts';
+import { onOtherTable, withIndexName, withLocation, withoutConcurrently, withTable } from './jobs/job-texts.ts';
 import { sourceFactsOf } from './routine-source.ts';
 import { concernedRelations } from './schema/concerned-relations.ts';
 import { nestedTextOrError } from './schema/nested-text.ts';
@@ -22,6 +25,13 @@ export const ANALYSES = {
   statementFacts: { run: factsOf, limit: MAX_PARSED },
   replayFacts: { run: replayFactsOf, limit: MAX_PARSED },
   nestedText: { run: nestedTextOrError, limit: MAX_PARSED },
+  kind: { run: (text: string) => classify(text)?.at(0)?.kind, limit: MAX_PARSED },
+  indexStatement: { run: readIndexStatement, limit: MAX_PARSED },
+  onOtherTable: { run: onOtherTable, limit: MAX_PARSED },
+  withIndexName: { run: withIndexName, limit: MAX_PARSED },
+  withLocation: { run: withLocation, limit: MAX_PARSED },
+  withoutConcurrently: { run: withoutConcurrently, limit: MAX_PARSED },
+  withTable: { run: withTable, limit: MAX_PARSED },
   sourceFacts: { run: sourceFactsOf, limit: MAX_EXAMINED },
   concernsXids: { run: concernsXids, limit: MAX_EXAMINED },
   sessionEffects: {

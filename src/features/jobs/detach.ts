@@ -1,6 +1,7 @@
 import { DETACH_REFUSED } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { withoutConcurrently, type JobStatement } from '../../sql/jobs/jobs.ts';
+import { analyze } from '../../sql/analyses.ts';
+import type { JobStatement } from '../../sql/jobs/jobs.ts';
 import { findForClient } from './index-name.ts';
 import { isSuperuser, qualify, runRestricted, type JobClient, type Run } from './index-trial.ts';
 import type { JobCommand } from './job.ts';
@@ -43,5 +44,5 @@ export async function detach(
       if (!(error instanceof PgError && DETACH_REFUSED.test(error.message))) throw error;
     }
   }
-  await runRestricted(session.run, command, withoutConcurrently(command.statement));
+  await runRestricted(session.run, command, await analyze('withoutConcurrently', [command.statement]));
 }

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { OWN_SEARCH_PATH, PINNED_SETTINGS } from '../../postgres/own-session.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { readIndexStatement, type IndexStatement } from '../../sql/jobs/index-statement.ts';
-import { withTable } from '../../sql/jobs/jobs.ts';
+import { analyze } from '../../sql/analyses.ts';
+import type { IndexStatement } from '../../sql/jobs/index-statement.ts';
 import { isSuperuser, noSuchRelation, qualify, tryIndex, type Relation } from './index-trial.ts';
 import type { JobCommand } from './job.ts';
 import type { WorkSession } from './work-session.ts';
@@ -40,7 +40,7 @@ export async function buildIndex(
 ): Promise<void> {
   const { statement, settings } = command;
   const isMisread = settings['standard_conforming_strings'] === 'off' && statement.includes('\\');
-  const index = isMisread ? undefined : readIndexStatement(statement);
+  const index = isMisread ? undefined : await analyze('indexStatement', [statement]);
   const isTrusted = await isSuperuser(session.run, command);
   if (index?.hasExpressions === false || (isTrusted && !(await hasOrdinaryOwner(session, table)))) {
     await session.runAsClient(statement, session.limits);
@@ -49,7 +49,7 @@ export async function buildIndex(
   if (table === undefined) throw noSuchRelation(command.job.target ?? '');
   const name = qualify(table);
   if (isTrusted || index?.hasStrings === false) {
-    const qualified = withTable(statement, name);
+    const qualified = await analyze('withTable', [statement, name]);
     await withAnnouncement(session, { table: name, types: [] }, () =>
       session.runAsClient(qualified, session.limits).catch((error: unknown) => {
         throw shiftErrorPosition(error, Array.from(statement).length - Array.from(qualified).length);
@@ -59,8 +59,8 @@ export async function buildIndex(
   }
   const { definition, tablespace } = await tryIndex(session.run, command, table, statement);
   const words = index?.ifNotExists === true ? 'INDEX CONCURRENTLY IF NOT EXISTS' : 'INDEX CONCURRENTLY';
-  const canonical = withTable(definition, name).replace('INDEX', words);
-  await withAnnouncement(session, guardOf(canonical), () =>
+  const canonical = (await analyze('withTable', [definition, name])).replace('INDEX', words);
+  await withAnnouncement(session, await guardOf(canonical), () =>
     session.runAsClient(canonical, session.limits, {
       ...CONSTANT_SETTINGS,
       default_tablespace: tablespace,
@@ -74,7 +74,7 @@ export async function buildIndex(
 /** Builds an index under the proxy's role, from the definition that another node has reported. */
 export async function buildDefinition(session: WorkSession, definition: string): Promise<void> {
   const statement = definition.replace('INDEX', 'INDEX CONCURRENTLY');
-  await withAnnouncement(session, guardOf(statement), () => session.run(statement));
+  await withAnnouncement(session, await guardOf(statement), () => session.run(statement));
 }
 
 interface IndexGuard {
@@ -82,8 +82,8 @@ interface IndexGuard {
   readonly types: NonNullable<IndexStatement['types']>;
 }
 
-function guardOf(definition: string): IndexGuard {
-  const index = readIndexStatement(definition);
+async function guardOf(definition: string): Promise<IndexGuard> {
+  const index = await analyze('indexStatement', [definition]);
   if (index?.types === undefined) throw UNTYPED;
   return { table: qualify({ schema: index.schema, name: index.table }), types: index.types };
 }

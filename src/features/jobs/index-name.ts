@@ -1,5 +1,6 @@
 import type { AnnouncedDdl } from '../../ports/schema.ts';
-import { withIndexName, type JobStatement } from '../../sql/jobs/jobs.ts';
+import { analyze } from '../../sql/analyses.ts';
+import type { JobStatement } from '../../sql/jobs/jobs.ts';
 import { noSuchRelation, qualify, tryIndex, type JobClient, type Relation, type Run } from './index-trial.ts';
 
 /** PostgreSQL's limit for names, in bytes. */
@@ -31,7 +32,8 @@ export async function nameIndex(
   for (let number = 0; ; number++) {
     const name = numbered(tried.name, number);
     const taken = await run('SELECT WHERE to_regclass($1) IS NOT NULL', [qualify({ schema: table.schema, name })]);
-    if (taken.length === 0) return { job: { ...job, name }, statement: withIndexName(as.statement, name) };
+    if (taken.length === 0)
+      return { job: { ...job, name }, statement: await analyze('withIndexName', [as.statement, name]) };
   }
 }
 

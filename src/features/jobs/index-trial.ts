@@ -6,7 +6,7 @@ import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../../postgres/own-session.ts';
 import { SEQUENCES } from '../../upgrade/readers/sequence-scheme.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
-import { onOtherTable } from '../../sql/jobs/jobs.ts';
+import { analyze } from '../../sql/analyses.ts';
 
 /** Runs a statement with the proxy's role and settings. */
 export type Run = <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]) => Promise<Row[]>;
@@ -91,7 +91,7 @@ export async function tryIndex(run: Run, client: JobClient, table: Relation, sta
       `CREATE SCHEMA ${quote(schema)} AUTHORIZATION ${role};
        CREATE TABLE ${copy} (LIKE ${qualify(table)}); ALTER TABLE ${copy} OWNER TO ${role}`,
     ]);
-    await runRestricted(run, client, onOtherTable(statement, copy));
+    await runRestricted(run, client, await analyze('onOtherTable', [statement, copy]));
     const tried = (await run<TriedIndex>(TRIED, [copy])).at(0);
     // The statement succeeded without creating an index. That happens if it gives the index the table's own name, and
     // IF NOT EXISTS suppresses the error.

@@ -1,5 +1,5 @@
 import { literal, quote } from '../../runtime/sql-text.ts';
-import { scan } from '../../sql/text/parser.ts';
+import { analyze } from '../../sql/analyses.ts';
 import type { Action } from './action.ts';
 import { sharedOf } from './database-actions.ts';
 import type { WorkSession } from './work-session.ts';
@@ -21,25 +21,15 @@ async function find(session: WorkSession, name: string): Promise<Tablespace | un
   return rows.at(0);
 }
 
-const STRING_START = /^(?:(?:e|u&)?'|\$)/i;
-
-/** Replaces the LOCATION of a CREATE TABLESPACE with the directory that is configured for this node. */
-function withLocation(statement: string, location: string): string {
-  const tokens = scan(statement);
-  // The tablespace or its owner may be named "location" too, but only the keyword precedes a string constant.
-  const [{ start, end }] = tokens.filter(
-    ({ text }, at) => STRING_START.test(text) && tokens[at - 1].text.toLowerCase() === 'location',
-  );
-  return `${statement.slice(0, start)}${literal(location)}${statement.slice(end)}`;
-}
-
 export const createTablespace: Action = {
   note: async (session, command) => ({ existed: (await find(session, sharedOf(command).name)) !== undefined }),
   async run(session, command, note, isRetry) {
     const { name } = sharedOf(command);
     if (isRetry) await createTablespace.undo(session, command, note, []);
     const location = session.server.locationOf(name);
-    await session.runAsClient(location === undefined ? command.statement : withLocation(command.statement, location));
+    await session.runAsClient(
+      location === undefined ? command.statement : await analyze('withLocation', [command.statement, location]),
+    );
   },
   async undo(session, command, note) {
     if (note['existed'] !== true) await session.run(`DROP TABLESPACE IF EXISTS ${quote(sharedOf(command).name)}`);

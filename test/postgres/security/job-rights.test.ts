@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { installCatalog } from '../../../src/catalog/install.ts';
 import { actionOf } from '../../../src/features/jobs/actions.ts';
 import { checkDetach } from '../../../src/features/jobs/detach.ts';
@@ -10,6 +10,7 @@ import { WorkSession, type WorkSessionOptions } from '../../../src/features/jobs
 import { ControlClient } from '../../../src/postgres/control-client.ts';
 import { classify } from '../../../src/sql/classify.ts';
 import { loadParser } from '../../../src/sql/text/parser.ts';
+import { watchMainThread } from '../../support/main-thread.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../../support/postgres.ts';
 import { waitFor } from '../../support/wait-for.ts';
 
@@ -105,6 +106,22 @@ describe.each(BOTH_VERSIONS)("an ordinary role's job on $name", ({ postgresBin: 
     await run('DROP INDEX CONCURRENTLY i');
     expect(built).toContain(expected);
     expect(await value(`SELECT multimaster.has_user_code('t')`)).toBe(false);
+  });
+
+  it.each([
+    ['a comment', `/* ${'x'.repeat(20_000)} */ 1`],
+    ['a string', `length('${'x'.repeat(20_000)}')`],
+  ])('parses a long definition with %s in another thread', async (_, values) => {
+    await inSession(`CREATE INDEX CONCURRENTLY ON t (a) WHERE a IN (${values})`, async (session, given) => {
+      const longest = watchMainThread();
+      onTestFinished(() => void vi.restoreAllMocks());
+      const command = { ...given, ...(await nameIndex(session.run, given.job, given)) };
+      const action = actionOf(command);
+      await action.run(session, command, await action.note(session, command), false);
+      expect(longest().parsed).toBeLessThan(16 * 1024);
+    });
+    expect(await definition('t_a_idx')).toContain('WHERE');
+    await run('DROP INDEX CONCURRENTLY t_a_idx');
   });
 
   it.each([`cardinality('{1}'::checked[]) > 0`, `'(1,2)'::pair IS NOT NULL`, `num_nulls('x') = 0`])(

@@ -1,9 +1,9 @@
 import { isAscii } from 'node:buffer';
 import { PgError } from '../../../runtime/errors.ts';
-import { classify } from '../../../sql/classify.ts';
-import { withoutConcurrently, type JobStatement } from '../../../sql/jobs/jobs.ts';
+import type { JobStatement } from '../../../sql/jobs/jobs.ts';
 import { DDL } from '../../../sql/kinds.ts';
 import { errorResponse } from '../../../wire/backend-messages.ts';
+import { analyzeText } from '../../analyze-text.ts';
 import { answered, refused, settled } from '../../context.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -64,7 +64,9 @@ export function* runJob(
   const settings = { ...ddl.settings };
   JOB_SETTINGS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
   // Unless client_encoding is UTF-8, non-ASCII names in `job` are garbled. Parse the text again, as converted to UTF-8.
-  const kind = text.encoding === 'UTF8' || isAscii(text.bytes) ? undefined : classify(ddl.statement)?.at(0)?.kind;
+  const isGarbled = text.encoding !== 'UTF8' && !isAscii(text.bytes);
+  const kind = isGarbled ? yield* analyzeText(context, 'kind', ddl.statement) : undefined;
+  if (kind instanceof PgError) return errorResponse(kind);
   const wait = context.ddl.jobs.submit(
     context.database,
     kind?.type === 'job' ? kind.job : job,
@@ -89,15 +91,18 @@ function* runOnTemporary(
   text: ClientText,
 ): Coroutine<Buffer | undefined> {
   if (action === 'create-index' || action === 'drop-index') return yield* runInTransaction(context, style, text);
-  const sql = context.decode(text.bytes, 0, text.bytes.length);
-  const own = context.inject(style, action === 'reindex' ? withoutConcurrently(sql) : sql);
+  const given = context.decode(text.bytes, 0, text.bytes.length);
+  const sql = action === 'reindex' ? yield* analyzeText(context, 'withoutConcurrently', given) : given;
+  if (sql instanceof PgError) return errorResponse(sql);
+  const own = context.inject(style, sql);
   yield* answered(own);
   return own.failed === undefined ? undefined : failureOf(context, own.failed);
 }
 
 /** Runs the statement without CONCURRENTLY, as an ordinary schema change. */
 function* runInTransaction(context: Context, style: Style, { bytes }: ClientText): Coroutine<Buffer | undefined> {
-  const sql = withoutConcurrently(context.decode(bytes, 0, bytes.length));
+  const sql = yield* analyzeText(context, 'withoutConcurrently', context.decode(bytes, 0, bytes.length));
+  if (sql instanceof PgError) return errorResponse(sql);
   context.injectBegin(style);
   const leaseError = yield* leaseFor(context, style, { kind: DDL, locks: false });
   if (leaseError !== undefined) return yield* abortWith(context, style, errorResponse(leaseError));

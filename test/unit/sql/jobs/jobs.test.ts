@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { classify } from '../../../../src/sql/classify.ts';
-import { onOtherTable, withIndexName } from '../../../../src/sql/jobs/jobs.ts';
+import { onOtherTable, withIndexName } from '../../../../src/sql/jobs/job-texts.ts';
 import { loadParser } from '../../../../src/sql/text/parser.ts';
 
 beforeAll(loadParser);
