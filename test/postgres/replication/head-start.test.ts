@@ -15,6 +15,9 @@ const LIMIT = { timeoutMs: 60_000 };
 const rows = (first: number, last: number, table = 't'): string =>
   `INSERT INTO ${table} (id, s) SELECT i, repeat('x', 1000) FROM generate_series(${first}, ${last}) i`;
 
+/** Returns a statement in which the proxy cannot see `sql`. */
+const hidden = (sql: string): string => `DO $$ BEGIN EXECUTE reverse('${Array.from(sql).reverse().join('')}'); END $$`;
+
 const SCHEMA = `
   CREATE TABLE t (id int PRIMARY KEY, s text);
   CREATE TABLE small (id int PRIMARY KEY, s text);
@@ -230,6 +233,23 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     expect(await count('child')).toBe(6);
   });
 
+  it('is not noticed by dynamic SQL on a parent row that the origin has not locked', async () => {
+    await begin(`SET LOCAL session_replication_role = replica; INSERT INTO strict VALUES (2)`);
+    await c.on(2, hidden('SELECT FROM small FOR UPDATE NOWAIT'));
+    await batch.query('COMMIT');
+    expect(await count('strict')).toBe(1);
+  });
+
+  it('stops after 50,000 foreign key values that it cannot check', async () => {
+    const ids = 'generate_series(11, 90010)';
+    await batch.query(`BEGIN; SET CONSTRAINTS ALL DEFERRED; INSERT INTO child SELECT i, '', i FROM ${ids} i`);
+    await reach('rows', 50_000);
+    await batch.query(`INSERT INTO small SELECT ${ids}`);
+    await commit();
+    expect((await counts(2)).rows).toBeLessThan(60_000);
+    expect(await count('child')).toBe(90_000);
+  });
+
   describe('has its WAL read on the origin before COMMIT', () => {
     async function beginAndScan(first: string): Promise<void> {
       const { now } = (await servers[0].query<{ now: string }>('SELECT now()::text')).rows[0];
@@ -321,6 +341,7 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     ['NOWAIT', 'seats', 'SELECT FROM seats FOR UPDATE NOWAIT', 3],
     ['SKIP LOCKED', 'jobs', 'SELECT FROM jobs FOR UPDATE SKIP LOCKED', 3],
     ['LOCK TABLE', '"a.B"', 'LOCK "a.B" NOWAIT', null],
+    ['dynamic SQL', 'hidden', hidden('SELECT FROM hidden FOR UPDATE NOWAIT'), null],
   ])('is not noticed by %s after its backend was terminated', async (_name, table, sql, found) => {
     // Each case has its own table, because head starts avoid it afterwards.
     await c.on(1, `CREATE TABLE ${table} (LIKE t INCLUDING ALL)`, rows(1, 3, table));
