@@ -93,7 +93,7 @@ export class Decoder {
   /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
   readonly #postponed: PostponedMessages;
-  /** The unprepared transactions that are being decoded for the second time. */
+  /** The transactions that are being decoded for the second time. */
   readonly #decodedAgain = new Set<Gid>();
 
   constructor(options: DecoderOptions) {
@@ -356,7 +356,10 @@ export class Decoder {
     const streamed = this.#streamed.end(xid);
     if (streamed === undefined)
       throw new Error(`transaction ${xid} was prepared, but none of its changes were received`);
-    if (this.#mayBeStale(streamed, gid as Gid)) return this.#decodeAgain(streamed, lsn(prepareLsn - 1n));
+    // PostgreSQL 15 can stream the transaction a second time, at the record just before its PREPARE. No subtransaction
+    // ends after that record, so the stream is right.
+    if (!this.#decodedAgain.delete(gid as Gid) && this.#mayBeStale(streamed, gid as Gid))
+      return this.#decodeAgain(streamed, gid as Gid, lsn(prepareLsn - 1n));
     this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, isUnprepared: false });
     this.#advance(endLsn);
   }
@@ -375,7 +378,8 @@ export class Decoder {
    * Discards a transaction, and has a new walsender send it again. That walsender streams nothing before `from`, so it
    * drops the subtransactions that were rolled back by then without decoding them.
    */
-  #decodeAgain({ name }: Streamed, from: Lsn): void {
+  #decodeAgain({ name }: Streamed, gid: Gid, from: Lsn): void {
+    this.#decodedAgain.add(gid);
     this.#options.streams.release(name);
     this.#advance(from);
     this.#walsender.restart();
@@ -390,8 +394,7 @@ export class Decoder {
       this.#options.streams.rename(streamed.name, gid);
       return this.#options.handlers.undecodable(STALE_SNAPSHOT, streamed.xid, gid);
     }
-    this.#decodedAgain.add(gid);
-    this.#decodeAgain(streamed, streamed.lastMessage ?? ZERO_LSN);
+    this.#decodeAgain(streamed, gid, streamed.lastMessage ?? ZERO_LSN);
   }
 
   /** Handles the signed message that follows the last change of an unprepared transaction. */

@@ -37,6 +37,12 @@ const CASES: readonly Case[] = [
   ['a new key', 'ALTER TABLE @.t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (a)', UPDATE, UPDATED],
 ];
 const MANY_ROWS = `INSERT INTO stage SELECT md5(i::text) FROM generate_series(1, 3000) i`;
+/** A trigger deletes the value during PREPARE TRANSACTION, after all messages of the proxy. */
+const LONG_VALUE = `CREATE TABLE @.long AS SELECT string_agg(md5(i::text), '') FROM generate_series(1, 150000) i;
+  CREATE FUNCTION @.remove() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM @.long; RETURN NULL; END';
+  CREATE TABLE @.deferring (n int);
+  CREATE CONSTRAINT TRIGGER remove AFTER INSERT ON @.deferring INITIALLY DEFERRED
+    FOR EACH ROW EXECUTE FUNCTION @.remove()`;
 
 describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
   const c = useCluster({ postgresBin });
@@ -108,6 +114,18 @@ describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
 
   it.each(CASES)('a streamed transaction rolls back to a savepoint beside %s', async (...one) => {
     expect((await c.rows(await streamBeside(one))).flat()).toEqual(one[3]);
+  });
+
+  it('a transaction commits although its second decoding ends with megabytes of WAL without a message', async () => {
+    const named = await createSchema();
+    await c.on(1, named(LONG_VALUE));
+    // The deletion of the TOAST chunks then logs an image of each page.
+    await server.query('CHECKPOINT');
+    await c.on(1, `BEGIN; ${MANY_ROWS}; SAVEPOINT s`);
+    await c.on(2, named(ADDED[1]));
+    await rollBackUnread();
+    await c.on(1, named(`RELEASE s; ${ADDED[2]}; INSERT INTO @.deferring DEFAULT VALUES; COMMIT`));
+    expect(await c.rows(named('SELECT t, (SELECT count(*) FROM @.long) FROM @.t'))).toEqual([[...ADDED[3], '0']]);
   });
 
   it('a peer refuses rows that lack a column of its table', async () => {
