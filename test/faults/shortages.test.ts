@@ -1,4 +1,5 @@
 /** Servers that run, but cannot replay or prepare transactions. */
+import { once } from 'node:events';
 import { chmodSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -11,6 +12,12 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const INSERT = 'INSERT INTO t VALUES (1)';
+const FILL_LOCK_TABLE = `DO $$ DECLARE key int := 0; BEGIN LOOP
+  BEGIN
+    LOOP key := key + 1; PERFORM pg_advisory_lock(key); END LOOP;
+  EXCEPTION WHEN out_of_memory THEN RAISE NOTICE 'full'; PERFORM pg_sleep(0.005);
+  END;
+END LOOP; END $$`;
 
 describe('a server', () => {
   const c = useCluster({ ...FEW_CLIENTS, asSuperuser: true });
@@ -26,11 +33,18 @@ describe('a server', () => {
     };
   }
 
+  /** The table stays full when other backends release their locks, because the loop takes those entries too. */
   async function fillLockTable(node: number): Promise<() => Promise<unknown>> {
     const client = await c.direct(node);
-    const fill = client.query('SELECT count(pg_advisory_lock(i)) FROM generate_series(1, 10000000) i');
-    await expect(fill).rejects.toMatchObject({ code: '53200' });
-    return () => client.end();
+    const [{ pid }] = (await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
+    const isFull = once(client, 'notice');
+    const filling = client.query(FILL_LOCK_TABLE).catch((error: unknown) => error);
+    await isFull;
+    return async () => {
+      process.kill(pid, 'SIGINT');
+      expect(await filling).toMatchObject({ code: '57014' });
+      await client.end();
+    };
   }
 
   async function expectLeaveAndReturn(sql: string, cause: string, end: () => unknown): Promise<void> {

@@ -761,7 +761,8 @@ describe('an open transaction', () => {
   });
 
   it.each([
-    ['SELECT pg_reload_conf()', 'SELECT 1'],
+    // The tag SELECT 1 would also match the router's own queries, if the session moves just then.
+    [`SELECT pg_reload_conf(), 'reloaded'`, 'reloaded'],
     ['CREATE INDEX CONCURRENTLY ON one (n)', 'CREATE INDEX'],
   ])('does not run twice: %s', async (sql, tag) => {
     const client = await router.connect();
