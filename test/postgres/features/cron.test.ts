@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../../src/cli/dev/directory.ts';
 import { loadConfig } from '../../../src/config/load.ts';
 import { leave } from '../../../src/proxy/operations/leave.ts';
@@ -35,9 +35,22 @@ describe.runIf(has('postgresql-15-cron'))('a job of pg_cron', () => {
     { job: 'twin', role: 'postgres', count: 2 },
   ];
 
+  beforeAll(() => c.on(1, 'CREATE EXTENSION pg_cron'));
+
+  it("gets a new run ID from its server's sequence after a statement has taken all turns", async () => {
+    const servers = await Promise.all([1, 2, 3].map((node) => c.direct(node)));
+    const take = async (node: number) =>
+      (await servers[node - 1].query<{ id: number }>(`SELECT nextval('cron.runid_seq')::int AS id`)).rows[0].id;
+    const ids = [];
+    for (const node of [1, 2, 3, 1, 2, 3]) {
+      ids.push(await take(node));
+      await c.on(node, `DO $$ BEGIN EXECUTE reverse('TCELES'); END $$`);
+    }
+    expect(ids).toEqual([1, 1, 1, 2, 2, 2]);
+  });
+
   it('runs once, as its role, even if another job has the same command', { timeout: MINUTES }, async () => {
     await c.each(
-      'CREATE EXTENSION pg_cron',
       'CREATE TABLE run (job text, role text DEFAULT session_user, at timestamptz DEFAULT now())',
       'CREATE ROLE clerk LOGIN',
       'GRANT USAGE ON SCHEMA cron TO clerk',

@@ -28,6 +28,11 @@ $function$;
 -- The table in which pg_cron records its runs, bypassing the proxy. Null if pg_cron is not installed.
 (CASE WHEN EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron') THEN to_regclass('cron.job_run_details') END)
 
+-- @define is_cron_run_sequence(relation)
+-- Whether a sequence numbers the rows of cron_history. Each server has its own, so the sequence has no turn.
+CASE WHEN EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron')
+  THEN {{relation}} = to_regclass('cron.runid_seq') ELSE false END
+
 -- @define hide_prepare
 -- An expression that hides PREPARE TRANSACTION from pg_stat_statements, by turning off track_utility for the rest of
 -- the transaction. Before PostgreSQL 17, every gid would get an entry of its own. The expression needs superuser

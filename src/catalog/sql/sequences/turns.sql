@@ -11,7 +11,9 @@ DECLARE
   direction integer := multimaster.sequence_direction(relation);
   place numeric;
 BEGIN
-  IF direction IS NULL OR {{is_temporary_sequence(relation)}} OR {{has_blocks(relation)}} THEN
+  IF direction IS NULL OR {{is_temporary_sequence(relation)}} OR {{has_blocks(relation)}}
+    OR ({{is_cron_run_sequence(relation)}})
+  THEN
     RETURN '"absent"';
   END IF;
   PERFORM pg_sequence_last_value(relation);
