@@ -3,6 +3,7 @@ import { TYPE_TRIGGER } from '../../../src/catalog/sql/triggers/event-triggers.t
 import { DDL_PREFIX, TYPE_PREFIX } from '../../../src/postgres/message-prefixes.ts';
 import { ApplyPool, type ApplyPoolOptions } from '../../../src/replication/apply/apply-pool.ts';
 import { ApplySession } from '../../../src/replication/apply/apply-session.ts';
+import { loadParser } from '../../../src/sql/text/parser.ts';
 import { ReplicationPair } from '../replication/replication-pair.ts';
 
 let pair: ReplicationPair;
@@ -11,6 +12,7 @@ let onApplied: ApplyPoolOptions['applied'];
 const errors: Error[] = [];
 
 beforeAll(async () => {
+  await loadParser();
   pair = await ReplicationPair.start();
   await pair.b.query(
     `CREATE EVENT TRIGGER "${TYPE_TRIGGER}" ON ddl_command_end EXECUTE FUNCTION multimaster.on_new_type()`,
