@@ -32,7 +32,7 @@ export interface AdminOptions {
  * The paths that need neither the admin token nor TLS. Load balancers poll the health checks without a token, and the
  * requests of `pgmm join` carry their own proof.
  */
-const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/lag', '/invitation', '/handover'];
+const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/follower', '/lag', '/invitation', '/handover'];
 
 /**
  * Serves status and metrics over HTTP, for operators, monitoring and load balancers.
@@ -163,6 +163,12 @@ export class AdminServer {
         sendJson(response, this.#checkStatus(isWriter, query), { writer: isWriter, node });
         return;
       }
+      case '/follower': {
+        const { notFollowing: reasons = ['it is not a follower'], node } = source.readiness();
+        const ready = reasons.length === 0;
+        sendJson(response, this.#checkStatus(ready, query), { ready, node, reasons });
+        return;
+      }
       case '/handover':
       case '/invitation': {
         const { invitations } = this.#options;
@@ -179,7 +185,7 @@ export class AdminServer {
           response,
           404,
           'text/plain',
-          'not found: the paths are /, /status, /metrics, /healthz, /readyz, /writer and /lag?max=N\n',
+          'not found: the paths are /, /status, /metrics, /healthz, /readyz, /writer, /follower and /lag?max=N\n',
         );
     }
   }

@@ -226,4 +226,6 @@ export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'> & {
   readonly holdsLease?: boolean;
   /** Whether existing sessions can write. Unlike `writable`, this stays true during a drain. */
   readonly sessionsCanWrite?: boolean;
+  /** Set on a follower: the reasons why it is not ready for readers. */
+  readonly notFollowing?: readonly string[];
 };

@@ -34,6 +34,7 @@ interface UpOptions extends DirOption {
   nodes?: number;
   port?: number;
   witness?: true;
+  followers?: number;
   referee?: string;
   postgresBin?: string;
   relays: boolean;
@@ -57,6 +58,7 @@ export function devCommand(io = PROCESS_IO): Command {
     )
     .option('--demo', 'then write and read the table pgmm_demo, kill node 3, and start it again')
     .option('--witness', 'add a witness as the third vote for --nodes 2')
+    .option('--followers <n>', 'number of further nodes that only serve reads (default: as before, else 0)', integer)
     .option('--referee <url>', 'use a running Redis server as the third vote for --nodes 2')
     .option('--postgres-bin <dir>', 'programs of PostgreSQL, or "npm" (default: an installed one, else npm\'s)')
     .option('--allow-untested-version', 'accept an untested major version in --postgres-bin')
@@ -172,6 +174,7 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
     nodes: options.nodes,
     port: options.port,
     witness: options.witness,
+    followers: options.followers,
     referee: options.referee,
     postgresBin: options.postgresBin,
     relays: options.relays,

@@ -44,6 +44,7 @@ export class Departure {
     const { node, heartbeatTimeout, log } = this.#options;
     const begun = performance.now();
     node.step({ type: 'leave' });
+    if (node.core.following !== undefined) return;
     const hasLeft = await node.conditions.until(() => node.core.hasLeft, Math.min(heartbeatTimeout, DEPARTURE_TIMEOUT));
     if (!hasLeft) log.warn('stopping as a member: no leader has excluded this node in time');
     else if (node.core.logState.members.has(this.#self))

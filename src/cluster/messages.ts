@@ -405,6 +405,10 @@ export interface Heartbeat {
   readonly removes?: NodeId | undefined;
   /** Whether the sender's configuration has a referee. */
   readonly hasReferee?: boolean;
+  /** Only a follower sends these three. See `Following`. */
+  readonly isFollower?: boolean | undefined;
+  readonly isReadable?: boolean | undefined;
+  readonly lagMs?: number | undefined;
   /** The sender's SECURITY_LEVEL. */
   readonly security: number;
   readonly health?: HealthReport | undefined;

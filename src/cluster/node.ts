@@ -15,6 +15,7 @@ import { HeartbeatPace } from './heartbeat-pace.ts';
 import { HeartbeatTimes } from './heartbeat-times.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
+import type { ReadIndexRequest } from './core/following.ts';
 import type { CheckedEvent, CheckedResource } from './core/health/checks.ts';
 import type { Need, TestedEvent } from './core/health/shortages.ts';
 import { NodeCore } from './core/node-core.ts';
@@ -194,6 +195,11 @@ export class ClusterNode implements LocalNode {
       version: PROTOCOL_VERSION,
       security: SECURITY_LEVEL,
       ...this.#options.nodeList?.().report,
+      ...(core.following && {
+        isFollower: true,
+        isReadable: core.following.problemAt(now) === undefined,
+        lagMs: core.following.lagAt(now),
+      }),
     };
     const proof = core.proof.request(now);
     if (proof.isUrgent) this.#heartbeatPace.forceNext();
@@ -294,6 +300,8 @@ export class ClusterNode implements LocalNode {
         return void this.#stepWith(this.#options.test?.(effect.need));
       case 'confirm-leadership':
         return this.#confirmLeadership(effect);
+      case 'read-index':
+        return this.#askForReadIndex(effect);
       case 'hand-over':
         return this.#transferLeadership(effect.to, effect.isMainWriter === true);
       case 'members-changed': {
@@ -327,6 +335,15 @@ export class ClusterNode implements LocalNode {
     );
   }
 
+  #askForReadIndex(request: ReadIndexRequest): void {
+    this.#options.outcomes.readIndex().then(
+      (index) => {
+        if (this.#ticker !== undefined) this.step({ ...request, index });
+      },
+      (error: unknown) => this.#options.log.debug({ err: error }, 'could not measure the lag of this follower'),
+    );
+  }
+
   // ---- elections
 
   /**
@@ -335,7 +352,7 @@ export class ClusterNode implements LocalNode {
    */
   startVoting(voterState: VoterState): void {
     this.step({ type: 'voting', memory: voterState });
-    this.#hasStartedVoting = true;
+    this.#hasStartedVoting = this.core.following === undefined;
     const { votingRightProblem: withoutVotingRight } = this.core;
     if (withoutVotingRight !== undefined)
       this.#options.log.info(`this node's vote does not count yet: ${withoutVotingRight}`);
@@ -361,13 +378,20 @@ export class ClusterNode implements LocalNode {
 
   /** The peers whose heartbeats report that they have no voting right. */
   get withoutVotingRight(): readonly NodeId[] {
-    return [...this.#lastHeartbeats].filter(([, { votes }]) => !votes).map(([node]) => node);
+    return this.#votersWhose(({ votes }) => !votes);
   }
 
   /** The nodes, including this one, that do not vote until their `data_dir` is confirmed. */
   get unconfirmedCopies(): readonly NodeId[] {
-    const peers = [...this.#lastHeartbeats].filter(([, { isCopy }]) => isCopy === true).map(([node]) => node);
+    const peers = this.#votersWhose(({ isCopy }) => isCopy === true);
     return this.isUnconfirmedCopy ? [this.#options.settings.self, ...peers] : peers;
+  }
+
+  #votersWhose(heartbeat: (beat: Heartbeat) => boolean): NodeId[] {
+    const { followers = [] } = this.#options.settings;
+    return [...this.#lastHeartbeats]
+      .filter(([id, beat]) => !followers.includes(id) && heartbeat(beat))
+      .map(([id]) => id);
   }
 
   /** While there is no leader, describes any missing voting right that may be the cause. */

@@ -34,10 +34,10 @@ export function initialVoters({ node, nodes, referee }: Nodes, { founders }: Vot
 /**
  * Throws if the configuration disagrees with the voters of the log. A node without a voting right is exempt: it counts
  * toward no majority, and may have received only the beginning of the log. That excludes a node whose file lists no
- * other, because it would grant itself the right.
+ * other, because it would grant itself the right. A follower is exempt too.
  */
-export function refuseOtherNodes({ nodes }: Nodes, state: VoterState, restored: Restored): void {
-  if (!state.counts && nodes.length > 1) return;
+export function refuseOtherNodes({ node, nodes }: Nodes, state: VoterState, restored: Restored): void {
+  if ((!state.counts && nodes.length > 1) || nodes.every(({ id }) => id !== node)) return;
   const configured = nodes.map(({ id }) => id);
   const problem = disagreement(configured, lastList(restored) ?? [...configured, ...knownVoters(state, restored)]);
   if (problem !== undefined) throw new Error(problem);

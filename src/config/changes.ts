@@ -1,7 +1,7 @@
 import type { NodeId } from '../runtime/ids.ts';
 import { ClusterSettings } from './cluster-settings.ts';
 import { PASSWORDS } from './own-passwords.ts';
-import type { Config } from './schema.ts';
+import { allNodes, splitNodes, type Config, type NodeConfig } from './schema.ts';
 import { SETTING_KINDS, type TakesEffect } from './setting-kinds.ts';
 import { settingValue } from './setting-values.ts';
 
@@ -20,11 +20,11 @@ export interface Change {
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
   /**
-   * The node that this change adds to `nodes`. Although `due` is `restart`, cluster/core/node-list.ts may be able to
+   * The voter that this change adds to `nodes`. Although `due` is `restart`, cluster/core/node-list.ts may be able to
    * add the node to the running proxy.
    */
   readonly adds?: NodeId;
-  /** The node that this change removes from `nodes`, possibly without a restart. */
+  /** The voter that this change removes from `nodes`, possibly without a restart. */
   readonly removes?: NodeId;
 }
 
@@ -56,7 +56,7 @@ function* differences(running: Group | Config, next: Group | Config, name: strin
     const setting = `${name}${name === '' ? '' : '.'}${nameInFile(name, key)}`;
     if (isGroup(before) && isGroup(after)) yield* differences(before, after, setting);
     else if (setting === 'nodes') yield* nodeDifferences(running as Config, next as Config);
-    else if (JSON.stringify(before) !== JSON.stringify(after))
+    else if (setting !== 'followers' && JSON.stringify(before) !== JSON.stringify(after))
       yield { setting, due: takesEffectOf(setting), value: after, apply: () => (holder[key] = after) };
   }
 }
@@ -70,28 +70,31 @@ function* passwordFileDifference(running: Config, next: Config): Generator<Chang
 
 /** Compares the two `nodes` lists. Entries are matched by node ID, so their order does not matter. */
 function* nodeDifferences(running: Config, next: Config): Generator<Change> {
-  const replace = (nodes: Config['nodes']): void => void ((running as unknown as Group)['nodes'] = nodes);
-  const due = takesEffectOf('nodes[].id');
-  for (const after of next.nodes) {
-    const { id } = after;
-    const before = running.nodes.find((one) => one.id === id);
-    if (before !== undefined)
+  for (const id of new Set([...allNodes(next), ...allNodes(running)].map((entry) => entry.id))) {
+    const [before, after] = [running, next].map((config) => allNodes(config).find((entry) => entry.id === id));
+    if (before === undefined || before.follower !== after?.follower) yield roleChange(running, id, before, after);
+    else
       for (const change of differences(before, after, `nodes[${id}]`)) {
         // Other nodes' client addresses are only displayed, so they can be reloaded. This node's address needs a
         // restart: it is stored in PostgreSQL at startup, for the hint in the write guard's error.
         const isOnlyShown = id !== running.node && change.setting.startsWith(`nodes[${id}].client`);
         yield isOnlyShown ? { ...change, due: 'reload' } : change;
       }
-    else yield { setting: `nodes[${id}]`, due, apply: () => replace([...running.nodes, after]), adds: id };
   }
-  for (const { id } of running.nodes)
-    if (!next.nodes.some((one) => one.id === id))
-      yield {
-        setting: `nodes[${id}]`,
-        due,
-        apply: () => replace(running.nodes.filter((one) => one.id !== id)),
-        removes: id,
-      };
+}
+
+/** Describes a node that is added or removed, or that becomes a follower or ceases to be one. */
+function roleChange(running: Config, id: NodeId, before?: NodeConfig, after?: NodeConfig): Change {
+  const setting = before === undefined || after === undefined ? `nodes[${id}]` : `nodes[${id}].follower`;
+  const apply = (): void => {
+    const others = allNodes(running).filter((entry) => entry.id !== id);
+    Object.assign(running, splitNodes(after === undefined ? others : [...others, after]));
+  };
+  if (id === running.node && after !== undefined) return { setting, due: 'restart', apply };
+  if (after?.follower === false) return { setting, due: 'restart', apply, adds: id };
+  return before?.follower === false
+    ? { setting, due: 'restart', apply, removes: id }
+    : { setting, due: 'reload', apply };
 }
 
 const isGroup = (value: unknown): value is Group =>

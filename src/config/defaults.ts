@@ -17,7 +17,7 @@ export const DEFAULTS = {
   /** A Unix-domain socket saves about 2 µs of system time per statement compared with TCP. */
   postgres: { host: '/var/run/postgresql', port: 5432, user: 'postgres', database: 'postgres', ssl: 'disable' },
   databases: ['postgres'],
-  nodes: { witness: false },
+  nodes: { witness: false, follower: false },
   /**
    * A longer timeout would not help. If both nodes are up, no commit waits for the referee. If only one is up, it steps
    * down as leader as soon as the referee has been silent for an election timeout.
@@ -40,6 +40,11 @@ export const DEFAULTS = {
    * - `outside_cluster`: an application cannot tell old data from current data, and may act on it.
    */
   reads: { level: 'local', wait_timeout: '10s', outside_cluster: 'refuse' },
+  /**
+   * - `max_replay_delay`: equals the default of PostgreSQL's `max_standby_streaming_delay`.
+   * - `max_lag`: longer than that, so that one report does not make the follower refuse other readers.
+   */
+  follower: { max_lag: '1min', max_replay_delay: '30s' },
   /** Cluster-wide advisory locks behave as on a single server, and cost nothing unless an application uses them. */
   advisory_locks: 'cluster',
   /** A write that bypasses the proxy reaches only one node. */

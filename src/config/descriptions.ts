@@ -71,6 +71,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'nodes[].peer': "Where the other nodes reach this node's `peer_listen`.",
   'nodes[].certificate_name': "The name in the node's certificate, if it is not the host of `peer`.",
   'nodes[].witness': 'A witness has no PostgreSQL server and only votes.',
+  'nodes[].follower': 'A follower serves reads, and has no vote. See docs/reference/followers.md.',
   'nodes[].postgres':
     "Where `pgmm verify` and `pgmm check` reach the node's PostgreSQL server if its proxy cannot serve them.",
   'nodes[].client': "Where applications reach the node's `listen`. Shown in the status and in hints.",
@@ -127,6 +128,10 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'Applies while this node is cut off, excluded or catching up. With `refuse`, reads wait for ' +
     '`session.readmission_timeout`, and then fail with 57P03. `serve` answers them from possibly outdated data, and ' +
     'warns each session.',
+
+  'follower.max_lag': 'A follower whose data may be older than this is not ready, and `reads.outside_cluster` applies.',
+  'follower.max_replay_delay':
+    'How long after the arrival of a commit a follower waits for the readers that block it. They then fail with 40001.',
 
   advisory_locks:
     'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. See ' +

@@ -10,7 +10,7 @@ import { Locator, settingName } from './locate.ts';
 import { OwnPasswords, PASSWORDS } from './own-passwords.ts';
 import { crossCheck } from './rules.ts';
 import type { SettingProblem } from './rules.ts';
-import { configSchema } from './schema.ts';
+import { configSchema, splitNodes } from './schema.ts';
 import type { Config, FileConfig } from './schema.ts';
 import { knownKeys } from './shape.ts';
 import { suggest } from './suggest.ts';
@@ -196,6 +196,7 @@ function resolveConfig(
   const peerTls = config.peer_tls && resolvePeerTls(config.peer_tls, at, complain);
   return camelize({
     ...others,
+    ...splitNodes(config.nodes),
     ...(peerTls !== undefined && { peer_tls: peerTls }),
     ...(referee !== undefined && { referee }),
     databases: orderDatabases(config.databases, config.postgres.database) ?? config.databases,

@@ -32,15 +32,16 @@ const SHARED_CONNECTIONS = 2;
  * earlier configuration left behind.
  */
 export function requiredResources(config: Config, created = 0, leftOrigins = 0): RequiredResources {
-  const { nodes, session, apply, commit } = config;
+  const { nodes, followers, session, apply, commit } = config;
   const databases = namedDatabases(config);
   const sessions = apply.sessions * databases.length;
   const isStrict = commit.order === 'strict';
   const committers = databases.length * (isStrict ? 1 : commit.committers);
   // Each database needs one slot for this node's own changes, and one for each other node to catch up from. One more
   // slot is in use while another node copies this node's data.
-  const slots = nodes.length * (databases.length + created) + 1;
-  const each = { slots: nodes.length, origins: 2, connections: 6 };
+  const readers = nodes.length + followers.length;
+  const slots = readers * (databases.length + created) + 1;
+  const each = { slots: readers, origins: 2, connections: 6 };
   const own = CONTROL_CONNECTIONS * databases.length + SHARED_CONNECTIONS;
   return {
     preparedTransactions: session.maxConnections + sessions,

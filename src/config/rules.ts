@@ -1,5 +1,5 @@
 import { orderDatabases } from './databases.ts';
-import type { FileConfig } from './schema.ts';
+import { splitNodes, type FileConfig } from './schema.ts';
 
 /** A problem with a setting. `path` locates the setting in the file, for example `['nodes', 1, 'id']`. */
 export interface SettingProblem {
@@ -49,8 +49,12 @@ function checkNodes({ node, nodes, sequences }: FileConfig): SettingProblem[] {
         'there would be no sequence values for this node';
       problems.push({ path: [...path, 'id'], message });
     }
-    if (entry.witness && nodes.every(({ witness }) => witness))
+    if (entry.witness && entry.follower)
+      problems.push({ path: [...path, 'follower'], message: 'expected either witness or follower, got both' });
+    else if (entry.witness && nodes.every(({ witness }) => witness))
       problems.push({ path: [...path, 'witness'], message: 'expected at least one node that holds data' });
+    else if (entry.follower && nodes.every(({ witness, follower }) => witness || follower))
+      problems.push({ path: [...path, 'follower'], message: 'expected at least one node with data that votes' });
     ids.set(entry.id, sameId ?? index);
     peers.set(peer, samePeer ?? index);
   });
@@ -58,8 +62,9 @@ function checkNodes({ node, nodes, sequences }: FileConfig): SettingProblem[] {
 }
 
 /** A referee is allowed only with exactly two nodes. Three or more nodes keep a majority when one fails. */
-function checkReferee({ referee, nodes }: FileConfig): SettingProblem[] {
+function checkReferee({ referee, nodes: entries }: FileConfig): SettingProblem[] {
   if (referee === undefined) return [];
+  const { nodes } = splitNodes(entries);
   const problems: SettingProblem[] = [];
   const witnesses = nodes.filter(({ witness }) => witness).length;
   if (witnesses > 0 || nodes.length !== 2) {

@@ -78,6 +78,7 @@ const node = group({
   peer: address(),
   certificate_name: text('a host name or address').optional(),
   witness: boolean().default(DEFAULTS.nodes.witness),
+  follower: boolean().default(DEFAULTS.nodes.follower),
   postgres: address().optional(),
   client: address().optional(),
 });
@@ -198,6 +199,10 @@ export const configSchema = group({
     wait_timeout: duration('10ms', '1h').prefault(DEFAULTS.reads.wait_timeout),
     outside_cluster: choice(['serve', 'refuse']).default(DEFAULTS.reads.outside_cluster),
   }).prefault({}),
+  follower: group({
+    max_lag: duration('2s', '720h').prefault(DEFAULTS.follower.max_lag),
+    max_replay_delay: duration('0s', '720h').prefault(DEFAULTS.follower.max_replay_delay),
+  }).prefault({}),
   advisory_locks: choice(['cluster', 'local']).default(DEFAULTS.advisory_locks),
   guard: choice(['off', 'on']).default(DEFAULTS.guard),
   type_oids: choice(['cluster', 'local']).default(DEFAULTS.type_oids),
@@ -264,9 +269,11 @@ type CamelConfig = Camel<FileConfig>;
 /**
  * The configuration that the proxy runs with. Durations are in milliseconds, sizes are in bytes, and paths are
  * absolute. Secrets have been read from their files, so `secret` and `password` replace `secretFile` and
- * `passwordFile`.
+ * `passwordFile`. `nodes` has only the nodes that vote, so it lacks this node if that is a follower.
  */
 export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
+  /** The entries of the file's `nodes` that have `follower`. */
+  readonly followers: CamelConfig['nodes'];
   readonly cluster: { readonly name: string; readonly secret: string; readonly supersedes?: readonly string[] };
   readonly postgres: Omit<CamelConfig['postgres'], 'passwordFile'> & { readonly [PASSWORDS]?: OwnPasswords };
   readonly referee?: RefereeConfig | undefined;
@@ -277,6 +284,22 @@ export type NodeConfig = Config['nodes'][number];
 /** Whether this node is a witness, which votes but holds no data. */
 export const isWitness = ({ node: self, nodes }: Pick<Config, 'node' | 'nodes'>): boolean =>
   nodes.some(({ id, witness }) => id === self && witness);
+
+/** Whether this node is a follower, which has data but no vote. */
+export const isFollower = ({ node: self, followers }: Pick<Config, 'node' | 'followers'>): boolean =>
+  followers.some(({ id }) => id === self);
+
+/** Returns all entries of the file's `nodes`, the followers last. */
+export const allNodes = ({ nodes, followers }: Pick<Config, 'nodes' | 'followers'>): readonly NodeConfig[] => [
+  ...nodes,
+  ...followers,
+];
+
+/** Returns `nodes` and `followers` for a `Config`. */
+export const splitNodes = <Entry extends { readonly follower: boolean }>(entries: readonly Entry[]) => ({
+  nodes: entries.filter(({ follower }) => !follower),
+  followers: entries.filter(({ follower }) => follower),
+});
 
 /** Whether client sessions connect to PostgreSQL over TLS. */
 export const encryptsSessions = ({ postgres: { sessionSsl = 'disable' } }: Pick<Config, 'postgres'>): boolean =>

@@ -65,12 +65,12 @@ export class IdentityKeeper {
   }
 
   async persist(
-    isWritable: boolean,
+    isCurrent: boolean,
     { raft, peerLogs }: Voter,
     node: ClusterNode,
     replica: LocalReplica,
   ): Promise<void> {
-    if (isWritable) await this.#settleData(true);
+    if (isCurrent) await this.#settleData(true);
     const { stored } = node.core;
     await this.#identity
       .persistPositions(raft.status.deliveredIndex, stored, replica.flushed, peerLogs.records)

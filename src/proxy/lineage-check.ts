@@ -11,7 +11,7 @@ import {
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
 import type { Heartbeat } from '../cluster/messages.ts';
 import { SINCE_0_11 } from '../commit/core/protocol-version.ts';
-import type { Config } from '../config/schema.ts';
+import { isFollower, type Config } from '../config/schema.ts';
 import { RESTORE_FILE, RESTORE_SCHEMA } from '../features/backup/restore-file.ts';
 import { areEmpty, digestData } from '../features/comparison/server-digest.ts';
 import { foreignSlots } from '../features/reclone/foreign-slots.ts';
@@ -23,7 +23,7 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { readStateFile } from '../runtime/state-file.ts';
 import { localServer } from './job-parts.ts';
-import { otherNodes } from './parts.ts';
+import { otherNodes, othersWithData } from './parts.ts';
 
 export interface LineageParts {
   readonly identity: NodeIdentity;
@@ -78,7 +78,7 @@ export class LineageCheck {
     const { identity, lastHeartbeatOf } = this.#parts;
     if (identity.hasPostgres) {
       const isNeeded = (node: NodeId): boolean => (lastHeartbeatOf(node)?.lineage?.state ?? 'settled') !== 'settled';
-      if (!otherNodes(this.#config).some(isNeeded)) return undefined;
+      if (!othersWithData(this.#config).some(isNeeded)) return undefined;
       return { state: 'settled', data: identity.founding?.data, logs: identity.knownLogs };
     }
     if (this.isCopyRequested) return { state: 'withdrawn' };
@@ -104,7 +104,7 @@ export class LineageCheck {
   async checkNew(client: ControlClient, systemIdentifier: string): Promise<void> {
     const { identity } = this.#parts;
     if (this.isCopyRequested) throw new AwaitsCopy();
-    if (identity.origin === 'joined') return this.#refuseUnrelated(client);
+    if (identity.origin === 'joined' || isFollower(this.#config)) return this.#refuseUnrelated(client);
     if (this.#config.nodes.length === 1) return;
     if (identity.origin === undefined) throw new AwaitsPeers('a new server is not used before its node can vote');
     // An unfinished installation has changed the server, which would no longer match the other founders'.

@@ -12,7 +12,7 @@ import { initialVoters, VOTER_CODEC } from '../cluster/stored-voters.ts';
 import type { LogState } from '../commit/core/log-state.ts';
 import { encodeCommand } from '../commit/log-codec.ts';
 import { ClusterSettings } from '../config/cluster-settings.ts';
-import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
+import { allNodes, isFollower, isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
 import { DEFAULT_LIMITS, type Restored } from '../consensus/core/types.ts';
@@ -31,7 +31,7 @@ import { TlsFiles } from '../runtime/tls-files.ts';
 /** The minimum election timeout, in ticks of Raft's timer. */
 const ELECTION_TICKS = 10;
 
-/** The nodes that hold data: all but witnesses. */
+/** The nodes that can be members: all but witnesses and followers. */
 export function dataNodes({ nodes }: Pick<Config, 'nodes'>): readonly NodeConfig[] {
   return nodes.filter(({ witness }) => !witness);
 }
@@ -42,6 +42,10 @@ export const otherNodes = (config: Pick<Config, 'node' | 'nodes'>): readonly Nod
     .map(({ id }) => id)
     .filter((id) => id !== config.node);
 
+/** Returns the IDs of the other nodes that have data, including the followers. */
+export const othersWithData = (config: Pick<Config, 'node' | 'nodes' | 'followers'>): readonly NodeId[] =>
+  otherNodes({ node: config.node, nodes: allNodes(config) });
+
 /** Returns the witnesses and whether each is reachable, for `/status`. */
 export function witnessesOf(
   { node, nodes }: Pick<Config, 'node' | 'nodes'>,
@@ -51,8 +55,8 @@ export function witnessesOf(
 }
 
 /** Returns the address at which applications connect to this node, for use in error hints. */
-export function ownClientAddress({ node, nodes, listen }: Pick<Config, 'node' | 'nodes' | 'listen'>): string {
-  const { host, port } = nodes.find(({ id }) => id === node)?.client ?? listen;
+export function ownClientAddress(config: Pick<Config, 'node' | 'nodes' | 'followers' | 'listen'>): string {
+  const { host, port } = allNodes(config).find(({ id }) => id === config.node)?.client ?? config.listen;
   return ['0.0.0.0', '::', '*'].includes(host) ? `port ${port} of this machine` : `${host}:${port}`;
 }
 
@@ -67,6 +71,10 @@ export function nodeSettings(config: Config, logState: () => LogState): NodeSett
     get voters() {
       return config.nodes.map(({ id }) => id);
     },
+    get followers() {
+      return config.followers.map(({ id }) => id);
+    },
+    follower: isFollower(config) ? config.follower : undefined,
     get minimumMembers() {
       return minimumMembers(this.nodes, logState());
     },
@@ -111,6 +119,7 @@ export function createSecretChange(
     self: config.node,
     keyring: new Keyring(config.dataDir, config.cluster.secret),
     peers: () => links().peers,
+    followers: () => config.followers.map(({ id }) => id),
     hasReferee: config.referee !== undefined,
     clock: () => node().clock.next(),
     send: (to, message) => links().send(to, message),
@@ -144,7 +153,7 @@ export function linkTls(config: Config, report: (problem: string) => void): Link
     isRequired: peerTls.mode === 'require',
     files: new TlsFiles(peerTlsFiles(peerTls), LINK_TLS, report),
     nameOf: (id) => {
-      const node = config.nodes.find((one) => one.id === id);
+      const node = allNodes(config).find((one) => one.id === id);
       return node === undefined ? '' : certificateName(node);
     },
   };
@@ -153,14 +162,14 @@ export function linkTls(config: Config, report: (problem: string) => void): Link
 export function createLinks(config: Config, log: Logger, parts: LinkParts): PeerLinks {
   const { secrets, peerLogs, node, raft, ownLog, onLogRegressed } = parts;
   const starts = recordStart(config.dataDir, lastIndexOf(parts.restored), log);
-  const { nodes, cluster, peerListen, keepalive, heartbeat } = config;
+  const { cluster, peerListen, keepalive, heartbeat } = config;
   const links = new PeerLinks({
     self: config.node,
     cluster: cluster.name,
     supersedes: cluster.supersedes,
     secrets: secrets.links,
     listen: peerListen,
-    peers: new Map(nodes.map(({ id, peer }) => [id, peer])),
+    peers: new Map(allNodes(config).map(({ id, peer }) => [id, peer])),
     keepalive,
     tls: linkTls(config, (problem) => log.error(problem)),
     get silence() {
@@ -231,14 +240,14 @@ export function createRaft(config: Config, parts: RaftParts): RaftNode {
       id: config.node,
       voters: initialVoters(config, voterState, restored),
       voterCodec: VOTER_CODEC,
-      observers: config.nodes.map(({ id }) => id),
+      observers: allNodes(config).map(({ id }) => id),
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 2,
       // This is less than half of ELECTION_TICKS, so one delayed heartbeat does not make a follower start an election.
       idleHeartbeatTicks: 4,
       seed: (Date.now() ^ process.pid) >>> 0,
       retainEntries: config.raft.retainEntries,
-      learner: voterState.counts ? undefined : voterState.name,
+      learner: voterState.counts && !isFollower(config) ? undefined : voterState.name,
     },
     restored,
     clock: { tick: config.election.timeout / ELECTION_TICKS, ...(late && { late }) },
@@ -326,7 +335,7 @@ export function createReferee(
 ): Referee | undefined {
   const { node, referee, election, cluster } = config;
   const other = config.nodes.find(({ id }) => id !== node);
-  if (referee === undefined || other === undefined) return undefined;
+  if (referee === undefined || other === undefined || isFollower(config)) return undefined;
   return new Referee({
     self: node,
     other: other.id,
@@ -347,6 +356,7 @@ export function createNodeList(
 ): NodeList {
   return new NodeList({
     self: config.node,
+    isFollower: isFollower(config),
     raft,
     configured: () => config.nodes.map(({ id }) => id),
     isWitness: (id) => !dataNodes(config).some((one) => one.id === id),

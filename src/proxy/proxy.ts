@@ -564,7 +564,7 @@ export class Proxy {
   }
 
   #persistIdentity(): Promise<void> {
-    return this.#identity.persist(this.#commits.isWritable, this.#voter, this.#node, this.#replica);
+    return this.#identity.persist(this.#commits.isCurrent, this.#voter, this.#node, this.#replica);
   }
 
   /** Gives the clients time to move to other nodes. Call `stop` afterwards. */

@@ -4,7 +4,7 @@ import { HistoryClient } from '../cluster/catch-up/history-client.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { SecretChange } from '../cluster/secrets/secret-change.ts';
 import { headStartFrom } from '../config/head-start.ts';
-import type { Config } from '../config/schema.ts';
+import { isFollower, type Config } from '../config/schema.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { ReplicaEvents } from '../replication/events.ts';
 import { LocalReplica } from '../replication/local-replica.ts';
@@ -12,7 +12,7 @@ import type { TransactionSpool } from '../replication/decode/spool.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim } from '../ports/conflicts.ts';
-import { dataNodes, otherNodes, ownClientAddress } from './parts.ts';
+import { otherNodes, othersWithData, ownClientAddress } from './parts.ts';
 import { localServer } from './job-parts.ts';
 import type { ServerAdmission } from './admission.ts';
 import type { Databases } from './databases.ts';
@@ -66,7 +66,8 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
         return config.typeOids;
       },
     },
-    order: commit.order,
+    // A follower shows only states that the log has had.
+    order: isFollower(config) ? 'strict' : commit.order,
     neededHistory: () => neededHistory(config, parts),
     admission,
     spool,
@@ -111,6 +112,7 @@ export function createHistoryClient(
 export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
   const { history, spool, identity, databases, replica, log } = parts;
   return new CatchUp({
+    isFollower: isFollower(config),
     databases: () => replica().databases,
     skipIfUnlisted: (database) => databases.skipIfUnlisted(database),
     markIncomplete: (database) => databases.markIncomplete(database),
@@ -134,14 +136,12 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
 
 /**
  * Returns the log index after which history must be retained, because some node may need it to catch up, possibly
- * after a reclone. Returns 0 until all data nodes have sent a heartbeat.
+ * after a reclone. Returns 0 until all data nodes and followers have sent a heartbeat.
  */
 function neededHistory(config: Config, parts: CommonParts): LogIndex {
-  const { node } = config;
-  const needed = dataNodes(config).map(({ id }) => {
-    if (id === node) return parts.node().core.committed;
+  const needed = othersWithData(config).map((id) => {
     const { committed = 0, needed = committed } = parts.node().lastHeartbeatOf(id) ?? {};
     return Math.min(committed, needed);
   });
-  return Math.min(...needed) as LogIndex;
+  return Math.min(parts.node().core.committed, ...needed) as LogIndex;
 }

@@ -112,6 +112,9 @@ export class NodeStatusSource implements StatusSource {
       reasons,
       holdsLease: commits.lease.isHeld,
       sessionsCanWrite: commits.isWritable,
+      ...(commits.isFollower && {
+        notFollowing: [maintenance.reason, commits.outdated].filter((reason) => reason !== undefined),
+      }),
     };
   }
 

@@ -9,7 +9,7 @@ import type { Refusal } from '../cluster/identity/identity.ts';
 import { namesToPresent } from '../cluster/identity/met-logs.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { refuseOtherNodes } from '../cluster/stored-voters.ts';
-import type { Config } from '../config/schema.ts';
+import { allNodes, isFollower, type Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
 import type { LogStore } from '../consensus/log-store.ts';
@@ -76,7 +76,8 @@ export class Voter {
       ownLog: state.name,
       onLogConfirmed: (peer, presented) => this.#confirmation.onConfirmed(peer, presented),
     });
-    this.links.metLogs = () => namesToPresent({ ...state, counts: this.#hasVotingRight }, this.peerLogs.records);
+    this.links.metLogs = () =>
+      namesToPresent({ ...state, counts: isFollower(config) || this.#hasVotingRight }, this.peerLogs.records);
     this.referee = createReferee(config, log, metrics, this.secrets.keyring, raft);
     this.raft = createRaft(config, {
       ...options,
@@ -150,16 +151,16 @@ export class Voter {
   }
 
   #setObservers(): void {
-    this.raft.setObservers(this.#config.nodes.map(({ id }) => id));
+    this.raft.setObservers(allNodes(this.#config).map(({ id }) => id));
   }
 
   /** Applies a reloaded `nodes` list. */
   reloaded(): void {
-    for (const { id, peer } of this.#config.nodes)
+    for (const { id, peer } of allNodes(this.#config))
       if (id !== this.#config.node && !this.links.peers.includes(id)) this.links.add(id, peer);
     this.#setObservers();
     this.#nodes.reloaded();
-    for (const removed of this.links.updatePeers(this.#config.nodes)) {
+    for (const removed of this.links.updatePeers(allNodes(this.#config))) {
       this.#options.node().forget(removed);
       this.#options.metrics.forgetNode(removed);
     }

@@ -468,6 +468,8 @@ export class SimNode implements Endpoint {
         return runTest(this, effect.need);
       case 'confirm-leadership':
         return this.readIndex(() => this.feed({ ...effect, type: 'leadership-confirmed' }));
+      case 'read-index':
+        return;
       case 'hand-over':
         return void this.stepRaft({ type: 'transferLeadership', to: effect.to });
       case 'members-changed':

@@ -35,6 +35,7 @@ export function nodeListOf(node: SimNode): NodeList {
   const alone = { type: 'voters', voters: [node.id] };
   return new NodeList({
     self: node.id,
+    isFollower: false,
     configured: () => node.configured,
     isWitness: () => false,
     hasReferee: false,

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { askRunning } from '../../src/cli/dev/control.ts';
 import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
-import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { nodeIds, PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { freeFirstPort } from './free-ports.ts';
 import { copyDataDirectory, createOwner } from './initdb.ts';
 import { testedBin } from './postgres.ts';
@@ -25,6 +25,8 @@ export interface ClusterOptions {
   readonly withoutLease?: boolean;
   /** Whether to add a witness. */
   readonly witness?: boolean;
+  /** The number of followers, which get the highest IDs. */
+  readonly followers?: number;
   readonly router?: boolean;
   readonly demo?: boolean;
   /** The URL of the Redis server that acts as referee. */
@@ -122,7 +124,9 @@ export class TestCluster extends RunningCluster {
 
   static async start(options: ClusterOptions = {}): Promise<TestCluster> {
     const nodes = options.nodes ?? 3;
-    const firstPort = options.firstPort ?? (await freeFirstPort(nodes + (options.witness === true ? 1 : 0)));
+    const { witness = false, followers = 0 } = options;
+    const ids = nodeIds({ nodes, witness, followers });
+    const firstPort = options.firstPort ?? (await freeFirstPort(ids.length));
     const dir = options.dir ?? makeTempDir('cluster');
     const args = ['dev', 'up', '--dir', dir, '--port', String(firstPort), '--nodes', String(nodes)];
     const bin = options.postgresBin ?? testedBin;
@@ -130,7 +134,7 @@ export class TestCluster extends RunningCluster {
     // The tests of the playground itself, which use stubs or their own directory, let it run initdb.
     const isCopied = options.dir === undefined && options.stub !== true;
     const role = isCopied && options.asSuperuser !== true ? ORDINARY_ROLE : 'postgres';
-    for (let id = 1; isCopied && id <= nodes; id++) {
+    for (const id of isCopied ? ids.filter((one) => !witness || one !== nodes + 1) : []) {
       const { postgresData } = new PlaygroundDirectory(dir).node(id);
       await copyDataDirectory(bin, postgresData);
       if (role === ORDINARY_ROLE) await createOwner(bin, postgresData, role);
@@ -139,7 +143,8 @@ export class TestCluster extends RunningCluster {
       for (const line of [PASS_GUARD, ...lease, ...(options.serverSettings ?? [])])
         appendFileSync(join(postgresData, 'postgresql.conf'), `${line}\n`);
     }
-    if (options.witness === true) args.push('--witness');
+    if (witness) args.push('--witness');
+    if (followers > 0) args.push('--followers', String(followers));
     if (options.demo === true) args.push('--demo');
     if (options.router === true) args.push('--router');
     if (options.referee !== undefined) args.push('--referee', options.referee);

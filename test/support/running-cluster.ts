@@ -43,8 +43,9 @@ export abstract class RunningCluster {
   /** Returns a node's current addresses and process IDs. */
   node(id: number): ClusterNode {
     const text = readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8');
-    const { nodes } = JSON.parse(text) as { nodes: Omit<ClusterNode, 'postgresUri'>[] };
-    const node = nodes.find((one) => one.id === id);
+    type Listed = Omit<ClusterNode, 'postgresUri'>[];
+    const { nodes, followers = [] } = JSON.parse(text) as { nodes: Listed; followers?: Listed };
+    const node = [...nodes, ...followers].find((one) => one.id === id);
     if (node === undefined) throw new Error(`no node ${id} in ${text}`);
     const uri = (role: string, port: number | string): string =>
       `postgresql://${role}@127.0.0.1:${port}/${this.database}`;

@@ -10,10 +10,11 @@ const DEFAULT_NAME = 'pgmm-dev';
 
 /** The settings that persist between runs of `pgmm dev up`. All other configuration is derived from them. */
 const settingsSchema = z.object({
-  /** The number of data nodes, not counting a witness. */
+  /** The number of data nodes, not counting a witness or followers. */
   nodes: z.number().int(),
   /** Whether the playground has a witness in addition to the data nodes. */
   witness: z.boolean().default(false),
+  followers: z.number().int().default(0),
   /** The URL of the Redis server that provides the third vote. */
   referee: z.string().optional(),
   port: z.number().int(),
@@ -27,12 +28,17 @@ export interface RequestedSettings {
   readonly nodes: number | undefined;
   readonly port: number | undefined;
   readonly witness?: boolean | undefined;
+  readonly followers?: number | undefined;
   readonly referee?: string | undefined;
 }
 
-/** Returns the IDs of all nodes of a playground. A witness has the highest ID. */
-export function nodeIds({ nodes, witness }: Pick<PlaygroundSettings, 'nodes' | 'witness'>): number[] {
-  return Array.from({ length: nodes + (witness ? 1 : 0) }, (_, index) => index + 1);
+/** Returns the IDs of all nodes of a playground. A witness comes after the members, and the followers last. */
+export function nodeIds({
+  nodes,
+  witness,
+  followers,
+}: Pick<PlaygroundSettings, 'nodes' | 'witness' | 'followers'>): number[] {
+  return Array.from({ length: nodes + (witness ? 1 : 0) + followers }, (_, index) => index + 1);
 }
 
 /** The files of a playground. */
@@ -105,9 +111,13 @@ export class PlaygroundDirectory {
     const referee = asked.referee ?? before?.referee;
     if (referee !== undefined && (nodes !== 2 || witness))
       throw new DevError('a referee requires exactly two nodes and no witness: specify --nodes 2 without --witness');
+    const followers = asked.followers ?? before?.followers ?? 0;
+    if (before !== undefined && before.followers > 0 && witness !== before.witness)
+      throw new DevError(`${this.path} has followers, whose IDs a witness would change: omit --witness`);
     return {
       nodes,
       witness,
+      followers,
       ...(referee !== undefined && { referee }),
       port: asked.port ?? before?.port ?? 6001,
       secret: before?.secret ?? randomBytes(32).toString('hex'),

@@ -20,6 +20,7 @@ const nodeSchema = z.object({ id: z.number(), pids: z.object({ proxy: z.number()
 const clusterSchema = z.object({
   nodes: z.array(nodeSchema),
   witnesses: z.array(nodeSchema).default([]),
+  followers: z.array(nodeSchema).default([]),
   router: z.object({ uri: z.string(), pid: z.number().nullable() }).optional(),
 });
 
@@ -29,7 +30,11 @@ const clusterSchema = z.object({
  */
 export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly number[]): Leftover[] {
   const { router, ...cluster } = readClusterFile(directory);
-  const proxies = new Map([...cluster.nodes, ...cluster.witnesses].map(({ id, pids }) => [id, pids.proxy]));
+  const proxies = new Map(
+    Object.values(cluster)
+      .flat()
+      .map(({ id, pids }) => [id, pids.proxy]),
+  );
   const found: Leftover[] = [];
   const routing = router && processUsing(router.pid, 'router') && processUsing(router.pid, new URL(router.uri).port);
   if (routing !== undefined) found.push({ name: 'the router', kind: 'proxy', process: routing });

@@ -25,6 +25,7 @@ export interface PlaygroundOptions {
   readonly port: number | undefined;
   /** Whether to add a witness: a node that votes but has no data. */
   readonly witness: boolean | undefined;
+  readonly followers?: number | undefined;
   /** The URL of a Redis server that provides the third vote for two nodes. */
   readonly referee: string | undefined;
   readonly postgresBin: string | undefined;
@@ -66,9 +67,9 @@ export class Playground {
   #goingDown: Promise<void> | undefined;
 
   constructor(options: PlaygroundOptions) {
-    const { directory, nodes, port, witness, referee } = options;
+    const { directory, nodes, port, witness, followers, referee } = options;
     this.#options = options;
-    this.#settings = directory.decideSettings({ nodes, port, witness, referee });
+    this.#settings = directory.decideSettings({ nodes, port, witness, followers, referee });
     this.#ports = new PortPlan(this.#settings.port, nodeIds(this.#settings).length);
     this.#ended = new Promise((resolve) => (this.#resolveEnded = resolve));
     this.#control = new ControlServer(directory, (request) => this.#handle(request));
@@ -145,8 +146,9 @@ export class Playground {
     this.#nodes = this.#ports.ids.map((id) => this.#node(id, binaries));
     signal.throwIfAborted();
 
+    const servers = this.#settings.nodes + this.#settings.followers;
     const as = user === undefined ? '' : ` as user ${user.name}`;
-    print(`starting ${this.#settings.nodes} PostgreSQL ${binaries.version} servers${as}, data in ${directory.path}`);
+    print(`starting ${servers} PostgreSQL ${binaries.version} servers${as}, data in ${directory.path}`);
     await runAll(this.#nodes, async ({ id, postgres }) => {
       if (postgres === undefined) return;
       await postgres.init(signal);
@@ -163,8 +165,9 @@ export class Playground {
     });
     await runAll(this.#nodes, async ({ id, proxy, postgres }) => {
       if (postgres === undefined) return;
-      await proxy.writable(JOIN_TIMEOUT_MS, signal);
-      print(`node ${id}: accepts writes`);
+      const isFollower = this.#followers.includes(id);
+      await (isFollower ? proxy.following(JOIN_TIMEOUT_MS, signal) : proxy.writable(JOIN_TIMEOUT_MS, signal));
+      print(`node ${id}: ${isFollower ? 'follows the cluster, and serves reads' : 'accepts writes'}`);
     });
     if (this.#options.router === true) await this.#startRouter(signal);
     signal.throwIfAborted();
@@ -202,7 +205,11 @@ export class Playground {
 
   /** The node ID of the witness, if there is one. */
   get #witness(): number | undefined {
-    return this.#settings.witness ? this.#ports.ids.at(-1) : undefined;
+    return this.#settings.witness ? this.#settings.nodes + 1 : undefined;
+  }
+
+  get #followers(): readonly number[] {
+    return this.#ports.ids.slice(this.#ports.nodes - this.#settings.followers);
   }
 
   #node(id: number, binaries: PostgresBinaries): DevNode {
@@ -254,6 +261,7 @@ export class Playground {
       localTemplate: this.#options.localTemplate,
       allowUntestedVersion: this.#options.allowUntestedVersion,
       witness: this.#witness,
+      followers: this.#followers,
       referee: this.#settings.referee,
       reclone: { dataDirectory: postgresData, stop: devCommandLine('stop'), start: devCommandLine('start') },
     });
@@ -267,11 +275,16 @@ export class Playground {
         ? []
         : [{ id, ...addresses, postgresPort: postgres.port, pids: { proxy: proxy.pid, postgres: postgres.pid } }],
     );
+    const isFollower = ({ id }: { id: number }): boolean => this.#followers.includes(id);
+    const [members, followers] = [nodes.filter((node) => !isFollower(node)), nodes.filter(isFollower)];
     const witnesses = this.#nodes
       .filter(({ postgres }) => postgres === undefined)
       .map(({ id, addresses, proxy }) => ({ id, metrics: addresses.metrics, pids: { proxy: proxy.pid } }));
     const router = this.#router && this.#describeRouter(this.#router);
-    replaceFile(this.#options.directory.clusterFile, `${JSON.stringify({ nodes, witnesses, router }, null, 2)}\n`);
+    replaceFile(
+      this.#options.directory.clusterFile,
+      `${JSON.stringify({ nodes: members, witnesses, followers, router }, null, 2)}\n`,
+    );
   }
 
   async #handle(request: Request): Promise<Reply> {
@@ -279,7 +292,9 @@ export class Playground {
       await this.#servicesDown();
       return this.#reply('the playground is down; its data is kept');
     }
-    if (request.command !== 'status' && this.#phase !== 'up') {
+    // A new follower restarts its server to install its copy of the data.
+    const isOfFollower = this.#phase === 'starting' && 'node' in request && this.#followers.includes(request.node);
+    if (request.command !== 'status' && this.#phase !== 'up' && !isOfFollower) {
       throw new DevError(`the playground is ${this.#phase}: try again when it is up`);
     }
     return this.#reply(await this.#execute(request));

@@ -20,6 +20,7 @@ export interface ProxyConfigInput {
   readonly allowUntestedVersion?: boolean | undefined;
   /** The node ID of the witness, if there is one. */
   readonly witness?: number | undefined;
+  readonly followers?: readonly number[];
   /** The URL of the Redis server that provides the third vote. */
   readonly referee?: string | undefined;
   /** The settings for a reclone: PostgreSQL's data directory, and the shell commands that stop and start the server. */
@@ -64,6 +65,7 @@ export function proxyConfig(input: ProxyConfigInput): string {
     nodes: ports.ids.map((id) => ({
       id,
       peer: address(id, 'peer'),
+      ...(input.followers?.includes(id) === true && { follower: true }),
       ...(id === witness ? { witness: true } : { postgres: address(id, 'postgres'), client: address(id, 'client') }),
     })),
     ...(referee !== undefined && { referee }),

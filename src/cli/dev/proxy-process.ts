@@ -44,6 +44,10 @@ export class ProxyProcess extends Service {
     await poll(`${this.name} accepts writes`, () => this.#check('/readyz'), { timeoutMs, signal });
   }
 
+  async following(timeoutMs: number, signal?: AbortSignal): Promise<void> {
+    await poll(`${this.name} serves reads`, () => this.#check('/follower'), { timeoutMs, signal });
+  }
+
   async #check(path: string): Promise<true> {
     const timeout = AbortSignal.timeout(2000);
     const url = new URL(path, `http://${HOST}:${this.#options.adminPort}`);

@@ -64,6 +64,7 @@ export function joiningConfig(
     peer: own.peer,
     ...(!witness && { postgres: { host, port }, client: own.client }),
     witness,
+    follower: false,
     certificateName,
   };
   return {
@@ -90,9 +91,10 @@ export function joiningConfig(
 }
 
 /** Converts a node to its entry under `nodes` in the configuration file. */
-export const entryInFile = ({ witness, certificateName, ...one }: NodeConfig): object => ({
+export const entryInFile = ({ witness, follower, certificateName, ...one }: NodeConfig): object => ({
   ...one,
   ...(witness && { witness }),
+  ...(follower && { follower }),
   ...(certificateName !== undefined && { certificate_name: certificateName }),
 });
 

@@ -16,6 +16,7 @@ interface CatchUpSpool {
 }
 
 export interface HistoryFetcherOptions {
+  readonly isFollower?: boolean;
   /**
    * Resolves to true if catch-up must skip the database's log entries, because the configuration no longer lists it and
    * so no node keeps its history. In that case, the database is first marked as out of date.
@@ -75,6 +76,11 @@ export const RETRY_DELAY = 500;
 export const POLL_INTERVAL = 50;
 /** If a history has not been read for this many milliseconds, the next read restarts at this node's committed index. */
 const STALE_AFTER = 10_000;
+/**
+ * Milliseconds for which a follower goes on reading a history that has had no commit. Opening it again takes the donor
+ * a new walsender, which decodes all that the history slot retains.
+ */
+const FOLLOW_FOR = 60_000;
 
 /** Reads the histories of donors into the spool, and keeps each transaction until it is committed on this node. */
 export class HistoryFetcher {
@@ -87,6 +93,8 @@ export class HistoryFetcher {
   readonly #damaged = new Set<string>();
   readonly #running = new Set<string>();
   readonly #nextSweep: Timer;
+  /** The monotonic time until which a follower reads each history without a request. */
+  readonly #followedUntil = new Map<string, number>();
   #bytesRead = 0;
 
   constructor(options: HistoryFetcherOptions, state: CatchUpState, replays: Replays) {
@@ -148,8 +156,9 @@ export class HistoryFetcher {
     return false;
   }
 
-  /** Reads the database's history for as long as any of its transactions is requested. */
+  /** Reads the database's history for as long as any of its transactions is requested, or on a follower FOLLOW_FOR. */
   read(database: string): void {
+    if (this.#options.isFollower === true) this.#followedUntil.set(database, performance.now() + FOLLOW_FOR);
     if (this.#running.has(database) || this.#state.lifecycle.isStopped()) return;
     this.#running.add(database);
     void this.#readLoop(database)
@@ -170,11 +179,14 @@ export class HistoryFetcher {
   }
 
   async #readLoop(database: string): Promise<void> {
-    const { history } = this.#options;
+    const { history, committed } = this.#options;
     const cursor = this.#cursor(database);
     const isUnlisted = await this.#options.skipIfUnlisted(database);
-    while (!this.#state.lifecycle.isStopped() && this.#isWanted(database)) {
+    const isFollowed = (): boolean => !isUnlisted && performance.now() < (this.#followedUntil.get(database) ?? 0);
+    while (!this.#state.lifecycle.isStopped() && (isFollowed() || this.#isWanted(database))) {
       this.forgetCommitted();
+      // The donors discard their history up to this node's committed index, also in a database without commits.
+      if (this.#options.isFollower === true) cursor.after = Math.max(cursor.after, committed()) as LogIndex;
       if (this.#damaged.delete(database)) {
         history.changeDonor(database);
         this.#rewind(cursor);
@@ -194,6 +206,7 @@ export class HistoryFetcher {
         continue;
       }
       try {
+        const askedAt = performance.now();
         const { pieces } = await history.read({
           database,
           after: cursor.after,
@@ -205,9 +218,16 @@ export class HistoryFetcher {
         for (const piece of pieces) await this.#receivePiece(database, piece, cursor);
         cursor.at = performance.now();
         this.#state.problems.resolved(database);
-        // The donor has nothing new. Pause, or the loop would spin while the fetched transactions are replayed.
-        if (pieces.length === 0) await this.#state.lifecycle.sleep(POLL_INTERVAL);
+        // A donor before SINCE_0_11 answers at once if it has nothing new, so the loop would spin.
+        if (pieces.length === 0 && cursor.at - askedAt < POLL_INTERVAL)
+          await this.#state.lifecycle.sleep(POLL_INTERVAL);
       } catch (error) {
+        if (this.#followedUntil.delete(database) && !this.#isMissing(database)) {
+          // Nothing is lacking, so a database that is being dropped or copied is no problem.
+          this.#rewind(cursor);
+          await this.#state.lifecycle.sleep(POLL_INTERVAL);
+          continue;
+        }
         if (error instanceof DroppedDatabase) {
           await this.#options.markIncomplete(database);
           this.#skip(database, error.upTo);
@@ -299,6 +319,7 @@ export class HistoryFetcher {
     const partial = this.#cursors.get(database)?.partial;
     if (partial !== undefined) this.#options.spool.release(partial.key);
     this.#cursors.delete(database);
+    this.#followedUntil.delete(database);
     this.#damaged.delete(database);
   }
 }

@@ -174,7 +174,8 @@ export class ClientCommits implements Commits {
       maxVisibleIndex: () => this.#node.core.dispatched,
       provenUntil: () => {
         this.#suspension.check();
-        return this.#node.core.proof.validUntil;
+        const { following, proof } = this.#node.core;
+        return following?.currentUntil ?? proof.validUntil;
       },
       order: () => this.#node.core.reads,
       tables: () => this.tables.filter,
@@ -209,15 +210,35 @@ export class ClientCommits implements Commits {
 
   /** The reason why this node refuses writes, or undefined if it accepts them. */
   get unwritable(): string | undefined {
-    const { replica, catchUp } = this.#options;
     const reason = this.#node.core.refusal;
-    if (reason === undefined) return undefined;
+    return reason === undefined || this.isFollower ? reason : this.#withProblem(reason);
+  }
+
+  get isFollower(): boolean {
+    return this.#node.core.following !== undefined;
+  }
+
+  /** The reason why this node's data may be too old: it is no member, or it is a follower that lags too much. */
+  get outdated(): string | undefined {
+    const { following } = this.#node.core;
+    if (following === undefined) return this.unwritable;
+    const reason = following.problemAt(performance.now());
+    return reason && this.#withProblem(reason);
+  }
+
+  get isCurrent(): boolean {
+    return this.outdated === undefined;
+  }
+
+  #withProblem(reason: string): string {
+    const { replica, catchUp } = this.#options;
     const problem = replica.problem ?? this.#node.votingRightProblem ?? catchUp.problem;
     return problem === undefined ? reason : `${reason}: ${problem}`;
   }
 
   refusal(database?: string): PgError | undefined {
     const { self, cause, replica, nameOf } = this.#options;
+    if (this.isFollower) return toPgError(reports.notWritableOnFollower(self));
     const reason = this.unwritable;
     if (reason !== undefined) return toPgError(reports.notWritable(reason, self, cause(reason)));
     if (database === undefined) return undefined;
@@ -227,8 +248,9 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    const reason = this.unwritable;
-    return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
+    const reason = this.outdated;
+    const report = this.isFollower ? reports.notReadableOnFollower : reports.notReadable;
+    return reason === undefined ? undefined : toPgError(report(reason, this.#options.self));
   }
 
   expectWrite(database: string): void {

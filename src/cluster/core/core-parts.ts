@@ -5,6 +5,7 @@ import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Decisions } from './decisions.ts';
 import { Exclusions } from './exclusions.ts';
 import { Finisher } from './finisher.ts';
+import { Following } from './following.ts';
 import { Health } from './health/health.ts';
 import { Inquiries } from './inquiries.ts';
 import { ADVISORY_LOCK_VALIDITY } from './leader-duties.ts';
@@ -28,6 +29,8 @@ import { VotingAgent } from './voting-agent.ts';
 export interface CoreParts {
   /** The node's state and epoch, and whether it accepts writes. */
   readonly membership: Membership;
+  /** Measures the lag, if this node is a follower. */
+  readonly following: Following | undefined;
   /** Renews the proof of membership that reads need, and grants such proofs as the leader. */
   readonly proofs: Proofs;
   /** Requests exclusions, and appends them as the leader. */
@@ -121,6 +124,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     impairments: () => health.impairments,
     obstacle: () => agreement.obstacle ?? health.shortageReason,
   });
+  const following = settings.follower && new Following(node, settings.follower, membership);
   const health: Health = new Health(node, {
     proposals,
     exclusions,
@@ -149,7 +153,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   });
   const schemaOrder: SchemaOrder = new SchemaOrder({
     isOwn: (gid) => origin.coordinator.has(gid),
-    dataNodes: () => settings.nodes.length,
+    dataNodes: () => node.dataNodes,
     isCommitting: (gid) =>
       isInProgress(gid) && !origin.coordinator.isAborting(gid) && !log.state.clientPrepared.has(gid),
   });
@@ -172,7 +176,7 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
     locks,
     recover: () => recovery.onTransactionMissing(),
   });
-  const peers: PeerTransactions = new PeerTransactions(node, { membership, origin, reads });
+  const peers: PeerTransactions = new PeerTransactions(node, { membership, origin, reads, following });
   const inquiries = new Inquiries(settings, {
     coordinator: origin.coordinator,
     participant: peers.participant,
@@ -185,5 +189,5 @@ export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => b
   const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting, mainWriter };
   const logReader = new LogReader(node, readers);
   const others = { visibility, reads, proofs, exclusions, health, agreement, inquiries, leases, schemaOrder };
-  return { ...readers, ...others, logReader };
+  return { ...readers, ...others, logReader, following };
 }

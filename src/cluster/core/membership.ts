@@ -1,4 +1,4 @@
-import { NO_LEADER } from '../../commit/core/reports.ts';
+import { IS_FOLLOWER, NO_LEADER } from '../../commit/core/reports.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Admission } from './admission.ts';
@@ -14,6 +14,7 @@ import type { VotingAgent } from './voting-agent.ts';
 
 const CATCHING_UP = 'it is catching up with the cluster';
 const TOO_SLOW = `${CATCHING_UP}, but does not commit as fast as the other nodes write`;
+const NEEDS_COPY = 'the other nodes no longer have the history that it lacks: it needs a copy of their data';
 const UNPROVEN = 'the leader does not confirm its membership';
 
 interface Parts {
@@ -103,6 +104,13 @@ export class Membership {
     return this.#isKeptOut ? KEPT_OUT : this.#obstacle;
   }
 
+  /** The reason, if any, why a follower's data is of no use, however recent it is. */
+  get whyNotFollowing(): string | undefined {
+    if (this.#fenced !== undefined) return `fenced: ${this.#fenced}`;
+    if (this.#state === 'recovering') return this.#hasPostgres ? CATCHING_UP : POSTGRES_DOWN;
+    return this.#isHistoryLost ? NEEDS_COPY : this.#obstacle;
+  }
+
   /** The impairment for which the leader would ignore this node's request for admission. */
   get #impairment(): Impairment | undefined {
     return this.#parts.impairments().find(({ node, isBarred }) => isBarred && node === this.#node.settings.self);
@@ -142,6 +150,7 @@ export class Membership {
   /** The reason why this node refuses writes. Undefined if it accepts them, even if they must wait for an election. */
   get refusal(): string | undefined {
     if (this.#fenced !== undefined) return `fenced: ${this.#fenced}`;
+    if (this.#node.settings.follower !== undefined) return IS_FOLLOWER;
     if (this.#isLeaving) return PROXY_STOPPING;
     if (!this.hasLeader && !this.awaitsLeader) return NO_LEADER;
     if (this.#mayBeExcluded && !this.#isConfirmed) return CATCHING_UP;
@@ -158,8 +167,7 @@ export class Membership {
     if (pause > 0)
       return `its votes were repeatedly late: it will ask for admission again in ${Math.ceil(pause / 1000)} s`;
     if (this.#state === 'recovering' && !this.#hasPostgres) return POSTGRES_DOWN;
-    if (this.#isHistoryLost)
-      return 'the other nodes no longer have the history that it lacks: it needs a copy of their data';
+    if (this.#isHistoryLost) return NEEDS_COPY;
     return this.#admission.isTooSlow ? TOO_SLOW : CATCHING_UP;
   }
 
@@ -270,7 +278,7 @@ export class Membership {
     if (!this.hasLeader && !this.awaitsLeader) this.#mayBeExcluded = this.#state === 'member';
     else if (this.#isConfirmed) this.#mayBeExcluded = false;
     this.#askForExclusion();
-    this.#askForAdmission();
+    if (this.#node.settings.follower === undefined) this.#askForAdmission();
   }
 
   /** Requests this node's exclusion if it is not available. The other members would otherwise wait for its votes. */

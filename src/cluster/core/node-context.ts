@@ -23,6 +23,11 @@ export class NodeContext {
     return this.settings.file?.shorterTimeout ?? this.settings.heartbeatTimeout;
   }
 
+  /** The number of nodes that must be able to replay each commit, including the followers. */
+  get dataNodes(): number {
+    return this.settings.nodes.length + (this.settings.followers?.length ?? 0);
+  }
+
   /** The monotonic clock at the last tick. */
   get now(): number {
     return this.#now;

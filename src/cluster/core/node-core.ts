@@ -5,6 +5,7 @@ import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 import { createCoreParts, type CoreParts } from './core-parts.ts';
+import type { Following } from './following.ts';
 import type { Health } from './health/health.ts';
 import type { LeaseAgent } from './lease/lease-agent.ts';
 import { LocalLog } from './local-log.ts';
@@ -58,9 +59,14 @@ export class NodeCore {
     return this.#parts.membership.refusal;
   }
 
-  /** Whether every data node is a member. */
+  /** Undefined unless this node is a follower. */
+  get following(): Pick<Following, 'currentUntil' | 'isReplayOverdue' | 'lagAt' | 'problemAt'> | undefined {
+    return this.#parts.following;
+  }
+
+  /** Whether every data node is a member, which a follower never is. */
   get hasAllMembers(): boolean {
-    return this.logState.members.size >= this.#node.settings.nodes.length;
+    return this.logState.members.size >= this.#node.dataNodes;
   }
 
   get hasLeft(): boolean {
@@ -180,6 +186,7 @@ export class NodeCore {
     decisions.commitReady();
     finisher.answerFinished();
     leases.advance();
+    this.#parts.following?.advance();
     return effects;
   }
 
@@ -189,6 +196,7 @@ export class NodeCore {
     switch (event.type) {
       case 'entry':
         logReader.onEntry(event.entry);
+        this.#parts.following?.onEntry(event.entry.index);
         return this.#parts.reads.onEntry();
       case 'install':
         return logReader.onInstall(event.snapshot);
@@ -208,7 +216,10 @@ export class NodeCore {
         return this.#parts.exclusions.onStopped(event.peer);
       case 'leadership-confirmed':
         return this.#parts.proofs.onConfirmed(event);
+      case 'read-index':
+        return this.#parts.following?.onAnswer(event);
       case 'voting':
+        if (this.#parts.following !== undefined) return;
         voting.begin(event.memory);
         logReader.readVoterState();
         return voting.ask(proposals.leader?.node);
@@ -238,6 +249,7 @@ export class NodeCore {
       case 'clients':
         return this.#parts.reads.originFirst.setClients(event.mayBePresent);
       case 'resumed':
+        this.#parts.following?.reset();
         return this.#parts.proofs.own.revoke();
       case 'member-committed':
         return origin.step(event);
@@ -313,6 +325,7 @@ export class NodeCore {
     const { origin, peers, inquiries, proposals, proofs, exclusions, voting, leases } = this.#parts;
     switch (message.t) {
       case 'beat':
+        if (this.#node.settings.followers?.includes(from) === true) return;
         this.#parts.health.onBeat(from, message);
         proofs.onBeat(from, message);
         proposals.onBeat(from, message, this.#node.instant);
@@ -436,6 +449,7 @@ export class NodeCore {
     leases.tick(mainWriter.current);
     finisher.tick(now);
     membership.tick();
+    this.#parts.following?.tick();
     if (now - this.#lastAsk < this.#node.settings.resendAfter) return;
     this.#lastAsk = now;
     inquiries.ask();

@@ -14,12 +14,14 @@ export type NodeListReport = Pick<Heartbeat, 'nodes' | 'voters' | 'removes' | 'h
 
 export interface NodeListOptions {
   readonly self: NodeId;
-  /** Returns all nodes of the current configuration, including witnesses. */
+  /** A follower only takes note of the changes. */
+  readonly isFollower: boolean;
+  /** Returns the nodes of the current configuration, including witnesses, but without followers. */
   readonly configured: () => readonly NodeId[];
   readonly isWitness: (node: NodeId) => boolean;
   readonly hasReferee: boolean;
   readonly hasVotingRight: () => boolean;
-  readonly lastHeartbeatOf: (node: NodeId) => (NodeListReport & Pick<Heartbeat, 'votes'>) | undefined;
+  readonly lastHeartbeatOf: (node: NodeId) => (NodeListReport & Pick<Heartbeat, 'votes' | 'isFollower'>) | undefined;
   readonly isUp: (node: NodeId) => boolean;
   readonly logState: () => Pick<LogState, 'members' | 'voters' | 'version'>;
   readonly raft: { readonly voters: readonly NodeId[]; readonly voterLists: readonly (readonly NodeId[])[] };
@@ -36,7 +38,8 @@ export interface NodeListOptions {
  * - A node that is configured but not a voter, the _newcomer_, receives the log. When all voters list it, the leader
  *   grants it the voting right, and admits it. It becomes a voter when it is a member, or at once if it is a witness.
  *   Until then the cluster cannot rely on it for a majority, because it must restart to install its copy of the data.
- * - A voter is removed when a reload takes it out of any voter's configuration. A start never asks for that.
+ * - A voter is removed when a reload takes it out of any voter's configuration, or makes it a follower there. A start
+ *   never asks for that.
  * - The referee is a voter from when both nodes' configurations have it, until neither has.
  */
 export class NodeList {
@@ -76,7 +79,8 @@ export class NodeList {
    * change is allowed, or if a removal is complete. `isCommand` is false if only a reloaded file asks for the change.
    */
   objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
-    const { hasReferee, raft, logState } = this.#options;
+    const { isFollower, hasReferee, raft, logState } = this.#options;
+    if (isFollower) return undefined;
     if (hasReferee || raft.voters.includes(REFEREE)) return 'the cluster has a referee, which supports only two nodes';
     if (logState().version < SINCE_0_11)
       return 'the cluster has not reached the protocol version of this release, which all nodes must run first';
@@ -100,7 +104,8 @@ export class NodeList {
   #objectionToLeaving(node: NodeId, isCommand: boolean): string | undefined {
     const { self, lastHeartbeatOf, isUp, isWitness, logState, raft } = this.#options;
     const { members } = logState();
-    if (node === self || isUp(node)) return `the proxy of node ${node} is still running, and must be stopped first`;
+    if (node === self || (isUp(node) && lastHeartbeatOf(node)?.isFollower !== true))
+      return `the proxy of node ${node} is still running, and must be stopped first`;
     if (!raft.voterLists.flat().includes(node) && !members.has(node)) return undefined;
     if (!this.#options.hasVotingRight()) return `the vote of node ${self} does not count yet`;
     const newcomer = this.#newcomer ?? node;
@@ -131,10 +136,10 @@ export class NodeList {
 
   /** Called after a reload of the configuration, which may have added or removed one node. */
   reloaded(): void {
-    const { configured, continueAlone } = this.#options;
+    const { isFollower, configured, continueAlone } = this.#options;
     const removed = this.#configured.find((node) => !configured().includes(node));
     this.#configured = configured();
-    if (removed === undefined || !this.#options.raft.voterLists.flat().includes(removed)) return;
+    if (isFollower || removed === undefined || !this.#options.raft.voterLists.flat().includes(removed)) return;
     this.#leaving = removed;
     if (this.#isPair && this.voters.includes(removed)) continueAlone();
   }

@@ -1,6 +1,8 @@
 import { Participant, type ParticipantEffect, type ParticipantEvent } from '../../commit/core/participant.ts';
+import { CONFLICT_WITH_REPLAY } from '../../commit/core/reports.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
+import type { Following } from './following.ts';
 import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Origin } from './origin.ts';
@@ -10,6 +12,7 @@ interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'isRecovering' | 'acceptsAnnouncements' | 'fence'>;
   readonly origin: Pick<Origin, 'coordinator' | 'step'>;
   readonly reads: Pick<ReadOrder, 'onVote'>;
+  readonly following: Pick<Following, 'isReplayOverdue'> | undefined;
 }
 
 /** Handles other nodes' transactions on this node: translates the participant's effects into replays and votes. */
@@ -69,7 +72,7 @@ export class PeerTransactions {
   }
 
   #onParticipantEffect(effect: ParticipantEffect): void {
-    const { membership, origin } = this.#parts;
+    const { membership, origin, following } = this.#parts;
     switch (effect.type) {
       case 'vote':
         // A vote must carry this node's epoch. A non-member has no epoch, so it sends no vote now, and votes again when
@@ -95,6 +98,10 @@ export class PeerTransactions {
         if (effect.member)
           membership.fence(`I2 violated: log entry ${effect.index} commits ${effect.gid}, which is not prepared here`);
         else this.#node.emit(effect);
+        return;
+      case 'overrule-backend':
+        if (following === undefined) this.#node.emit(effect);
+        else if (following.isReplayOverdue) this.#node.emit({ ...effect, error: CONFLICT_WITH_REPLAY });
         return;
       case 'rollback-prepared':
         if (!membership.isRecovering) this.#node.emit(effect);

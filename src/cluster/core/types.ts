@@ -10,6 +10,7 @@ import type { SchemaUseEvent } from '../../commit/core/schema-order.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
+import type { FollowerSettings, ReadIndexAnswer, ReadIndexRequest } from './following.ts';
 import type { CheckedEvent, CheckEffect } from './health/checks.ts';
 import type { HealthSettings } from './health/report.ts';
 import type { TestedEvent, TestEffect } from './health/shortages.ts';
@@ -31,8 +32,11 @@ export interface FileSettings {
 }
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
-  /** All data nodes, including this node. */
+  /** The data nodes that can be members, which includes this node unless it is a follower. */
   readonly nodes: readonly NodeId[];
+  readonly followers?: readonly NodeId[];
+  /** Set if this node is a follower. */
+  readonly follower?: FollowerSettings | undefined;
   /** The number of recent commits whose gids `LogState` keeps. Tests lower it to reach rare cases. */
   readonly recentCommits?: number;
   /** The milliseconds after which the main writer gets the leadership and the lease. 0 disables that. */
@@ -50,7 +54,7 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
  *
  * - `recovering`: the node does not know which commits its PostgreSQL lacks. The server is down, its state must be read
  *   again, or the node has received a Raft snapshot in place of log entries.
- * - `catching-up`: PostgreSQL's state is known, and log entries remain to be committed.
+ * - `catching-up`: PostgreSQL's state is known, and log entries remain to be committed. A follower stays in this state.
  * - `joining`: the node has caught up, and has asked the leader for an ADMIT entry.
  * - `member`: the node votes and accepts writes.
  * - `fenced`: an invariant was violated, and the node no longer takes part.
@@ -121,6 +125,7 @@ export type NodeEvent =
   | CheckedEvent
   | TestedEvent
   | LeadershipConfirmed
+  | ReadIndexAnswer
   | { readonly type: 'committed'; readonly index: LogIndex }
   /** A locally committed entry has notifications, which every node delivers when all members have committed it. */
   | { readonly type: 'notifies'; readonly index: LogIndex }
@@ -212,6 +217,7 @@ export type NodeEffect =
   | CheckEffect
   | TestEffect
   | ConfirmLeadership
+  | ReadIndexRequest
   /** Transfers the Raft leadership. The transfer may fail. */
   | { readonly type: 'hand-over'; readonly to: NodeId; readonly isMainWriter?: true }
   /** Sets the timer for the event `wake` to `after` milliseconds, replacing any earlier timer. Undefined cancels it. */

@@ -10,8 +10,10 @@ import { decryptReport, encryptReport, type SecretsReport } from './report.ts';
 export interface SecretChangeOptions {
   readonly self: NodeId;
   readonly keyring: Keyring;
-  /** Returns all other configured nodes, including witnesses. */
+  /** Returns all other configured nodes, including witnesses and followers. */
   readonly peers: () => readonly NodeId[];
+  /** Returns the nodes that count toward no majority. */
+  readonly followers?: () => readonly number[];
   readonly hasReferee: boolean;
   /** Reads the hybrid clock that supplies the time in this node's gids. */
   readonly clock: () => number;
@@ -140,9 +142,10 @@ export class SecretChange {
   }
 
   #objection(progress: SecretProgress, force: boolean): string | undefined {
-    const referee = this.#options.hasReferee ? 1 : 0;
-    const votes = 1 + peersIn(progress, 'same', 'both').length + referee;
-    if (2 * votes <= 1 + progress.peers.length + referee)
+    const { self, peers, followers, hasReferee } = this.#options;
+    const votesOf = (nodes: readonly number[]): number =>
+      [self, ...nodes].filter((node) => followers?.().includes(node) !== true).length + Number(hasReferee);
+    if (2 * votesOf(peersIn(progress, 'same', 'both')) <= votesOf(peers()))
       return 'this node would be cut off, because no majority of the nodes is connected and has the new secret';
     const lost = force ? [] : peersIn(progress, 'old', 'other', 'unknown');
     if (lost.length === 0) return undefined;

@@ -149,6 +149,36 @@ export function notReadable(reason: string, node: NodeId): ErrorReport {
   };
 }
 
+export const IS_FOLLOWER = 'it is a follower';
+
+/** The error for a write on a follower, if the statement's own error is unknown. */
+export function notWritableOnFollower(node: NodeId): ErrorReport {
+  return {
+    sqlstate: '25006',
+    message: 'cannot write in a read-only transaction',
+    detail: `Node ${node} is a follower.`,
+    hint: 'Connect to a member of the cluster.',
+  };
+}
+
+/** The error for a read on a follower whose data may be too old, if reads.outside_cluster forbids such reads. */
+export function notReadableOnFollower(reason: string, node: NodeId): ErrorReport {
+  return {
+    sqlstate: '57P03',
+    message: 'cannot read: the data of this follower may be too old',
+    detail: `Node ${node}: ${reason}`,
+    hint: 'Connect to another node, or set reads.outside_cluster to serve if old data is acceptable.',
+  };
+}
+
+/** The error for a reader that has blocked the replay on a follower. A hot standby has the same message. */
+export const CONFLICT_WITH_REPLAY: ErrorReport = {
+  sqlstate: '40001',
+  message: 'canceling statement due to conflict with recovery',
+  detail: 'The transaction has delayed a replay for longer than follower.max_replay_delay.',
+  hint: 'The transaction might succeed if retried.',
+};
+
 export const NO_LEADER = 'no quorum: this node cannot reach a leader of the decision log';
 
 /** The error for a write on a node that does not currently accept writes. `cause` is a finding's headline. */

@@ -79,8 +79,8 @@ export class RaftCore {
   constructor(config: RaftConfig, restored: Restored) {
     const { id, voters, electionTicks, heartbeatTicks } = config;
     invariant(
-      new Set(voters).size === voters.length && voters.includes(id),
-      'voters must be unique and include the id',
+      new Set(voters).size === voters.length && (voters.includes(id) || config.learner !== undefined),
+      'voters must be unique and include the id, unless it is that of a learner',
     );
     invariant(heartbeatTicks >= 1 && electionTicks > heartbeatTicks, 'electionTicks must exceed heartbeatTicks');
     invariant(config.maxInflightBatches >= 1 && config.maxBatchBytes >= 1, 'limits must be positive');

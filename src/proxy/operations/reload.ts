@@ -7,7 +7,7 @@ import { changesBetween, type Change } from '../../config/changes.ts';
 import { readText } from '../../config/file-text.ts';
 import { loadConfig } from '../../config/load.ts';
 import { PASSWORDS } from '../../config/own-passwords.ts';
-import type { Config } from '../../config/schema.ts';
+import { allNodes, type Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { nodeId, type NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -94,7 +94,7 @@ export class Reloader {
    */
   async addNode(entry: { readonly id: number }): Promise<void> {
     const { file, config, objection, log } = this.#options;
-    if (config.nodes.some(({ id }) => id === entry.id)) throw new Error(`node ${entry.id} already exists`);
+    if (allNodes(config).some(({ id }) => id === entry.id)) throw new Error(`node ${entry.id} already exists`);
     const reason = this.#isAdding ? 'another node is being added' : objection(nodeId(entry.id), false, true);
     if (reason !== undefined) throw new Error(reason);
     this.#isAdding = true;

@@ -126,7 +126,7 @@ class HistoryCursor {
         caughtUp: (position) => {
           this.#caughtUp = true;
           this.#pass(position);
-          this.#wake?.();
+          if (this.headersOnly) this.#wake?.();
         },
         closed: (error) => {
           this.#error = error;
@@ -167,11 +167,11 @@ class HistoryCursor {
   }
 
   /**
-   * Returns about `limit` bytes of buffered pieces. If there are none and the reader has not caught up, waits for up to
-   * LONG_POLL. Rejects if reading has failed.
+   * Returns about `limit` bytes of buffered pieces. If there are none, waits for up to LONG_POLL, unless a list of
+   * transactions has reached the end of the history. Rejects if reading has failed.
    */
   async take(limit: number): Promise<HistoryAnswer> {
-    if (this.#pieces.length === 0 && !this.#caughtUp && this.#error === undefined) {
+    if (this.#pieces.length === 0 && !(this.headersOnly && this.#caughtUp) && this.#error === undefined) {
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, LONG_POLL);
         this.#wake = () => {
@@ -240,10 +240,10 @@ export class HistoryServer {
     if (source === undefined) throw new Error(`database "${database}" is not available here`);
     if (after < source.from) throw new HistoryGone(`the history kept here begins after log index ${source.from}`);
     let cursor = this.#cursors.get(key);
-    // Start reading again if the requesting node has missed an answer. Its position then usually differs from the
+    // Start reading again if the requesting node has missed an answer. Its position then usually precedes the
     // cursor's. But the position does not advance between the pieces of one transaction, and can stall with the commit
     // order "relaxed". So the node can also ask for a restart with `fresh`.
-    if (cursor !== undefined && (fresh === true || cursor.position !== after || cursor.headersOnly !== headersOnly)) {
+    if (cursor !== undefined && (fresh === true || cursor.position > after || cursor.headersOnly !== headersOnly)) {
       this.#end(key, cursor);
       cursor = undefined;
     }

@@ -25,7 +25,7 @@ describe("a playground's directory", () => {
 
   it('refuses another number of nodes than its data is for', () => {
     const directory = new PlaygroundDirectory(temp);
-    directory.saveSettings({ nodes: 3, witness: false, port: 6001, secret: 'x' });
+    directory.saveSettings({ nodes: 3, witness: false, followers: 0, port: 6001, secret: 'x' });
     expect(() => directory.decideSettings({ nodes: 5, port: undefined })).toThrow('contains a playground of 3 nodes');
   });
 
@@ -36,7 +36,7 @@ describe("a playground's directory", () => {
     directory.saveSettings(first);
     expect(directory.decideSettings(asked)).toEqual(first);
     expect(() => directory.decideSettings({ ...asked, witness: true })).toThrow('exactly two nodes and no witness');
-    expect(nodeIds({ nodes: 2, witness: true })).toEqual([1, 2, 3]);
+    expect(nodeIds({ nodes: 2, witness: true, followers: 1 })).toEqual([1, 2, 3, 4]);
   });
 
   it('says which file is damaged', () => {

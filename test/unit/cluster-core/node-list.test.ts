@@ -26,6 +26,7 @@ class Leader {
     this.list = new NodeList({
       self: one,
       configured: () => this.configured,
+      isFollower: false,
       isWitness: () => false,
       hasReferee,
       hasVotingRight: () => true,
