@@ -14,6 +14,7 @@ import type { ContentionOptions } from './contention.ts';
 import { costs, type CostsOptions } from './costs.ts';
 import { failover } from './failover.ts';
 import type { FailoverOptions } from './failover.ts';
+import { followers, type FollowersOptions } from './followers.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
 import { locks } from './locks.ts';
 import { migrate } from './migrate.ts';
@@ -250,6 +251,19 @@ function catchUpCommand(): Command {
     });
 }
 
+function followersCommand(): Command {
+  return common(new Command('followers'))
+    .description("the members' writes with and without a follower, and the follower's lag")
+    .option('--clients <n>', 'number of clients, all on node 1', integer, 32)
+    .option('--seconds <n>', 'the length of each run', integer, 10)
+    .option('--repeats <n>', 'how often; the median counts', integer, 3)
+    .option('--scale <n>', "pgbench's scale", integer, 10)
+    .action(async (flags: FollowersOptions & CommonFlags) => {
+      if (flags.build) build();
+      await followers(flags);
+    });
+}
+
 function failoverCommand(): Command {
   return common(new Command('failover'))
     .description("the longest write on the other nodes while one node's proxy and PostgreSQL are killed")
@@ -397,6 +411,7 @@ const program = new Command('bench')
   .addCommand(costsCommand())
   .addCommand(failoverCommand())
   .addCommand(faultsCommand())
+  .addCommand(followersCommand())
   .addCommand(loadingCommand())
   .addCommand(locksCommand())
   .addCommand(migrateCommand())

@@ -41,6 +41,7 @@ export interface Target {
 
 export interface TargetOptions {
   readonly nodes: number;
+  readonly followers?: number;
   readonly postgresBin: string | undefined;
   readonly env?: NodeJS.ProcessEnv | undefined;
   /** The proxy settings that differ from the playground's. */
@@ -54,6 +55,8 @@ export interface TargetOptions {
 }
 
 export interface ClusterTarget extends Target {
+  /** The client port of each follower, and the process ID of its proxy. The other fields omit the followers. */
+  readonly followers: readonly { readonly port: number; readonly proxy: number }[];
   /** Runs a command of `pgmm dev`. */
   dev(...words: string[]): Promise<string>;
   /** Waits until every node takes writes. */
@@ -89,15 +92,16 @@ export async function startPlain({
 
 /** Starts a cluster. The proxies run the build, as they do for users. */
 export async function startProxies(options: TargetOptions): Promise<ClusterTarget> {
-  const { nodes, postgresBin, env, settings, main = MAIN, relays = false } = options;
+  const { nodes, followers = 0, postgresBin, env, settings, main = MAIN, relays = false } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
-  const firstPort = await freeFirstPort(nodes);
+  const firstPort = await freeFirstPort(nodes + followers);
   for (const id of ids) options.network?.delay(new PortPlan(firstPort, nodes).peer(id));
   const cluster = await startCluster({
     defaultTimers: true,
     asSuperuser: true,
     nodes,
+    followers,
     firstPort,
     postgresBin,
     relays,
@@ -129,6 +133,10 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
     postgres: all.map((node) => running(node.pids.postgres)),
     proxies: all.map((node) => running(node.pids.proxy)),
     servers: all.map((node) => node.postgresUri),
+    followers: Array.from({ length: followers }, (_, index) => cluster.node(nodes + 1 + index)).map((node) => ({
+      port: Number(new URL(node.uri).port),
+      proxy: running(node.pids.proxy),
+    })),
     metrics,
     writable,
     leader: async () => {

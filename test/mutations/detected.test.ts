@@ -61,6 +61,13 @@ const SAMPLE: readonly (readonly [name: string, rule: string, seed: number])[] =
   ['appends an UNLOCK without its COMMIT', 'advisory locks', 139],
   ['answers a release before its UNLOCK is in the log', 'advisory locks', 9],
   ['overlaps a group that it never announces', 'liveness', 73],
+  ['admits a follower', 'follower', 16],
+  ['a follower dates its data by the arrival of the read index', 'lag', 62],
+  ['a follower serves reads before it has committed the read index', 'lag', 16],
+  ['a follower cancels a report at once', 'replay delay', 16],
+  ['a follower never cancels a report', 'liveness', 16],
+  ['a follower commits out of order', 'prefix', 16],
+  ['commits overlapping schema changes that a follower must repeat', 'schema order', 16],
   ['replays changes whose CRC differs', 'equal data', 6],
   ['replays changes that have lost their checksum', 'equal data', 6],
 ];

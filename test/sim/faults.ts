@@ -24,14 +24,14 @@ function pause(world: World, node: SimNode, which: 'process' | 'postgres'): void
 
 function partition(world: World, chosen: (from: number, to: number) => boolean): void {
   const cut = new Set<number>();
-  for (const from of world.nodeIds)
-    for (const to of world.nodeIds) if (from !== to && chosen(from, to)) cut.add(from * 64 + to);
+  for (const { id: from } of world.all)
+    for (const { id: to } of world.all) if (from !== to && chosen(from, to)) cut.add(from * 64 + to);
   if (cut.size === 0) return;
   const epoch = world.newPartition(cut);
   world.later(downtime(world.rng) * 1.5, () => world.healPartition(epoch));
 }
 
-const sides = (world: World): Set<number> => new Set(world.nodeIds.filter(() => world.rng.chance(0.5)));
+const sides = (world: World): Set<number> => new Set(world.all.map(({ id }) => id).filter(() => world.rng.chance(0.5)));
 
 const FAULTS: Readonly<Record<string, Fault>> = {
   'proxy crash': (world, node) => {
@@ -65,7 +65,7 @@ const FAULTS: Readonly<Record<string, Fault>> = {
   },
   'clone anew': takeCopy,
   'all nodes crash': (world) => {
-    for (const node of world.nodes) {
+    for (const node of world.all) {
       if (world.rng.chance(0.2)) continue;
       node.crash();
       if (world.rng.chance(0.7)) world.crashPostgres(node);
@@ -171,7 +171,7 @@ export class Faults {
     const names = Object.keys(FAULTS);
     this.#kinds = rng.chance(0.3) ? names : rng.shuffle([...names]).slice(0, 2 + rng.below(6));
     this.#every = rng.pick([60, 150, 400]);
-    for (const node of world.nodes) {
+    for (const node of world.all) {
       node.drift = rng.between(0.85, 1.15);
       node.skew = rng.chance(0.3) ? rng.between(-7_200_000, 7_200_000) : rng.between(-50, 50);
     }
@@ -185,7 +185,7 @@ export class Faults {
     const world = this.#world;
     world.later(world.rng.wait(this.#every), () => {
       const kind = world.rng.pick(this.#kinds);
-      const node = world.rng.pick(world.nodes);
+      const node = world.rng.pick(world.all);
       world.record('====', `${kind} (node ${node.id})`);
       world.count(`fault: ${kind}`);
       FAULTS[kind](world, node);

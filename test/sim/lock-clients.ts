@@ -275,7 +275,7 @@ export class LockClients {
   #sessions = 0;
   #questions = 0;
   /** The send time of each pending request for the read index. */
-  readonly #asked = new Map<number, number>();
+  readonly #asked = new Map<number, (index: LogIndex) => void>();
 
   constructor(node: SimNode) {
     this.#node = node;
@@ -349,17 +349,17 @@ export class LockClients {
         this.#clients.find(({ session }) => session === effect.session)?.lost(effect.reason);
         return;
       case 'confirm-locks':
-        return this.#confirm(effect.sentAt);
+        return this.askLeader((index) => this.#node.feed({ type: 'locks-confirmed', sentAt: effect.sentAt, index }));
     }
   }
 
   // ---- the read index
 
-  #confirm(sentAt: number): void {
+  askLeader(answered: (index: LogIndex) => void): void {
     const { leader } = this.#node.raft;
     if (leader === null) return;
     const id = ++this.#questions;
-    this.#asked.set(id, sentAt);
+    this.#asked.set(id, answered);
     if (leader === this.#node.id) this.#read(leader, id);
     else this.#node.send(leader, { t: 'read-index', id });
   }
@@ -377,9 +377,9 @@ export class LockClients {
   }
 
   #answered(id: number, index: LogIndex): void {
-    const sentAt = this.#asked.get(id);
+    const answered = this.#asked.get(id);
     this.#asked.delete(id);
-    if (sentAt !== undefined) this.#node.feed({ type: 'locks-confirmed', sentAt, index });
+    answered?.(index);
   }
 }
 

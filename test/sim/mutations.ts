@@ -1,3 +1,4 @@
+import { FOLLOWER_MUTATIONS } from './follower-mutations.ts';
 import { HEALTH_MUTATIONS } from './health-mutations.ts';
 import { SETTINGS_MUTATIONS } from './settings-mutations.ts';
 import { OVERLAP_MUTATIONS } from './overlap-mutations.ts';
@@ -54,6 +55,7 @@ export const MUTATIONS: readonly Mutation[] = [
   ...PROOF_MUTATIONS,
   ...VOTER_MUTATIONS,
   ...OVERLAP_MUTATIONS,
+  ...FOLLOWER_MUTATIONS,
   { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
   { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },
   {

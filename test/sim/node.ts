@@ -15,6 +15,7 @@ import { HybridClock } from '../../src/runtime/hybrid-clock.ts';
 import { nodeId, type Gid, type LogIndex, type NodeId } from '../../src/runtime/ids.ts';
 import { Clients } from './clients.ts';
 import { SimFile } from './cluster-settings.ts';
+import { FOLLOWER_SETTINGS, Reports } from './follower.ts';
 import { runCheck } from './health.ts';
 import { LeaseClients } from './lease-clients.ts';
 import { LockClients } from './lock-clients.ts';
@@ -49,6 +50,7 @@ export class SimNode implements Endpoint {
   readonly locks: LockClients;
   readonly leases: LeaseClients;
   readonly file = new SimFile(this);
+  readonly #reports = new Reports(this);
   core!: NodeCore;
   raft!: RaftCore;
   nodeList!: NodeList;
@@ -57,6 +59,8 @@ export class SimNode implements Endpoint {
   clock!: HybridClock;
   /** The `nodes` setting of the node's configuration. */
   configured: readonly NodeId[];
+  /** The entries of that setting that have `follower`. They are not in `configured`. */
+  followers: readonly NodeId[];
   /** The number of times that the proxy has started. */
   run = 0;
   /** The newest protocol version that the proxy can read. */
@@ -79,9 +83,10 @@ export class SimNode implements Endpoint {
 
   constructor(world: World, id: number) {
     this.configured = world.nodeIds;
+    this.followers = world.followerIds;
     this.id = nodeId(id);
     this.world = world;
-    this.voterState = this.#newVoterState(!world.settings.begins);
+    this.voterState = this.#newVoterState(!world.settings.begins && !this.isFollower);
     this.process = new Process(`n${id}`);
     this.postgres = new PostgresModel(id, world.loop, world.rng, {
       trace: (what) => world.record(`pg${id}`, what),
@@ -144,6 +149,10 @@ export class SimNode implements Endpoint {
     });
   }
 
+  get isFollower(): boolean {
+    return this.followers.includes(this.id);
+  }
+
   get now(): number {
     return this.world.loop.now * this.drift;
   }
@@ -162,7 +171,8 @@ export class SimNode implements Endpoint {
     if (this.world.changesVoters && refusesToStart(this)) return;
     this.process.start();
     this.run++;
-    this.version = this.run === 1 && rng.chance(settings.outdated) ? OLDEST_VERSION : PROTOCOL_VERSION;
+    this.version =
+      this.run === 1 && !this.isFollower && rng.chance(settings.outdated) ? OLDEST_VERSION : PROTOCOL_VERSION;
     this.#events.length = 0;
     this.#stepping = false;
     this.#sequence = 0;
@@ -176,7 +186,7 @@ export class SimNode implements Endpoint {
         ...DEFAULT_LIMITS,
         id: this.id,
         voters: this.configured,
-        observers: this.configured,
+        observers: [...this.configured, ...this.followers],
         voterCodec: SIM_VOTER_CODEC,
         electionTicks: 8,
         heartbeatTicks: 2,
@@ -185,13 +195,14 @@ export class SimNode implements Endpoint {
         maxUncommittedBytes: settings.maxUncommittedBytes,
         maxInflightBatches: 8,
         retainEntries: settings.retainEntries,
-        learner: this.voterState.counts ? undefined : this.voterState.name,
+        learner: this.voterState.counts && !this.isFollower ? undefined : this.voterState.name,
       },
       restored,
     );
     const { heartbeatTimeout, resendAfter, voteTimeout, decisionTimeout, minimumMembers, recentCommits, groups } =
       settings;
     const configured = () => this.configured;
+    const followers = () => this.followers;
     const file = settings.hasClusterSettings ? this.file.load() : undefined;
     const own = {
       self: this.id,
@@ -201,6 +212,10 @@ export class SimNode implements Endpoint {
       get voters() {
         return configured();
       },
+      get followers() {
+        return followers();
+      },
+      follower: this.isFollower ? FOLLOWER_SETTINGS : undefined,
       get heartbeatTimeout() {
         return file?.longerTimeout ?? heartbeatTimeout;
       },
@@ -231,6 +246,7 @@ export class SimNode implements Endpoint {
     this.#raftTick(loop.now);
     this.#coreTick();
     this.replica.start();
+    if (this.isFollower) return this.#reports.start();
     this.clients.start();
     this.locks.start();
   }
@@ -277,7 +293,8 @@ export class SimNode implements Endpoint {
         committed: core.committed,
         decided: core.committed,
         epoch: core.epoch,
-        votes: core.votingRightProblem === undefined,
+        votes: !this.isFollower && core.votingRightProblem === undefined,
+        ...(this.isFollower && { isFollower: true }),
         postgres: this.replica.isUp,
         bypassed: false,
         health: core.health.report(this.now),
@@ -286,7 +303,7 @@ export class SimNode implements Endpoint {
         version: this.version,
         security: SECURITY_LEVEL,
       };
-      for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
+      for (const { id: to } of this.world.all) this.send(to, { t: 'beat', ...beat });
       this.feed({ type: 'tick', now: this.now, wall: this.wall });
       this.#changeReaders();
       this.leases.reportWaits();
@@ -431,7 +448,7 @@ export class SimNode implements Endpoint {
       case 'rollback-prepared':
         return replica.rollbackPrepared(effect.gid);
       case 'overrule-backend':
-        return this.clients.abortForConflict(effect.pid);
+        return this.isFollower ? this.#reports.cancel(effect.pid) : this.clients.abortForConflict(effect.pid);
       case 'missing':
         return replica.catchUp(effect.gid, effect.index, effect.database);
       case 'gap':
@@ -469,7 +486,7 @@ export class SimNode implements Endpoint {
       case 'confirm-leadership':
         return this.readIndex(() => this.feed({ ...effect, type: 'leadership-confirmed' }));
       case 'read-index':
-        return;
+        return this.locks.askLeader((index) => this.feed({ ...effect, index }));
       case 'hand-over':
         return void this.stepRaft({ type: 'transferLeadership', to: effect.to });
       case 'members-changed':

@@ -37,6 +37,7 @@ export class Oracle {
   /** Nodes whose port has refused a peer. */
   readonly reportedStopped = new Set<number>();
   readonly #nodes: () => readonly SimNode[];
+  readonly #all: () => readonly SimNode[];
   readonly log: Logged[] = [];
   readonly commits = new Map<Gid, number>();
   readonly #commitIndexes: LogIndex[] = [];
@@ -62,8 +63,10 @@ export class Oracle {
   readonly #complete = new Map<PostgresModel, number>();
   readonly #lastChecked = new Map<PostgresModel, HistoryEntry>();
 
-  constructor(nodes: () => readonly SimNode[]) {
+  /** `nodes` returns the nodes that vote, and `all` includes the follower. */
+  constructor(nodes: () => readonly SimNode[], all: () => readonly SimNode[]) {
     this.#nodes = nodes;
+    this.#all = all;
   }
 
   // ---- recording
@@ -113,7 +116,7 @@ export class Oracle {
   }
 
   /** The first COMMIT entry that a server lacks. */
-  #firstMissing(postgres: PostgresModel): number | undefined {
+  firstMissing(postgres: PostgresModel): number | undefined {
     let at = this.#complete.get(postgres) ?? 0;
     // The server may have been recloned from a donor with fewer commits.
     while (at > 0 && !postgres.has(this.#commitIndexes[at - 1])) at--;
@@ -124,7 +127,7 @@ export class Oracle {
 
   /** Whether a server has applied every COMMIT entry up to `index`. */
   hasAll(postgres: PostgresModel, index: number): boolean {
-    const missing = this.#firstMissing(postgres);
+    const missing = this.firstMissing(postgres);
     return missing === undefined || missing > index;
   }
 
@@ -225,7 +228,9 @@ export class Oracle {
     if (command.members !== undefined) this.#grouped(gid, command.members);
     if (this.clientPrepared.asked.has(gid)) this.clientPrepared.end(gid, true);
     else this.#everyMemberPrepared(index, command, members);
-    const dataNodes = Math.min(...this.#nodes().map(({ configured }) => configured.length));
+    const dataNodes = Math.min(
+      ...this.#nodes().map(({ configured, followers }) => configured.length + followers.length),
+    );
     this.schemaChanges.committed(gid, index, command.dependsOn, dataNodes);
     this.#dependsOn.set(gid, command.dependsOn);
     this.#commitIndexes.push(index as LogIndex);
@@ -281,7 +286,7 @@ export class Oracle {
    * runs further ahead than COMMIT_WINDOW.
    */
   #inOrder(node: number, postgres: PostgresModel, { index, lanes }: HistoryEntry): void {
-    const missing = this.#firstMissing(postgres) ?? Infinity;
+    const missing = this.firstMissing(postgres) ?? Infinity;
     const skipped = this.#commitIndexes.filter((one) => one >= missing && one < index && !postgres.has(one));
     const isInOrder = skipped.every((one) => one % lanes !== index % lanes) && index - missing < COMMIT_WINDOW;
     if (postgres.has(index) || !isInOrder)
@@ -341,7 +346,7 @@ export class Oracle {
   rolledBack(node: number, gid: Gid): void {
     if (this.#isDisplaced(node, gid)) return;
     this.clientPrepared.rolledBack(node, gid);
-    const done = this.#nodes()[node - 1].postgres.history.some((entry) => gidsIn(entry).includes(gid));
+    const done = this.#all()[node - 1].postgres.history.some((entry) => gidsIn(entry).includes(gid));
     if (this.commits.has(gid) && !done)
       throw new Violation('I1', `node ${node} rolls back ${gid}, which the log commits at ${this.commits.get(gid)}`);
   }
@@ -353,7 +358,7 @@ export class Oracle {
 
   /** Whether catch-up may roll back a decided transaction: a donor has it, and the node lacks an earlier one. */
   #isDisplaced(node: number, gid: Gid): boolean {
-    const { postgres, world } = this.#nodes()[node - 1];
+    const { postgres, world } = this.#all()[node - 1];
     if (!world.settings.hasIdenticalRows || !this.isCommittedAnywhere(gid)) return false;
     world.count('displaced transactions');
     return !this.hasAll(postgres, this.commits.get(gid)! - 1);
@@ -435,7 +440,7 @@ export class Oracle {
     if (!node.process.alive) return;
     const { core, postgres } = node;
     if (core.state === 'fenced') throw new Violation('I2', `node ${node.id} fenced itself: ${core.fencedBecause}`);
-    const missing = this.#firstMissing(postgres) ?? Infinity;
+    const missing = this.firstMissing(postgres) ?? Infinity;
     if (missing <= core.committed) {
       throw new Violation(
         'I7',

@@ -85,7 +85,7 @@ export class Replica {
   constructor(node: SimNode) {
     this.#node = node;
     this.#run = node.run;
-    const lanes = node.world.rng.pick(node.world.settings.lanes);
+    const lanes = node.isFollower ? 1 : node.world.rng.pick(node.world.settings.lanes);
     this.#order = new CommitLanes(lanes);
     this.#lanes = Array.from({ length: lanes }, () => ({ commits: [], committing: false }));
     this.#troubles = new CatchUpProblems(
@@ -610,7 +610,7 @@ export class Replica {
   ): T | undefined {
     const { world, id } = this.#node;
     const gone = new Set<NodeId>();
-    const others = world.nodes.filter((one) => one.id !== id);
+    const others = world.nodes.filter((one) => one.id !== id && !one.isFollower);
     for (const donor of world.rng.shuffle([...others])) {
       const isUsable = donor.process.alive && !donor.process.stopped && donor.postgres.process.alive;
       if (!isUsable || !world.network.isReachable(donor.id, id)) continue;

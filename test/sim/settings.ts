@@ -5,6 +5,8 @@ import type { Rng } from './rng.ts';
 /** The size, timeouts and load of a cluster, as drawn from a seed. Times are in milliseconds. */
 export interface SimSettings {
   readonly nodes: number;
+  /** Whether there is a further node that is a follower, and whether removed nodes become followers. */
+  readonly hasFollower: boolean;
   /** Whether the voters start without voting rights, so that the run includes the founding of the cluster. */
   readonly begins: boolean;
   readonly clientsPerNode: number;
@@ -64,6 +66,7 @@ export function drawSettings(rng: Rng, seed: number): SimSettings {
   const beatInterval = rng.pick([20, 40, 60]);
   return {
     nodes,
+    hasFollower: [16, 19, 22].includes(seed % 23),
     hasIdenticalRows: seed % 8 === 4,
     health: seed % 3 === 2 ? { excludeImpaired: true, excludeEarly: seed % 6 === 5, slowThreshold: 80 } : undefined,
     followWriter: seed % 12 === 11 ? 50 : 0,

@@ -4,6 +4,7 @@ import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import { VoterLists, type VoterCodec } from '../../src/consensus/core/voter-lists.ts';
 import type { NodeId } from '../../src/runtime/ids.ts';
+import { hasFollowed } from './follower.ts';
 import type { SimNode } from './node.ts';
 import type { World } from './world.ts';
 
@@ -19,27 +20,31 @@ export const SIM_VOTER_CODEC: VoterCodec = {
   ofSnapshot: (state) => (JSON.parse(text(state)) as LogSnapshot).voterList,
 };
 
-export function refusesToStart({ storage, voterState, configured }: SimNode): boolean {
-  const lists = new VoterLists(SIM_VOTER_CODEC);
+export function refusesToStart({ storage, voterState, configured, isFollower }: SimNode): boolean {
+  if (isFollower) return false;
+  const stored = new VoterLists(SIM_VOTER_CODEC);
   const { snapshot, entries } = storage.durable;
-  if (snapshot !== null) lists.reset(snapshot);
-  for (const entry of entries) lists.append(entry);
-  return voterState.counts && disagreement(configured, lists.last ?? configured) !== undefined;
+  if (snapshot !== null) stored.reset(snapshot);
+  for (const entry of entries) stored.append(entry);
+  return voterState.counts && disagreement(configured, stored.last ?? configured) !== undefined;
 }
 
 /** Two nodes have a link only if each has the other in its file. */
 export const knowEachOther = (node: SimNode, id: NodeId): boolean =>
-  node.configured.includes(id) && node.world.nodes[id - 1].configured.includes(node.id);
+  lists(node, id) && lists(node.world.all[id - 1], node.id);
+
+const lists = ({ configured, followers }: SimNode, id: NodeId): boolean =>
+  configured.includes(id) || followers.includes(id);
 
 export function nodeListOf(node: SimNode): NodeList {
   const alone = { type: 'voters', voters: [node.id] };
   return new NodeList({
     self: node.id,
-    isFollower: false,
+    isFollower: node.isFollower,
     configured: () => node.configured,
     isWitness: () => false,
     hasReferee: false,
-    hasVotingRight: () => node.core.votingRightProblem === undefined,
+    hasVotingRight: () => !node.isFollower && node.core.votingRightProblem === undefined,
     lastHeartbeatOf: (id) => node.heartbeats.get(id),
     isUp: (id) => knowEachOther(node, id) && node.world.network.isReachable(node.id, id),
     logState: () => node.core.logState,
@@ -49,9 +54,10 @@ export function nodeListOf(node: SimNode): NodeList {
   });
 }
 
-function reload(node: SimNode, nodes: readonly NodeId[]): void {
+function reload(node: SimNode, nodes: readonly NodeId[], followers: readonly NodeId[] = []): void {
   node.configured = nodes;
-  node.stepRaft({ type: 'observers', observers: nodes });
+  node.followers = followers;
+  node.stepRaft({ type: 'observers', observers: [...nodes, ...followers] });
   node.nodeList.reloaded();
 }
 
@@ -108,25 +114,34 @@ function* disturb(world: World, nodes: readonly SimNode[]): Generator<Step> {
 
 /** Follows the advice of a proxy that does not start: restores the missing entries of its file. */
 function restart(node: SimNode, complete: readonly NodeId[]): void {
-  if (refusesToStart(node)) node.configured = complete;
+  if (refusesToStart(node)) [node.configured, node.followers] = [complete, []];
   node.world.startProxy(node);
 }
 
-/** Runs `pgmm nodes remove` on each node in turn, and again where a failure has undone it. */
+/**
+ * Runs `pgmm nodes remove` on each node in turn, and again where a failure has undone it. In runs with a follower, the
+ * node becomes one instead.
+ */
 function* remove(world: World, leaving: SimNode, staying: readonly SimNode[]): Generator<Step> {
   const [before, after] = [idsOf([leaving, ...staying]), idsOf(staying)];
   world.record('====', `node ${leaving.id} is removed`);
   leaving.crash();
+  const followers = world.settings.hasFollower ? [leaving.id] : [];
+  if (followers.length > 0) {
+    [leaving.configured, leaving.followers] = [after, followers];
+    world.startProxy(leaving);
+  }
   const tryOn = (node: SimNode): boolean => {
     if (!node.process.alive) restart(node, before);
     const isListed = node.configured.includes(leaving.id);
-    if (isListed && node.nodeList.objection(leaving.id, true, true) === undefined) reload(node, after);
+    if (isListed && node.nodeList.objection(leaving.id, true, true) === undefined) reload(node, after, followers);
     return !node.configured.includes(leaving.id);
   };
   yield ['the first node agrees', () => tryOn(staying[0])];
   if (staying.length > 1) yield* disturb(world, staying);
   const [what, isAgreed] = agreed(staying);
   yield [what, () => staying.map(tryOn).every(Boolean) && isAgreed()];
+  if (leaving.isFollower) yield* hasFollowed(world, leaving);
   // The removed node returns with its old file and its old log.
   world.startProxy(leaving);
   yield pass(world, 400);
@@ -137,6 +152,7 @@ function* remove(world: World, leaving: SimNode, staying: readonly SimNode[]): G
 function* add(world: World, joining: SimNode, others: readonly SimNode[]): Generator<Step> {
   const after = idsOf([joining, ...others]);
   world.record('====', `node ${joining.id} is added`);
+  if (joining.isFollower) [joining.configured, joining.followers] = [after, []];
   world.startProxy(joining);
   for (const node of others) {
     yield [`node ${node.id} agrees`, () => node.nodeList.objection(joining.id, false, true) === undefined];

@@ -7,6 +7,7 @@ import { isAtWork, takeCopy } from './copies.ts';
 import { describeEffect, describeEvent } from './describe.ts';
 import { stopOnPurpose } from './departure.ts';
 import { Faults } from './faults.ts';
+import { checkFollower, hasFollowed } from './follower.ts';
 import { checkRecorded, settingsScenario } from './cluster-settings.ts';
 import { healthScenario } from './health.ts';
 import { checkLocks } from './lock-clients.ts';
@@ -44,6 +45,12 @@ export class World {
   readonly network: Network;
   readonly nodes: readonly SimNode[];
   readonly nodeIds: readonly NodeId[];
+  readonly followerIds: readonly NodeId[];
+  readonly followers: readonly SimNode[];
+  /** `nodes` and `followers`, in the order of their IDs. */
+  readonly all: readonly SimNode[];
+  /** The time at which each entry of the log was first delivered. */
+  readonly decidedAt: number[] = [];
   readonly counts = new Map<string, number>();
   readonly manager = new TransactionManager(this);
   readonly #faults: Faults;
@@ -63,10 +70,16 @@ export class World {
     this.rng = new Rng(seed);
     this.settings = drawSettings(this.rng, seed);
     this.trace = new Trace(verbose);
-    this.oracle = new Oracle(() => this.nodes);
+    this.oracle = new Oracle(
+      () => this.nodes,
+      () => this.all,
+    );
     this.nodeIds = Array.from({ length: this.settings.nodes }, (_, i) => nodeId(i + 1));
+    this.followerIds = this.settings.hasFollower ? [nodeId(this.settings.nodes + 1)] : [];
     this.nodes = this.nodeIds.map((id) => new SimNode(this, id));
-    this.network = new Network(this.loop, this.rng, this.nodes);
+    this.followers = this.followerIds.map((id) => new SimNode(this, id));
+    this.all = [...this.nodes, ...this.followers];
+    this.network = new Network(this.loop, this.rng, this.all);
     this.#faults = new Faults(this);
   }
 
@@ -75,7 +88,7 @@ export class World {
    * is broken.
    */
   run(steps: number): void {
-    for (const node of this.nodes) {
+    for (const node of this.all) {
       node.postgres.start();
       this.startProxy(node);
     }
@@ -92,7 +105,8 @@ export class World {
 
   #step(): void {
     if (!this.loop.step()) throw new Violation('liveness', 'nothing is going to happen any more');
-    for (const node of this.nodes) this.oracle.check(node);
+    for (const node of this.all) this.oracle.check(node);
+    if (this.settings.hasFollower) for (const node of this.all) checkFollower(node);
     checkLocks(this.nodes);
     if (this.loop.steps % 64 === 0) for (const node of this.nodes) this.oracle.checkTables(node, 60);
     if (this.loop.steps % 128 === 0) for (const node of this.nodes) checkSalvage(node, this.oracle);
@@ -106,7 +120,7 @@ export class World {
     this.#partition++;
     this.network.heal();
     this.network.slowness = 1;
-    for (const node of this.nodes) {
+    for (const node of this.all) {
       node.diskSlowness = node.postgres.slowness = 1;
       this.loop.resume(node.process);
       this.loop.resume(node.postgres.process);
@@ -123,7 +137,10 @@ export class World {
     this.#upgrade();
     if (this.settings.twoPhase > 0 && this.nodes.length > 1) this.#outliveMembers();
     this.#isCalm = true;
+    // The members must not notice that a follower is suspended.
+    for (const { process } of this.followers) process.stopped = process.alive && this.rng.chance(0.5);
     this.#calm();
+    for (const { process } of this.followers) this.loop.resume(process);
     this.manager.isActive = false;
     this.#checkExclusive();
     this.#isCalm = false;
@@ -141,6 +158,7 @@ export class World {
       for (const [what, isSo] of mainWriterScenario(this)) this.#until(what, isSo);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();
+    for (const node of this.followers) for (const [what, isSo] of hasFollowed(this, node)) this.#until(what, isSo);
     if (this.seed % 4 === 0) this.#changeVoters();
   }
 
@@ -318,6 +336,7 @@ export class World {
   }
 
   #changeVoters(): void {
+    for (const node of this.followers) node.crash();
     const probe = (nodes: readonly SimNode[]): void => {
       for (const node of nodes) this.#probe(node);
       this.#until('all is settled', () => nodes.every((node) => this.#isSettled(node)));
@@ -351,7 +370,7 @@ export class World {
     const last = this.loop.steps + MAX_HEALING_STEPS;
     while (!isSo()) {
       if (this.loop.now > deadline || this.loop.steps > last) {
-        for (const node of this.nodes) this.record(`n${node.id}`, node.describe());
+        for (const node of this.all) this.record(`n${node.id}`, node.describe());
         throw new Violation('liveness', `not so within ${PATIENCE} ms: ${what}`);
       }
       this.#step();
@@ -435,6 +454,7 @@ export class World {
   }
 
   logged(index: number, command: LogCommand | undefined): void {
+    this.decidedAt.push(this.loop.now);
     this.count(`log: ${command?.type ?? 'no-op'}`);
     if (command?.type === 'settings') checkRecorded(this, command.values);
     if (command?.type === 'park') this.manager.onPrepared(command);
