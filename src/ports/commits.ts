@@ -45,6 +45,8 @@ export interface CommitRequest {
 export interface Commits {
   readonly reads: Reads;
   readonly lease: Lease;
+  /** Whether this node is a follower. That cannot change while the proxy runs. */
+  readonly isFollower: boolean;
   /** The commit level of sessions with `synchronous_commit = on`. */
   readonly defaultLevel: CommitLevel;
   /** The cluster-wide advisory locks. Undefined if advisory locks are local to each node. */
@@ -59,6 +61,8 @@ export interface Commits {
    * must be very cheap.
    */
   readRefusal(): PgError | undefined;
+  /** On a follower, returns an error if its data is too old, even if reads are served then. Must be very cheap too. */
+  lagError?(): PgError | undefined;
   /**
    * Allocates a transaction's gid, which also determines its conflict priority. Must be called before the probe is
    * sent. An unused gid needs no cleanup.

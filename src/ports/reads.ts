@@ -34,7 +34,10 @@ export interface ReadWait {
 export interface Reads {
   /** The default read level, for sessions that do not set their own. */
   readonly level: ReadLevel;
-  /** The time until which this node cannot have been excluded, on the clock of performance.now(). */
+  /**
+   * The time until which this node cannot have been excluded, on the clock of performance.now(). On a follower, the
+   * time until which its data is at most `follower.max_lag` old.
+   */
   readonly provenUntil: number;
   /** Whether another member may show a commit that this member does not show yet. */
   readonly hasCommitsInFlight: boolean;

@@ -30,7 +30,9 @@ export function createLogins(config: Config, parts: Parts): LoginParts {
   const self = config.node;
   const members = (): ReadonlyMap<NodeId, Epoch> =>
     node.core.logState.version >= SINCE_0_11 ? node.core.logState.members : new Map();
-  const peers = (): NodeId[] => [...members().keys()].filter((id) => id !== self);
+  // Like a hot standby, a follower counts only its own sessions.
+  const peers = (): NodeId[] =>
+    node.core.following === undefined ? [...members().keys()].filter((id) => id !== self) : [];
   const connection = new SharedConnection((name) => connect(config, name, `${APPLICATION_NAME} logins`, SETTINGS));
   const run = <Result>(task: (client: ControlClient) => Promise<Result>): Promise<Result> =>
     connection.run(config.databases[0], task);

@@ -152,7 +152,8 @@ export class Context implements ContextParts {
     this.hooks = parts.hooks;
     this.statementRetries = parts.statementRetries;
     this.retryBytes = parts.retryBytes;
-    this.readmissionTimeout = parts.readmissionTimeout;
+    // A follower is never admitted, and its refusal of a write must not end the session.
+    this.readmissionTimeout = parts.commits.isFollower ? undefined : parts.readmissionTimeout;
     this.walAudit = parts.walAudit ?? 'auto';
     this.storedXids = parts.storedXids;
     this.wake = parts.wake;
@@ -177,10 +178,11 @@ export class Context implements ContextParts {
 
   /**
    * True if the current or next transaction is SERIALIZABLE, and other nodes can run such transactions too. Even if it
-   * only reads, it then needs the lease on this node for its snapshot.
+   * only reads, it then needs the lease on this node for its snapshot, which a follower refuses.
    */
   get readsSerializably(): boolean {
-    return (this.transaction.isSerializable ?? this.modes.isImplicitlySerializable) && this.commits.lease.isAvailable;
+    const isSerializable = this.transaction.isSerializable ?? this.modes.isImplicitlySerializable;
+    return isSerializable && (this.commits.lease.isAvailable || this.commits.isFollower);
   }
 
   /**
@@ -372,7 +374,7 @@ export class Context implements ContextParts {
 
   /** Records that the current transaction has lost a conflict. The session's next transactions inherit its priority. */
   recordLoss(): void {
-    this.retries.lost(this.retries.firstLost ?? this.ensureGid());
+    if (!this.commits.isFollower) this.retries.lost(this.retries.firstLost ?? this.ensureGid());
   }
 
   /**

@@ -142,7 +142,8 @@ export class Engine implements ConflictVictim {
     this.#rollbacks = new RollbackWatch(
       async (hasEnded) => (await commits.endHeadStarts?.(database, backend.pid, hasEnded)) === true,
     );
-    this.#link = new ServerLink(this.toClient, backend.statements, options.readOnly, {
+    const readOnly = commits.isFollower ? 'always' : options.readOnly;
+    this.#link = new ServerLink(this.toClient, backend.statements, readOnly, {
       error: (segment, sqlstate, message) => this.#onError(segment, sqlstate, message),
       authentication: (message) => this.#onAuthentication(message),
       refusesWrites: () => commits.refusal(database) !== undefined,

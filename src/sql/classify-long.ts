@@ -176,6 +176,7 @@ const refusedWith = ({ sqlstate, message, hint = '' }: PgError): StatementKind =
 
 const isCertain = ({ kind }: Statement): boolean => kind.type === 'write' && kind.certain;
 
-const isPlain = ({ kind, setsReads }: Statement): boolean => !setsReads && isMergeable(kind);
+const isPlain = ({ kind, setsReads, onStandby }: Statement): boolean =>
+  !setsReads && onStandby === undefined && isMergeable(kind);
 
 const isMergeable = (kind: StatementKind): boolean => isPlainWrite(kind) && !kind.copyIn;

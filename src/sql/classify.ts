@@ -11,7 +11,8 @@
  * 3. If the statement blocks the writers of a table, add its locks to sql/schema/table-locks.ts.
  * 4. If it fires no event trigger, add it to `UNCAPTURED_STATEMENTS` (schema/captured-statements.ts).
  * 5. If it locks nothing, add it to `LOCKS_NOTHING` (scopes/statements.ts). By default its scope is the whole database.
- * 6. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
+ * 6. If a READ ONLY transaction allows it and a hot standby does not, add it to `classifyForStandby` (standby.ts).
+ * 7. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
  *    not simply replicated. A schema statement also needs an example in test/unit/sql/classify.test.ts.
  *
  * Most queries never get here, because lexer.ts classifies them without parsing. A new form of SELECT, INSERT, UPDATE,
@@ -53,6 +54,7 @@ import { MAX_EXPANDED } from './scopes/execute.ts';
 import { withClusterFunctions } from './cluster-functions.ts';
 import { withDeclaredValues } from './dumped-catalogs.ts';
 import { foreseeLocks } from './schema/table-locks.ts';
+import { classifyForStandby } from './standby.ts';
 import { copyOfPossibleTemporary, temporarySchemaCheck } from './temporary/other-sessions.ts';
 import { temporaryFunction } from './temporary/temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary/temporary-tables.ts';
@@ -72,6 +74,8 @@ import {
 
 export interface Statement {
   readonly kind: StatementKind;
+  /** Replaces `kind` on a follower. Set only if that cannot be derived from `kind`; see standby.ts. */
+  readonly onStandby?: StatementKind;
   /** Whether the statement may take explicit locks, as with FOR UPDATE or LOCK TABLE, judging by its text. */
   readonly locks: boolean;
   /** True for SELECT, INSERT, UPDATE, DELETE and MERGE. A rollback undoes their effects in the database. */
@@ -150,6 +154,7 @@ export function classify(
       withProtocolName(withCreation(classifyStatement(statement, bytes, charset, hidden), statement), charset),
       () => foreseeLocks(statement, () => textOf(statement, bytes, charset), routines),
     ),
+    ...onStandby(statement),
     locks: takesLocks(statement),
     query: QUERIES.has(statement.name),
     ...(statement.name === 'ExecuteStmt' && { executes: toProtocolName(statement.node.name ?? '', charset) }),
@@ -157,6 +162,11 @@ export function classify(
     start: statement.start,
     end: statement.end,
   }));
+}
+
+function onStandby(statement: RawStatement): Pick<Statement, 'onStandby'> {
+  const kind = classifyForStandby(statement);
+  return kind === undefined ? {} : { onStandby: kind };
 }
 
 /** Converts a name to one character per byte (Latin-1), which is how the proxy decodes names in protocol messages. */

@@ -64,7 +64,7 @@ export type StatementKind = Handling & {
    * The table locks that the statement is expected to take, and that would block writers. Before it runs, the statement
    * waits for the transactions that use those tables on any node.
    */
-  readonly tables?: ForeseenLocks;
+  readonly tables?: ForeseenLocks | undefined;
   /** Set if the statement fills a new table or a materialized view from a query, which determines its scopes. */
   readonly fills?: true;
   readonly creation?: Creation;

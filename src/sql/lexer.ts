@@ -42,7 +42,7 @@ const WRITE_FIRST = hashes('insert', 'update', 'delete', 'merge');
  */
 const CHANGING = hashes('insert', 'update', 'delete', 'merge', 'share');
 const ANALYZE = hashes('analyze', 'analyse', 'execute');
-const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
+const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only', 'in_hot_standby');
 /** Identifies queries that read this setting through current_setting() or pg_settings. */
 const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
 /** The start of a temporary schema's name. The schema may be another session's (temporary/other-sessions.ts). */

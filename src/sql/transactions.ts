@@ -102,6 +102,19 @@ function serializationEffect({ name = '', kind, args = [] }: VariableSetStmt): S
   return scope === 'transaction' && modes.includes('READ ONLY') ? 'reader' : scope;
 }
 
+/** Whether a SET makes the current transaction SERIALIZABLE. */
+export function requestsSerializable(node: VariableSetStmt): boolean {
+  const effect = serializationEffect(node);
+  return effect === 'transaction' || effect === 'reader';
+}
+
+/** Whether a SET or RESET makes the current transaction READ WRITE. PostgreSQL 15 allows that RESET at any time. */
+export function requestsReadWrite({ name = '', kind, args = [] }: VariableSetStmt): boolean {
+  if (kind === 'VAR_SET_MULTI') return name === 'TRANSACTION' && transactionModes(args).includes('READ WRITE');
+  if (name.toLowerCase() !== 'transaction_read_only' || kind === 'VAR_SET_CURRENT') return false;
+  return kind !== 'VAR_SET_VALUE' || readBoolean(args.map(constant).join()) === false;
+}
+
 function classifySetting(node: VariableSetStmt): StatementKind {
   const name = (node.name ?? '').toLowerCase();
   const { kind, args = [] } = node;

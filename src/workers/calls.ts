@@ -48,6 +48,7 @@ export interface MirroredState {
   /** Whether every database accepts writes. */
   readonly isWritable: boolean;
   readonly isReadable: boolean;
+  readonly isFollower: boolean;
   readonly epoch: Epoch;
   readonly canCommitUnprepared: boolean;
   readonly hasLease: boolean;
@@ -146,6 +147,7 @@ export interface CommitCalls
   extends
     Pick<Commits, 'refusal' | 'readRefusal' | 'reveal' | 'withdraw' | 'outcome' | 'inDoubt' | 'overview'>,
     Required<Pick<Commits, 'beforePrepare' | 'endHeadStarts' | 'holdNotifications' | 'releaseNotifications'>>,
+    Required<Pick<Commits, 'lagError'>>,
     Pick<Reads, 'token' | 'parseToken'>,
     Pick<LockCarrier, 'carry'> {
   /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */

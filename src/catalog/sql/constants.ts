@@ -12,6 +12,8 @@ export const ON_BEHALF_MARK = ';/*pgmm for client*/';
 export const SINGLE_REQUEST = 'multimaster.single_request';
 /** The startup parameter with the address and the port of a session's client, separated by a comma. */
 export const CLIENT_ADDRESS = 'multimaster.client_address';
+/** The startup parameter that is on in the sessions of a follower. */
+export const ON_FOLLOWER = 'multimaster.on_follower';
 /** Declares that the transaction begins and ends in one Query. */
 export const IN_SINGLE_REQUEST = `SET LOCAL ${SINGLE_REQUEST} = on`;
 

@@ -115,6 +115,7 @@ const FILES: readonly string[] = [
   'transactions/unprepared.sql',
   'commit/probe.sql',
   'commit/savepoints.sql',
+  'base/follower.sql',
   'ddl/refresh.sql',
   'ddl/move-all.sql',
   'jobs/jobs.sql',

@@ -26,6 +26,7 @@ import { keptAsNotice } from '../../sql/schema/event-triggers.ts';
 import { MAX_SCHEMA_BYTES } from '../../sql/schema/size-limit.ts';
 import { ACTIVITY_NOTICE, ADVISORY_LOCK_NOTICE, TAG_NOTICE, TEMPORARY_LOCKING_NOTICE } from '../../sql/kinds.ts';
 import { FRESH_FUNCTIONS } from '../../sql/scopes/schema.ts';
+import { USE_A_MEMBER } from '../../sql/standby.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
 import { DESCRIPTION_FORMAT } from '../descriptions/catalogs.ts';
 import { DESCRIBED_CATALOGS, describeRows } from '../descriptions/describe-rows.ts';
@@ -55,6 +56,7 @@ import {
   LATE_SEQUENCES,
   LOCKED_ROWS_CURSOR,
   ON_BEHALF_MARK,
+  ON_FOLLOWER,
   PIDS_PER_NODE,
   PREPARED_SETTING,
   PROXY_MARK,
@@ -127,6 +129,8 @@ export const VALUES: Values = {
   // byte b, the character's four UTF-8 bytes, read as one number, are ESCAPE_UTF8 + (b >> 6) * 256 + (b & 63).
   ESCAPE_UTF8: Buffer.from(String.fromCodePoint(ESCAPE_BASE)).readUInt32BE(),
   REPORT_LOCKS,
+  ON_FOLLOWER,
+  USE_A_MEMBER,
   IN_BLOCKS: JSON.stringify(IN_BLOCKS),
   STATEMENT_SETTINGS: `{${STATEMENT_SETTINGS.join(',')}}`,
   STREAM_FROM_KB: STREAMING_THRESHOLD / 1024,

@@ -248,9 +248,15 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    const reason = this.outdated;
-    const report = this.isFollower ? reports.notReadableOnFollower : reports.notReadable;
-    return reason === undefined ? undefined : toPgError(report(reason, this.#options.self));
+    if (this.isFollower) return this.lagError();
+    const reason = this.unwritable;
+    return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
+  }
+
+  lagError(): PgError | undefined {
+    // Reading `provenUntil` also detects a suspension of the machine.
+    const reason = this.reads.provenUntil > performance.now() ? undefined : this.outdated;
+    return reason === undefined ? undefined : toPgError(reports.notReadableOnFollower(reason, this.#options.self));
   }
 
   expectWrite(database: string): void {
@@ -323,7 +329,7 @@ export class ClientCommits implements Commits {
     }
     try {
       const outcome = await this.#options.outcomes.outcome(text as Gid);
-      if (outcome === 'committed' && this.isWritable) await this.#awaitDecided();
+      if (outcome === 'committed' && this.isCurrent) await this.#awaitDecided();
       return outcome;
     } catch (error) {
       if (!(error instanceof OutcomeUnavailable)) throw error;

@@ -106,14 +106,16 @@ export class ServerLink implements ServerSink {
   readonly #senders = new Senders();
   readonly #events: LinkEvents;
   readonly #statements: Statements;
+  /** True on a follower, where the client's setting has no effect. */
+  readonly #isAlwaysReadOnly: boolean;
   #reportedReadOnly: boolean | undefined;
   #ownFailure: Buffer | undefined;
 
-  constructor(toClient: ClientOutbox, statements: Statements, readOnly: boolean, events: LinkEvents) {
+  constructor(toClient: ClientOutbox, statements: Statements, readOnly: boolean | 'always', events: LinkEvents) {
     this.toClient = toClient;
     this.#statements = statements;
-    this.clientReadOnly = readOnly;
-    this.defaultReadOnly = readOnly;
+    this.#isAlwaysReadOnly = readOnly === 'always';
+    this.clientReadOnly = this.defaultReadOnly = readOnly !== false;
     this.#events = events;
   }
 
@@ -266,7 +268,7 @@ export class ServerLink implements ServerSink {
 
   /** Makes `clientReadOnly` the value that the client has set, or else the current default. */
   updateReadOnly(): void {
-    this.clientReadOnly = this.#chosenReadOnly ?? this.defaultReadOnly;
+    this.clientReadOnly = this.#isAlwaysReadOnly || (this.#chosenReadOnly ?? this.defaultReadOnly);
     this.reportReadOnly();
   }
 
@@ -373,7 +375,8 @@ export class ServerLink implements ServerSink {
         // The proxy keeps this setting on in the backend, and tracks the client's value separately. So "off" must come
         // from the client, for example through a function. "on" comes from the proxy or from a rollback, and does not
         // affect the client's value.
-        if (!this.serverReadOnly && this.clientReadOnly) this.clientReadOnly = this.#chosenReadOnly = false;
+        if (!this.serverReadOnly && this.clientReadOnly && !this.#isAlwaysReadOnly)
+          this.clientReadOnly = this.#chosenReadOnly = false;
         this.reportReadOnly();
         return false;
       }

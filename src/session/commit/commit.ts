@@ -47,6 +47,8 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const result = readProbe(context, probe);
   if (result.type === 'failed') return yield* abortWith(context, style, result.error);
+  const onFollower = result.type === 'written' && context.commits.isFollower ? context.commits.refusal() : undefined;
+  if (onFollower !== undefined) return yield* refuse(context, style, onFollower);
   const cursors = result.type === 'written' ? undefined : readCursors(probe);
   const cursorError = cursors && (yield* cursorRefusal(context, cursors));
   if (cursorError !== undefined) return yield* refuse(context, style, cursorError);

@@ -84,6 +84,7 @@ export type ProbeResult =
  * With `chain` (AND CHAIN), the probe also fetches the transaction's modes for `readModes`.
  */
 export function sendProbe(context: Context, style: Style, chain = false): Probe {
+  if (context.commits.isFollower) return sendFollowerProbe(context, style);
   const earlyTriggers = fireLockingTriggers(context, style);
   context.transaction.willProbe({ earlyTriggers, onCommit: sendOnCommit(context, style) });
   return chain || needsFullProbe(context) ? sendFullProbe(context, style, { chain }) : sendShortProbe(context, style);
@@ -230,6 +231,24 @@ export function sendFullProbe(
   const from = ` FROM multimaster.pending_cursors() AS cursors${mode}`;
   return Object.assign(context.inject(style, `${PROXY_MARK}SELECT ${columns.sql}${from}`), { columns });
 }
+
+const FOLLOWER_COLUMNS = new SelectList<Column>({
+  finding: 'CASE WHEN multimaster.has_written() THEN true END',
+  synchronousCommit: undefined,
+  mayNotPrepare: undefined,
+  createdTemporaryView: undefined,
+  cursors: undefined,
+  isolation: setting('transaction_isolation'),
+  wasReadOnly: setting('transaction_read_only'),
+  deferrable: setting('transaction_deferrable'),
+  positions: undefined,
+  setReadOnly: undefined,
+  advisoryLocks: undefined,
+});
+
+/** A follower refuses every transaction that wrote, and so needs none of the checks that prepare its replication. */
+const sendFollowerProbe = (context: Context, style: Style): Probe =>
+  Object.assign(context.injectFixed(style, `SELECT ${FOLLOWER_COLUMNS.sql}`), { columns: FOLLOWER_COLUMNS });
 
 /** Parses the result of a probe that the server has answered. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {

@@ -43,7 +43,7 @@ export function* answerQuestions(
 }
 
 async function lookUp(context: QuestionsContext, names: ReadonlySet<string>, asksViews: boolean): Promise<Answers> {
-  const current = context.link.status === 'T' ? reveal(context) : null;
+  const current = context.link.status === 'T' && !context.commits.isFollower ? reveal(context) : null;
   const token = context.commits.reads.token();
   const outcomes: Record<string, string> = {};
   const inDoubt = context.commits.inDoubt();

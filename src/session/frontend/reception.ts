@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { CLIENT_ADDRESS } from '../../catalog/sql/constants.ts';
+import { CLIENT_ADDRESS, ON_FOLLOWER } from '../../catalog/sql/constants.ts';
 import type { WalAudit } from '../../config/wal-audit.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -282,7 +282,9 @@ export class Reception {
     });
     if ((plan.readOnly ?? readOnly) === undefined) this.#readOnlyWatch.add(session.engine);
     const parameters = new Map(plan.parameters);
-    if (this.#classifier(plan.database).followsLocks) parameters.set(REPORT_LOCKS, 'on');
+    const { isFollower } = this.#options.commits;
+    if (isFollower) parameters.set(ON_FOLLOWER, 'on');
+    if (this.#hasClusterLocks) parameters.set(REPORT_LOCKS, isFollower ? 'refuse' : 'on');
     // PostgreSQL applies the parameters in their order, so this one must come last.
     parameters.delete(CLIENT_ADDRESS);
     parameters.set(CLIENT_ADDRESS, signedAddress(shownAddress(address, socket), admitted.addressKey ?? ''));
@@ -430,9 +432,14 @@ export class Reception {
     return session;
   }
 
+  get #hasClusterLocks(): boolean {
+    return this.#options.commits.advisoryLocks !== undefined && this.#limits.advisoryLocks !== 'local';
+  }
+
   #classifier(database: string): Classifier {
     const known = this.#classifiers.get(database);
-    const followsLocks = this.#options.commits.advisoryLocks !== undefined && this.#limits.advisoryLocks !== 'local';
+    // On a follower, the lock functions themselves refuse.
+    const followsLocks = this.#hasClusterLocks && !this.#options.commits.isFollower;
     if (known?.followsLocks === followsLocks) return known;
     this.#releaseClassifiers();
     const classifier = new Classifier(() => this.#options.safety(database), followsLocks, this.#limits.statementCache);

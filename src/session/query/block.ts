@@ -13,6 +13,7 @@ import { runDdl } from '../features/schema/ddl.ts';
 import { beginChained, commitExplicit, endDoomed, restoreChainedModes } from '../commit/explicit.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { failTransaction, abortBlock } from './fail.ts';
+import { refusedDuringRecovery } from '../features/follower.ts';
 import { runJob } from '../features/jobs/job.ts';
 import { awaitTables, isMigration } from '../features/schema/migrations.ts';
 import { finishPrepared, prepareTransaction } from '../features/transactions/two-phase.ts';
@@ -96,6 +97,7 @@ export class Block {
 
   /** Runs the client's PREPARE TRANSACTION. */
   prepare(name: string, forward: Forward): Coroutine {
+    if (this.#context.commits.isFollower) return this.refuse(refusedDuringRecovery('PREPARE TRANSACTION'));
     return this.#end(forward, () => this.#prepare(name));
   }
 

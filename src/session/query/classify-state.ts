@@ -11,6 +11,7 @@ export interface ClassifyState {
     'examine' | 'classify' | 'namesWatched' | 'sequenceNames' | 'storedXids' | 'isIncomplete'
   >;
   readonly link: LexicalSettings;
+  readonly commits?: { readonly isFollower: boolean };
   readonly backend: {
     readonly statements: Pick<Statements, 'find'>;
     readonly temporary?: { readonly names: TableNames };

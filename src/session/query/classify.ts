@@ -16,6 +16,7 @@ import {
   takesSnapshot,
   unsupported,
 } from '../../sql/kinds.ts';
+import { asReadOnly } from '../../sql/standby.ts';
 import { readable } from '../../sql/text/reading.ts';
 import { mayControl } from '../../sql/text/unparsed.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
@@ -103,7 +104,8 @@ function classifyReadable(
   const verdict = state.queriesMayLock === true ? 'parse' : state.classifier.examine(bytes, start, end);
   if (verdict === 'read') return READING;
   if (verdict !== 'parse') {
-    const certain = beginsWithDml(bytes, start, end);
+    // A follower leaves the refusal of a write to PostgreSQL.
+    const certain = beginsWithDml(bytes, start, end) && state.commits?.isFollower !== true;
     const classification =
       verdict === 'plain' ? (certain ? PLAIN_WRITE : PLAIN_MAYBE) : certain ? LOCKING_WRITE : LOCKING_MAYBE;
     return namesReadSetting(bytes.subarray(start, end)) ? { ...classification, setsReads: true } : classification;
@@ -119,7 +121,8 @@ function classifyReadable(
 
 const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 
-export function classifyStatements(state: ClassifyState, statements: readonly Statement[], text: Buffer): Classified {
+export function classifyStatements(state: ClassifyState, parsed: readonly Statement[], text: Buffer): Classified {
+  const statements = state.commits?.isFollower === true ? parsed.map(onFollower) : parsed;
   const watched = watchedIn(state, statements, text);
   if (watched.length === 0) return classifyFinal(state, statements, text);
   const problem = xidProblem(state, watched, text);
@@ -131,6 +134,8 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
   const rewritten = statements.map((one) => changed.get(one) ?? one);
   return { ...classifyFinal(state, rewritten, text), ...(problem && { warning: problem }) };
 }
+
+const onFollower = (one: Statement): Statement => ({ ...one, kind: one.onStandby ?? asReadOnly(one.kind) });
 
 function classifyFinal(state: ClassifyState, statements: readonly Statement[], text: Buffer): Classified {
   if (!statements.every((statement) => isExecutable(state, statement)))

@@ -523,7 +523,7 @@ export class Dispatcher {
     switch (route.type) {
       case 'pass':
         context.willRun(false);
-        this.#passQuery({ implicit: link.status === 'I' });
+        this.#passQuery({});
         return 'passed';
       case 'wrap':
         return runWrapped(context, {

@@ -121,6 +121,6 @@ function replacementText(context: Context, { name, kind }: Prepared, text: Buffe
       ? withDenials(text === undefined ? '' : context.decode(text, 0, text.length), kind.locks)
       : undefined;
   if (kind.type === 'begin') return kind.readWrite;
-  if (kind.type !== 'show-read-only' || kind.name !== 'default_transaction_read_only') return rewriteOf(kind)?.sql;
+  if (kind.type !== 'show-read-only' || kind.name === 'transaction_read_only') return rewriteOf(kind)?.sql;
   return `SELECT '${context.link.clientReadOnly ? 'on' : 'off'}'::pg_catalog.text AS ${kind.name}`;
 }

@@ -18,10 +18,10 @@ const USES_SEQUENCE = /insert|merge|nextval/i;
 
 /**
  * Whether the session has any reason to retry statements. Either retries after conflicts are enabled, or sequences are
- * allocated in blocks, so that a statement can fail by using up this node's block.
+ * allocated in blocks, so that a statement can fail by using up this node's block. A follower has neither.
  */
-export const mayRepeat = ({ statementRetries, ddl }: RetryContext): boolean =>
-  statementRetries > 0 || ddl.sequences !== undefined;
+export const mayRepeat = ({ statementRetries, ddl, commits }: RetryContext): boolean =>
+  (statementRetries > 0 || ddl.sequences !== undefined) && !commits.isFollower;
 
 const OTHER_CONNECTION = /dblink/i;
 

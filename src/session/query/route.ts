@@ -3,10 +3,10 @@ import { LOCK_OIDS } from '../../sql/advisory-locks/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isSetting, locksTables, onlyReads, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
-import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
 import type { Demand, Prepared } from '../backend/statements.ts';
 import { beginsSerializable, refused } from '../context.ts';
 import type { BaseContext, Context, ContextWith } from '../context.ts';
+import { LOCK_ON_FOLLOWER, refusedDuringRecovery } from '../features/follower.ts';
 import type { Classified, Plain } from './classify.ts';
 
 /** The session state that determines how a statement is run. `Context` provides it, and this file only reads it. */
@@ -17,7 +17,7 @@ export interface RouteState {
     'firesAdvisoryLocks' | 'hidesAdvisoryLocks' | 'dependsOnSession' | 'changingSince' | 'unsafeSince'
   > &
     Partial<Pick<Context['classifier'], 'followsLocks'>>;
-  readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks'>;
+  readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks' | 'isFollower'>;
   readonly database: string;
   readonly transaction: { readonly hasRun: boolean };
   readonly advisoryIfUsed: { readonly any: boolean; readonly isTracking: boolean } | undefined;
@@ -179,6 +179,9 @@ export function routeLease(
   const { transaction, link, usesLease, isSerializable } = context;
   const { kind } = demand;
   if (link.status === 'E') return 'nothing';
+  // `awaitLease` refuses this request on a follower.
+  if (context.commits.isFollower)
+    return takesSnapshot(kind) && awaitsSerializableSnapshot(context) ? 'whole' : 'nothing';
   const writes = mayWrite(context, demand);
   // A SERIALIZABLE transaction that has started does not request the lease again. Once the lease has moved away, the
   // transaction cannot commit a write anyway, and moving the lease back would fail other transactions too.
@@ -214,8 +217,8 @@ export function mayBeOutdatedRead(context: BaseContext, { kind, edition, words }
 }
 
 /** Whether the transaction is READ ONLY, by its own access mode or the session's default. */
-export const isReadOnly = ({ transaction: { accessMode }, link }: BaseContext): boolean =>
-  accessMode === undefined ? link.clientReadOnly : accessMode === 'read only';
+export const isReadOnly = ({ transaction: { accessMode }, link, commits }: BaseContext): boolean =>
+  accessMode === undefined || commits.isFollower ? link.clientReadOnly : accessMode === 'read only';
 
 function mayWrite(context: BaseContext, { kind, locks }: Demand): boolean {
   if (kind.type === 'write' && kind.certain) return kind.temporary === undefined;
@@ -254,11 +257,14 @@ const WRAPPED: ReadonlyMap<number, string> = new Map([
 
 export function routeFunctionCall({ link, commits, classifier }: RouteState, oid: number): CallRoute {
   const name = WRAPPED.get(oid);
+  const isLock = commits.advisoryLocks !== undefined && LOCK_OIDS.has(oid);
+  if (commits.isFollower && isLock) return { type: 'refuse', error: LOCK_ON_FOLLOWER };
+  if (commits.isFollower && name !== undefined) return { type: 'refuse', error: refusedDuringRecovery(`${name}()`) };
   if (name !== undefined)
     return { type: 'refuse', error: refused(`${name}() is not supported in a FunctionCall`, 'Call it in a SELECT.') };
-  const takesLocks = commits.advisoryLocks !== undefined && classifier.followsLocks !== false && LOCK_OIDS.has(oid);
-  if (link.status === 'I' && (takesLocks || !link.clientReadOnly || LARGE_OBJECT_OIDS.has(oid)))
-    return { type: 'wrap', takesLocks };
+  const takesLocks = isLock && classifier.followsLocks !== false;
+  // Even a read-only transaction needs the probe: a function can write in it, as with EXPLAIN ANALYZE CREATE TABLE AS.
+  if (link.status === 'I') return { type: 'wrap', takesLocks };
   return takesLocks && link.status === 'T' ? { type: 'locking' } : PASS;
 }
 

@@ -40,6 +40,7 @@ export class RemoteCommits implements Commits {
   readonly reads: Reads;
   readonly lease: Lease;
   readonly twoPhase: TwoPhase;
+  readonly isFollower: boolean;
   readonly advisoryLocks: ClusterLocks | undefined;
   readonly #core: ToCore;
   readonly #mirror: Mirror;
@@ -54,6 +55,7 @@ export class RemoteCommits implements Commits {
   constructor(core: ToCore, mirror: Mirror) {
     this.#core = core;
     this.#mirror = mirror;
+    this.isFollower = mirror.state.isFollower;
     this.advisoryLocks = mirror.settings.config.advisoryLocks === 'cluster' ? new RemoteLocks(core) : undefined;
     this.reads = {
       get level() {
@@ -103,7 +105,16 @@ export class RemoteCommits implements Commits {
   }
 
   readRefusal(): PgError | undefined {
-    return this.#mirror.state.isReadable ? undefined : this.#core.callSync('readRefusal');
+    return this.#mirror.state.isReadable && !this.#mayLag ? undefined : this.#core.callSync('readRefusal');
+  }
+
+  lagError(): PgError | undefined {
+    return this.#mayLag ? this.#core.callSync('lagError') : undefined;
+  }
+
+  /** The mirrored state does not show this if the core is suspended. */
+  get #mayLag(): boolean {
+    return this.isFollower && this.#mirror.provenUntil <= performance.now();
   }
 
   holdNotifications(database: string, gid: Gid): void {

@@ -31,6 +31,7 @@ export class ServedCommits {
     this.calls = {
       refusal: (database) => commits.refusal(database),
       readRefusal: () => commits.readRefusal(),
+      lagError: () => commits.lagError(),
       reserveGids: (count) => commits.reserveGids(count),
       expectWrite: (database) => commits.expectWrite(database),
       outcome: (name) => commits.outcome(name),

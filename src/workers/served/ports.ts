@@ -17,6 +17,7 @@ export interface CorePorts extends Pick<
       Pick<
         Commits,
         | 'twoPhase'
+        | 'lagError'
         | 'canCommitUnprepared'
         | 'beforePrepare'
         | 'endHeadStarts'

@@ -44,6 +44,7 @@ export class ServedState {
     const now: MirroredState = {
       isWritable: commits.isWritable && !commits.hasUnreadyDatabase,
       isReadable: commits.readRefusal() === undefined,
+      isFollower: commits.isFollower,
       epoch: commits.epoch,
       canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,

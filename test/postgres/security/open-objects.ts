@@ -42,6 +42,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'custom_settings(text,text[])',
     'explain_locks(regclass[])',
     'future_xid()',
+    'has_written()',
     'note_catalog_locks()',
     'note_owners()',
     'note_roles(text)',

@@ -81,6 +81,7 @@ class LocalCommits implements Commits {
   readonly seniors = new Map<Gid, Gid | undefined>();
   readonly reads = new PausableReads();
   readonly defaultLevel = 'on';
+  readonly isFollower = false;
   readonly lease: Lease = {
     ...idleLease(),
     admit: () => this.refusingSerializable ?? logIndex(1),

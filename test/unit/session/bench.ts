@@ -131,6 +131,7 @@ export class Bench {
         refusal: () => this.refusal(),
         readRefusal: () => this.readRefusal(),
         defaultLevel: 'on',
+        isFollower: false,
         lease: {
           ...idleLease(),
           isAvailable: hasLease,

@@ -45,7 +45,7 @@ const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): Rou
   Object.freeze({
     link: Object.freeze({ status, clientReadOnly: false }),
     classifier: CLASSIFIER,
-    commits: { refusal: () => undefined },
+    commits: { isFollower: false, refusal: () => undefined },
     database: 'postgres',
     transaction: Object.freeze({ hasRun: true }),
     advisoryIfUsed: undefined,
@@ -53,7 +53,7 @@ const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): Rou
     ...more,
   });
 
-const REFUSING = { commits: { refusal: () => NO_QUORUM } };
+const REFUSING = { commits: { isFollower: false, refusal: () => NO_QUORUM } };
 const TRIGGERS = { classifier: { ...CLASSIFIER, firesAdvisoryLocks: true, hidesAdvisoryLocks: true } };
 const NEW_SCHEMA = { classifier: { ...TRIGGERS.classifier, changingSince: 1n as Lsn } };
 
@@ -107,10 +107,10 @@ describe('what an Execute in a block needs before it runs', () => {
 describe('what a FunctionCall needs before it runs', () => {
   const [INT4PL, PG_NOTIFY, SETVAL, SETVAL3] = [177, 3036, 1576, 1765];
 
-  it('needs a transaction block unless the client has one or is read-only', () => {
+  it('needs a transaction block unless the client has one, even if the client is read-only', () => {
     expect(routeFunctionCall(stateOf('I'), INT4PL)).toEqual({ type: 'wrap', takesLocks: false });
     expect(routeFunctionCall(stateOf('T'), INT4PL).type).toBe('pass');
-    expect(routeFunctionCall(stateOf('I', { link: { status: 'I', clientReadOnly: true } }), INT4PL).type).toBe('pass');
+    expect(routeFunctionCall(stateOf('I', { link: { status: 'I', clientReadOnly: true } }), INT4PL).type).toBe('wrap');
   });
 
   it.each([PG_NOTIFY, SETVAL, SETVAL3])('is refused for the built-in function %i, which has a wrapper', (oid) => {

@@ -12,7 +12,8 @@
 
 -- @install
 
--- Reports `value`, which is the `part` of a key, and returns it. `held_as` is the lock's mode in pg_locks.
+-- Reports `value`, which is the `part` of a key, and returns it. `held_as` is the lock's mode in pg_locks. On a
+-- follower it fails instead, before the lock is taken.
 CREATE OR REPLACE FUNCTION multimaster.report_lock_key(value anyelement, part text, held_as text) RETURNS anyelement
 LANGUAGE plpgsql STRICT PARALLEL RESTRICTED COST 1e-30 AS $function$
 BEGIN
@@ -23,6 +24,8 @@ BEGIN
     ELSE
       RAISE INFO '% %', part, value USING ERRCODE = '{{ADVISORY_LOCK_NOTICE}}';
     END IF;
+  ELSIF pg_catalog.current_setting('{{REPORT_LOCKS}}', true) OPERATOR(pg_catalog.=) 'refuse' THEN
+    RAISE feature_not_supported USING MESSAGE = 'cannot take an advisory lock on a follower', HINT = '{{USE_A_MEMBER}}';
   END IF;
   RETURN value;
 END

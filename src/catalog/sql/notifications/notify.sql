@@ -35,6 +35,9 @@ BEGIN
   ELSIF pg_catalog.octet_length(payload) OPERATOR(pg_catalog.>=) 8000 THEN
     RAISE EXCEPTION 'payload string too long' USING ERRCODE = 'invalid_parameter_value';
   END IF;
+  IF {{is_on_follower}} THEN
+    RAISE read_only_sql_transaction USING MESSAGE = 'cannot execute NOTIFY during recovery', HINT = '{{USE_A_MEMBER}}';
+  END IF;
   IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     {{mark_notification}};

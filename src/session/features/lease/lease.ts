@@ -5,6 +5,7 @@ import { TextSearch } from '../../../runtime/text-search.ts';
 import { Words } from '../../../sql/text/words.ts';
 import type { Coroutine } from '../../context.ts';
 import { awaitsSerializableSnapshot, isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
+import { refuseSerializable } from '../follower.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
@@ -51,9 +52,11 @@ export function recordAccessMode({ transaction, link }: LeaseContext, sql: Buffe
  * Requests what a statement needs: its scopes, and possibly the "whole lease", which makes this node the lease holder.
  * Returns false if the statement has to wait.
  */
-export const takeLease = (context: LeaseContext, demand: Demand, need: LeaseNeed): boolean =>
-  need === 'nothing' ||
-  ((need === 'scopes' || (takeWhole(context) && denialOf(context) === undefined)) && takeScopes(context, demand));
+export function takeLease(context: LeaseContext, demand: Demand, need: LeaseNeed): boolean {
+  if (need === 'nothing') return true;
+  if (context.commits.isFollower) return false;
+  return (need === 'scopes' || (takeWhole(context) && denialOf(context) === undefined)) && takeScopes(context, demand);
+}
 
 const denialOf = (context: LeaseContext): PgError | undefined =>
   awaitsSerializableSnapshot(context) ? context.transaction.lease.denial : undefined;
@@ -66,6 +69,7 @@ export function* awaitLease(
   awaitReplies?: () => Coroutine<boolean>,
   spent?: TimeSpent,
 ): Coroutine<PgError | undefined> {
+  if (context.commits.isFollower) return yield* refuseSerializable(context, style, awaitReplies);
   if (context.transaction.lease.ticket?.state === 'waiting') {
     if (awaitReplies !== undefined && !(yield* awaitReplies())) return undefined;
     const error = yield* awaitWhole(context, style);

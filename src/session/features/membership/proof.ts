@@ -1,4 +1,5 @@
-// Keeps a session from reading stale data in silence on a node that is, or may have been, excluded.
+// Keeps a session from reading stale data in silence on a node that is, or may have been, excluded, or on a follower
+// that lags too much.
 import { PgError } from '../../../runtime/errors.ts';
 import { takesSnapshot } from '../../../sql/kinds.ts';
 import { noticeResponse } from '../../../wire/backend-messages.ts';
@@ -10,12 +11,16 @@ import { awaitMembership, needsMembership, type ReadmissionContext } from './rea
 
 type ProofContext = ReadmissionContext & InFlightContext;
 
+/** Returns the reason why this node's data may be out of date, if it may. */
+const whyOutdated = (commits: ProofContext['commits']): PgError | undefined =>
+  commits.isFollower ? commits.lagError?.() : commits.refusal();
+
 /**
  * Whether `awaitProof` and `refuseOrWarn` must run before the next statement. Also records whether
  * the statement runs outside the cluster.
  */
 export function isMembershipInDoubt({ commits, membership }: ProofContext): boolean {
-  membership.isOutside = commits.refusal() !== undefined;
+  membership.isOutside = whyOutdated(commits) !== undefined;
   if (commits.readRefusal() !== undefined) return true;
   if (membership.isOutside) return !membership.isWarned;
   membership.isWarned = false;
@@ -82,14 +87,15 @@ export function refuseOrWarn(context: ProofContext): PgError | undefined {
 }
 
 export function warnIfOutside({ commits, membership, client }: ProofContext): void {
-  const cause = commits.refusal();
+  const cause = whyOutdated(commits);
   membership.isOutside = cause !== undefined;
   if (cause === undefined || membership.isWarned) return;
   membership.isWarned = true;
-  const warning = new PgError('01000', 'data may be out of date: this node is not a member of the cluster now', {
+  const state = commits.isFollower ? 'this follower lags too much' : 'this node is not a member of the cluster now';
+  const warning = new PgError('01000', `data may be out of date: ${state}`, {
     severity: 'WARNING',
     detail: cause.detail,
-    hint: cause.hint,
+    hint: commits.isFollower ? undefined : cause.hint,
   });
   client.push(noticeResponse(warning));
 }

@@ -12,7 +12,7 @@ export type InFlightContext = ContextWith<'membership' | 'reads' | 'stream'>;
  * after the check of the membership.
  */
 export function mayMissCommits({ commits, membership, reads, stream }: InFlightContext, position: number): boolean {
-  if (position <= reads.currentInput || membership.isOutside) return false;
+  if (position <= reads.currentInput || membership.isOutside || commits.isFollower) return false;
   if (commits.reads.hasCommitsInFlight) return true;
   reads.inputIsCurrent(stream.received);
   return false;

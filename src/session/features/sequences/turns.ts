@@ -120,7 +120,7 @@ function hasLeftCluster(context: TurnContext, { kind }: Demand): boolean {
 export function lacksSequences(context: TurnContext, demand: Demand): boolean {
   const { sequenceMover } = context.ddl;
   const { sequenceTurn } = context.transaction;
-  if (sequenceMover === undefined || context.link.status === 'E') return false;
+  if (sequenceMover === undefined || context.commits.isFollower || context.link.status === 'E') return false;
   if (context.ddl.sequences?.isMixed === true && !context.usesLease) return false;
   if (hasLeftCluster(context, demand)) return true;
   if (!requestTurn(context, sequenceMover, demand) || sequenceTurn.refused !== undefined) return true;

@@ -173,6 +173,9 @@ function* beginTransaction(context: Context, { style, locks, takesLocks, text }:
   context.willRun(locks);
 }
 
+/** Reverts a procedure's SET TRANSACTION READ WRITE, or its change of the default. */
+const STAY_READ_ONLY = `SELECT pg_catalog.set_config('transaction_read_only', 'on', true)`;
+
 /** Handles each gate at which the procedure stops, until the procedure ends. Returns its error, if any. */
 function* serveGates(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Coroutine<CommitError> {
   const { style } = options;
@@ -184,6 +187,7 @@ function* serveGates(context: Context, gate: Gate, options: CallOptions, cancels
     const canceled = gate.canceled ?? (context.activity.isCancelledSince(cancelsSince) ? CANCELLED : undefined);
     error = takeAbort(context) ?? (canceled && errorResponse(canceled));
     if (error !== undefined) break;
+    if (gate.at === 'begins' && context.commits.isFollower) gate.inject(STAY_READ_ONLY);
     if (gate.at === 'begins') gate.inject('COMMIT');
     else if (gate.at === 'unlocks') error = yield* confirmBeforeUnlock(context, gate, style);
     else error = yield* commitTransaction(context, style, sendProbe(context, style));
