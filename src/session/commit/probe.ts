@@ -233,11 +233,11 @@ export function sendFullProbe(
 }
 
 const FOLLOWER_COLUMNS = new SelectList<Column>({
-  finding: 'CASE WHEN multimaster.has_written() THEN true END',
+  finding: 'CASE WHEN has_written THEN true END',
   synchronousCommit: undefined,
   mayNotPrepare: undefined,
   createdTemporaryView: undefined,
-  cursors: undefined,
+  cursors: 'cursors',
   isolation: setting('transaction_isolation'),
   wasReadOnly: setting('transaction_read_only'),
   deferrable: setting('transaction_deferrable'),
@@ -246,9 +246,11 @@ const FOLLOWER_COLUMNS = new SelectList<Column>({
   advisoryLocks: undefined,
 });
 
+const FOLLOWER_PROBE = `SELECT ${FOLLOWER_COLUMNS.sql} FROM multimaster.probe_follower()`;
+
 /** A follower refuses every transaction that wrote, and so needs none of the checks that prepare its replication. */
 const sendFollowerProbe = (context: Context, style: Style): Probe =>
-  Object.assign(context.injectFixed(style, `SELECT ${FOLLOWER_COLUMNS.sql}`), { columns: FOLLOWER_COLUMNS });
+  Object.assign(context.injectFixed(style, FOLLOWER_PROBE), { columns: FOLLOWER_COLUMNS });
 
 /** Parses the result of a probe that the server has answered. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {
@@ -312,7 +314,7 @@ function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
 /**
  * Returns the statements that declared the transaction's cursors WITH HOLD. COMMIT runs the queries of such cursors,
  * and a query that writes fails if the probe has made the transaction read-only. The probe lists the statements only
- * when it may have done so.
+ * when it may have done so, and on a follower.
  */
 export function readCursors(probe: Probe): Buffer[] | undefined {
   const row = probe.columns?.read(probe.rows[0]);

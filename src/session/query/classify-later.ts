@@ -1,4 +1,5 @@
-import type { ContextWith, Coroutine } from '../context.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import type { BaseContext, ContextWith, Coroutine } from '../context.ts';
 import { classifyStatements } from './classify.ts';
 import type { Classified } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
@@ -49,6 +50,13 @@ export function* classifyLater(
   return yield* afterCatalogs(context, state, found.statements, text);
 }
 
+/** Waits until the proxy has read the catalogs after a schema change. Returns the error of a cancel request. */
+export function awaitCatalogs(context: BaseContext): Coroutine<PgError | undefined> {
+  const { classifier, commits, database, hooks, wake } = context;
+  const analysis = Analysis.of(classifier, commits.lease.claims, database, hooks.log);
+  return waitFor(context, 'parser thread', { isOver: () => analysis.isReady(wake) });
+}
+
 /** Classifies parsed statements. If they may name a new sequence or table, first waits until the proxy knows it. */
 function* afterCatalogs(
   context: ContextWith<'lastWarning'>,
@@ -56,10 +64,8 @@ function* afterCatalogs(
   statements: readonly Statement[],
   text: Buffer,
 ): Coroutine<Classified> {
-  const { classifier, commits, database, hooks, wake } = context;
-  if (classifier.isIncomplete && watchedIn(state, statements, text).length > 0) {
-    const analysis = Analysis.of(classifier, commits.lease.claims, database, hooks.log);
-    const cancelled = yield* waitFor(context, 'parser thread', { isOver: () => analysis.isReady(wake) });
+  if (context.classifier.isIncomplete && watchedIn(state, statements, text).length > 0) {
+    const cancelled = yield* awaitCatalogs(context);
     if (cancelled !== undefined) return { type: 'refused', error: cancelled };
   }
   const query = classifyStatements(state, statements, text);

@@ -67,12 +67,13 @@ function isForwardable(
       const registered = registerParse(context, bytes, start, end);
       if (registered === undefined) return false;
       segment.parses.push(registered.prepared);
-      return registered.replacement === undefined;
+      return registered.replacement === undefined && !needsProbe(context, registered.prepared);
     }
     case Frontend.bind: {
       const names = readBind(bytes, start, end);
-      statements.bind(names?.portal ?? '', statements.find(names?.statement ?? ''), bytes, start, end);
-      return true;
+      const prepared = statements.find(names?.statement ?? '');
+      statements.bind(names?.portal ?? '', prepared, bytes, start, end);
+      return !needsProbe(context, prepared);
     }
     case Frontend.execute: {
       const prepared = statements.portal(readExecute(bytes, start, end));
@@ -90,6 +91,9 @@ function isForwardable(
       return false;
   }
 }
+
+/** Parsing and planning can call functions, and a follower must check whether they have written. */
+const needsProbe = ({ commits }: Context, { kind }: Prepared): boolean => commits.isFollower && kind.type === 'write';
 
 /** Whether a prepared read is still a read. A function that it calls may have been replaced since it was prepared. */
 function isStillRead({ classifier: { unsafeSince } }: Context, prepared: Prepared): boolean {

@@ -44,7 +44,8 @@ const SCHEMA = `
     $$ BEGIN EXECUTE 'EXPLAIN ANALYZE CREATE TABLE leaked AS SELECT 1'; END $$;
   CREATE FUNCTION locks() RETURNS void LANGUAGE plpgsql AS
     $$ BEGIN EXECUTE 'SELECT pg_advisory' || '_lock(1)'; END $$;
-  CREATE FUNCTION recovers() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN RETURN pg_is_in_recovery(); END $$;
+  CREATE FUNCTION recovers() RETURNS boolean STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN pg_is_in_recovery(); END $$;
+  CREATE FUNCTION seems_constant() RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN explains(); END $$;
   CREATE PROCEDURE inserts() LANGUAGE sql AS 'INSERT INTO t (n) VALUES (2)';
   CREATE PROCEDURE counts(INOUT total bigint) LANGUAGE plpgsql AS
     $$ BEGIN COMMIT; SELECT count(*) INTO total FROM t; COMMIT; END $$`;
@@ -184,6 +185,7 @@ const DETOURS = [
   [`DO $$ BEGIN COMMIT; SET TRANSACTION READ WRITE; PERFORM setval('s', 1); END $$`],
   [`DO $$ BEGIN PERFORM explains(); COMMIT; END $$`],
   ['EXPLAIN ANALYZE CREATE TABLE leaked AS SELECT 1'],
+  ['PREPARE p (text) AS SELECT $1', 'EXPLAIN EXECUTE p (explains())'],
   ['BEGIN', 'SAVEPOINT a', 'SELECT explains()', 'COMMIT'],
   ['SELECT lo_create(0)'],
   ['SELECT lo_unlink(4711)'],
@@ -231,6 +233,29 @@ describe.each([
     const errors = lines(await client.ready(statements.length)).filter((line) => line.startsWith('E '));
     expect(errors).toEqual([expect.stringMatching(/^E ERROR 25006 /)]);
     expect((await (await c.direct(node)).query(STATE)).rows).toEqual(UNCHANGED);
+  });
+
+  it('commits nothing that a function writes during Bind or COMMIT', async () => {
+    const [client, direct] = [await rawClient(node), await c.direct(node)];
+    const declare = 'DECLARE c CURSOR WITH HOLD FOR SELECT explains()';
+    for (const [request, sqlstate] of [
+      [[send.parse('SELECT seems_constant()'), send.bind(), send.sync()], '25006'],
+      [[send.query(declare)], '0A000'],
+      [[send.query(`DO $$ BEGIN EXECUTE '${declare}'; END $$`)], '0A000'],
+    ] as const) {
+      expect((await ask(client, ...request)).filter(isReport)).toEqual([expect.stringContaining(sqlstate), 'Z I']);
+      expect((await direct.query(STATE)).rows).toEqual(UNCHANGED);
+    }
+  });
+
+  it('holds a cursor just after a schema change', async () => {
+    const client = await c.connect(node);
+    await client.query('SET multimaster.read_level = strict');
+    for (let i = 0; i < 3; i++) {
+      await c.on(1, `CREATE VIEW v${node}_${i} AS SELECT n FROM t WHERE id = 1`);
+      await client.query(`BEGIN; DECLARE c${i} CURSOR WITH HOLD FOR TABLE v${node}_${i}; COMMIT`);
+      expect(await valueOf(client, `FETCH c${i}`)).toBe(1);
+    }
   });
 
   it('checks a FunctionCall', async () => {

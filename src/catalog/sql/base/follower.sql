@@ -9,18 +9,19 @@ CREATE OR REPLACE FUNCTION pg_catalog.pg_is_in_recovery() RETURNS boolean PARALL
 RETURN pg_is_in_recovery_here() OR ({{is_client}} AND {{is_on_follower}}) IS TRUE;
 
 -- The probe of a follower (commit/probe.sql). A READ ONLY transaction can write, as with EXPLAIN ANALYZE CREATE TABLE
--- AS, but not without a transaction ID.
-CREATE OR REPLACE FUNCTION multimaster.has_written() RETURNS boolean
+-- AS, but not without a transaction ID. `cursors` has the format of pending_cursors().
+CREATE OR REPLACE FUNCTION multimaster.probe_follower(OUT has_written boolean, OUT cursors text)
 LANGUAGE plpgsql SECURITY DEFINER AS $function$
 BEGIN
-  IF pg_catalog.pg_current_xact_id_if_assigned_here() IS NOT NULL THEN RETURN true; END IF;
-  RETURN {{end_as_read}} IS NULL;
+  has_written := pg_catalog.pg_current_xact_id_if_assigned_here() IS NOT NULL;
+  cursors := ({{new_held_cursors}});
+  PERFORM {{end_as_read}};
 END
 $function$;
 
 -- @grants
 
-GRANT EXECUTE ON FUNCTION multimaster.has_written() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.probe_follower() TO PUBLIC;
 
 -- @uninstall
 

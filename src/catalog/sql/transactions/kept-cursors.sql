@@ -11,15 +11,7 @@ CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
 LANGUAGE plpgsql AS $function$
 BEGIN
   IF NOT ({{may_become_read_only}}) THEN RETURN NULL; END IF;
-  RETURN (
-    SELECT pg_catalog.string_agg(
-      pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
-    -- Select the cursors that this transaction declared, because COMMIT runs only their queries. least() is needed
-    -- because creation_time is the start of the client's statement, and a CALL can start before the current
-    -- transaction.
-    FROM pg_catalog.pg_cursor() c
-      WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
-        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp_here()));
+  RETURN ({{new_held_cursors}});
 END
 $function$;
 
@@ -90,6 +82,15 @@ GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO 
 GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
+
+-- @define new_held_cursors
+-- Selects the cursors that this transaction declared, because COMMIT runs only their queries. least() is needed because
+-- creation_time is the start of the client's statement, and a CALL can start before the current transaction.
+SELECT pg_catalog.string_agg(
+  pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
+FROM pg_catalog.pg_cursor() c
+WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
+  AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp_here())
 
 -- @define may_become_read_only
 -- Whether the probe might switch the transaction to read-only. The probe does that if the transaction wrote nothing, or
