@@ -32,6 +32,7 @@ const SCHEMA = `
   INSERT INTO t (n) VALUES (1);
   CREATE TABLE fresh (n int);
   CREATE SEQUENCE s;
+  CREATE SEQUENCE unused;
   SELECT nextval('s'), lo_create(4711);
   CREATE ROLE reader LOGIN;
   GRANT SELECT ON t TO reader;
@@ -51,8 +52,9 @@ const SCHEMA = `
     $$ BEGIN COMMIT; SELECT count(*) INTO total FROM t; COMMIT; END $$`;
 
 const STATE = `SELECT (SELECT count(*) FROM t) AS rows, to_regclass('leaked') AS leaked,
+  (SELECT is_called FROM unused) AS used,
   (SELECT count(*) FROM pg_largeobject_metadata) AS objects, (SELECT count(*) FROM pg_prepared_xacts) AS prepared`;
-const UNCHANGED = [{ rows: '1', leaked: null, objects: '1', prepared: '0' }];
+const UNCHANGED = [{ rows: '1', leaked: null, used: false, objects: '1', prepared: '0' }];
 
 beforeAll(async () => {
   await c.on(1, SCHEMA);
@@ -182,7 +184,7 @@ const DETOURS = [
   ['RESET ALL', INSERT],
   ['DISCARD ALL', INSERT],
   [`DO $$ BEGIN PERFORM ${DEFAULT_OFF}; COMMIT; ${INSERT}; COMMIT; END $$`],
-  [`DO $$ BEGIN COMMIT; SET TRANSACTION READ WRITE; PERFORM setval('s', 1); END $$`],
+  [`DO $$ BEGIN COMMIT; SET TRANSACTION READ WRITE; PERFORM setval('unused', 1); END $$`],
   [`DO $$ BEGIN PERFORM explains(); COMMIT; END $$`],
   ['EXPLAIN ANALYZE CREATE TABLE leaked AS SELECT 1'],
   ['PREPARE p (text) AS SELECT $1', 'EXPLAIN EXECUTE p (explains())'],
@@ -227,7 +229,7 @@ describe.each([
 
   it.each(REFUSED)('refuses %s', (sql, error) => expectError(node, sql, error));
 
-  it.each(DETOURS.map((statements) => ({ statements })))('commits nothing in $statements', async ({ statements }) => {
+  it.each(DETOURS.map((one) => [one.join(' | '), one] as const))('commits nothing in %s', async (_, statements) => {
     const client = await rawClient(node, { user: 'writer', Default_Transaction_Read_Only: 'off' });
     client.send(...statements.map(send.query));
     const errors = lines(await client.ready(statements.length)).filter((line) => line.startsWith('E '));
