@@ -47,7 +47,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'note_roles(text)',
     'owners_changed()',
     'pending_cursors()',
-    'probe_follower()',
     'probe_with_savepoints(text,boolean,oid[])',
     'due_listening()',
     'refuse_catalog_writes()',
@@ -194,6 +193,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
+  'probe_follower()': "It returns facts about the caller's own transaction, and makes it read-only.",
   'client_address(integer)': "It returns the session's own address, and neither the key nor a signature.",
   'cluster_position(oid,bigint,boolean)':
     'It changes nothing, and reports only on a sequence that the caller may read.',
