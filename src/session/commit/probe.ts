@@ -84,6 +84,7 @@ export type ProbeResult =
  * With `chain` (AND CHAIN), the probe also fetches the transaction's modes for `readModes`.
  */
 export function sendProbe(context: Context, style: Style, chain = false): Probe {
+  if (context.commits.isFollower) return sendFollowerProbe(context, style);
   const earlyTriggers = fireLockingTriggers(context, style);
   context.transaction.willProbe({ earlyTriggers, onCommit: sendOnCommit(context, style) });
   return chain || needsFullProbe(context) ? sendFullProbe(context, style, { chain }) : sendShortProbe(context, style);
@@ -231,6 +232,26 @@ export function sendFullProbe(
   return Object.assign(context.inject(style, `${PROXY_MARK}SELECT ${columns.sql}${from}`), { columns });
 }
 
+const FOLLOWER_COLUMNS = new SelectList<Column>({
+  finding: 'CASE WHEN has_written THEN true END',
+  synchronousCommit: undefined,
+  mayNotPrepare: undefined,
+  createdTemporaryView: undefined,
+  cursors: 'cursors',
+  isolation: setting('transaction_isolation'),
+  wasReadOnly: setting('transaction_read_only'),
+  deferrable: setting('transaction_deferrable'),
+  positions: undefined,
+  setReadOnly: undefined,
+  advisoryLocks: undefined,
+});
+
+const FOLLOWER_PROBE = `SELECT ${FOLLOWER_COLUMNS.sql} FROM multimaster.probe_follower()`;
+
+/** A follower refuses every transaction that wrote, and so needs none of the checks that prepare its replication. */
+const sendFollowerProbe = (context: Context, style: Style): Probe =>
+  Object.assign(context.injectFixed(style, FOLLOWER_PROBE), { columns: FOLLOWER_COLUMNS });
+
 /** Parses the result of a probe that the server has answered. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {
   const row = probe.rows.at(0);
@@ -293,7 +314,7 @@ function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
 /**
  * Returns the statements that declared the transaction's cursors WITH HOLD. COMMIT runs the queries of such cursors,
  * and a query that writes fails if the probe has made the transaction read-only. The probe lists the statements only
- * when it may have done so.
+ * when it may have done so, and on a follower.
  */
 export function readCursors(probe: Probe): Buffer[] | undefined {
   const row = probe.columns?.read(probe.rows[0]);

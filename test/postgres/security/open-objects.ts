@@ -193,6 +193,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
+  'probe_follower()': "It returns facts about the caller's own transaction, and makes it read-only.",
   'client_address(integer)': "It returns the session's own address, and neither the key nor a signature.",
   'cluster_position(oid,bigint,boolean)':
     'It changes nothing, and reports only on a sequence that the caller may read.',
