@@ -380,6 +380,7 @@ describe('pgmm repair', () => {
     await expect(repair(1, [step])).rejects.toThrow('node 3');
     expect(await rowsOn(3, step)).toEqual(rows);
     expect(readdirSync(savedIn(3)).join()).toContain(step);
+    await waitFor('the proxy has ended', async () => (await cluster.status()).nodes[2].proxy === 'stopped');
     await cluster.dev('start', '3', 'proxy');
     await settle();
     expect((await bypassesOf(3)).last?.tables).toEqual([`public.${step}`]);
