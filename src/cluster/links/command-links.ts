@@ -3,7 +3,7 @@ import net from 'node:net';
 import * as z from 'zod';
 import type { NodeId } from '../../runtime/ids.ts';
 import { CommandChannel, CommandError, serveChannel, UNREACHABLE, type CommandService } from './command-channel.ts';
-import { greet, HANDSHAKE_TIMEOUT, type DiallerSecurity } from './handshake.ts';
+import { COMMAND_HANDSHAKE_TIMEOUT, greet, type DiallerSecurity } from './handshake.ts';
 import type { Address, OutgoingLinkOptions } from './outgoing-link.ts';
 
 type Credentials = Pick<OutgoingLinkOptions, 'self' | 'cluster' | 'secrets' | 'tls'> & DiallerSecurity;
@@ -24,7 +24,7 @@ export async function dialService(
   const socket = net.connect({ host: via.host, port: via.port, noDelay: true });
   let failure: Error | undefined;
   socket.on('error', (error) => (failure = error));
-  const timer = setTimeout(() => socket.destroy(new Error('handshake timed out')), 2 * HANDSHAKE_TIMEOUT);
+  const timer = setTimeout(() => socket.destroy(new Error('handshake timed out')), COMMAND_HANDSHAKE_TIMEOUT);
   try {
     await once(socket, 'connect');
     const hello = { cluster, node: self, to: via.node, kind: 'command' } as const;

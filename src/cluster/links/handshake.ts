@@ -53,6 +53,8 @@ export class WrongSecret extends Error {}
 
 /** The timeout in milliseconds for the peer handshake, and for the TLS handshake. */
 export const HANDSHAKE_TIMEOUT = 2000;
+/** The timeout for the handshake of a command, which fails with its connection, whereas a peer connects again. */
+export const COMMAND_HANDSHAKE_TIMEOUT = 10_000;
 
 const PROTOCOL = 1;
 const MAX_LINE = 4096;

@@ -13,7 +13,14 @@ import {
   type LogRegression,
 } from '../identity/peer-logs.ts';
 import type { CommandLinks } from './command-links.ts';
-import { cannotEncrypt, encrypts, HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
+import {
+  cannotEncrypt,
+  COMMAND_HANDSHAKE_TIMEOUT,
+  encrypts,
+  HANDSHAKE_TIMEOUT,
+  receive,
+  type Hello,
+} from './handshake.ts';
 import type { IncomingLinks } from './incoming-links.ts';
 import type { LinkSecrets } from './link-secrets.ts';
 import type { LinkTls } from './link-tls.ts';
@@ -88,7 +95,14 @@ export class PeerListener {
   #onConnection(socket: net.Socket): void {
     const { log, secrets } = this.#options;
     this.#sockets.add(socket);
-    const timer = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT);
+    let timer = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT);
+    const onHello = (hello: Hello): string | undefined => {
+      if (hello.kind === 'command') {
+        clearTimeout(timer);
+        timer = setTimeout(() => socket.destroy(), COMMAND_HANDSHAKE_TIMEOUT);
+      }
+      return this.#refusal(hello, socket);
+    };
     socket.once('close', () => {
       clearTimeout(timer);
       this.#sockets.delete(socket);
@@ -98,7 +112,7 @@ export class PeerListener {
     const tls = socket instanceof TLSSocket ? undefined : this.#tls;
     // A fenced node may have a former secret. Its handshake always ends with a refusal, so it gains no link.
     const secretsFor = (hello: Hello) => secrets.keyring[this.#isFenced(hello) ? 'known' : 'accepted'];
-    receive(socket, secretsFor, (hello) => this.#refusal(hello, socket), logCheckFor, tls !== undefined).then(
+    receive(socket, secretsFor, onHello, logCheckFor, tls !== undefined).then(
       (peer) => {
         clearTimeout(timer);
         if (peer === undefined) tls?.accept(socket);

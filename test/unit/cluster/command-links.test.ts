@@ -3,7 +3,7 @@ import net from 'node:net';
 import pino from 'pino';
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest';
 import { PeerLogs } from '../../../src/cluster/identity/peer-logs.ts';
-import { CommandError, UNREACHABLE } from '../../../src/cluster/links/command-channel.ts';
+import { CommandChannel, CommandError, UNREACHABLE } from '../../../src/cluster/links/command-channel.ts';
 import { dialService } from '../../../src/cluster/links/command-links.ts';
 import { greet } from '../../../src/cluster/links/handshake.ts';
 import { LinkSecrets } from '../../../src/cluster/links/link-secrets.ts';
@@ -128,4 +128,16 @@ it('disconnects a command that has fallen silent', async () => {
   await vi.waitUntil(() => vi.getTimerCount() > 0);
   vi.advanceTimersByTime(60_000);
   await closed;
+});
+
+it('waits for the handshake of a command on a busy machine, which does not try again as a peer does', async () => {
+  const { address } = await start();
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  const socket = net.connect(address).on('error', ignore);
+  const hello = { cluster: 'test', node: one, to: one, kind: 'command' } as const;
+  const greeting = await greet(socket, 'secret', hello, () => void vi.advanceTimersByTime(5000));
+  const channel = new CommandChannel(greeting.socket, 'node 1');
+  await channel.call('open', { node: 1, service: 'echo' });
+  expect(await channel.call('echo', 'a')).toEqual([1, 'a']);
+  await channel.close();
 });
