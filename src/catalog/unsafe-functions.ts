@@ -5,13 +5,13 @@
  */
 const NAMES = [
   // Sequences.
-  ...['nextval', 'setval', 'setval_here', 'setval_original'],
+  ...['nextval', 'setval', 'setval_here', 'setval_internal', 'setval_forward'],
   // Functions that assign a transaction ID or export a snapshot.
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot'],
   // set_config() can change any setting of the session, including those that the proxy relies on.
   ...['set_config'],
   // Notifications, and the large object functions whose names lack the prefix lo_.
-  ...['pg_notify', 'pg_notify_original', 'loread', 'lowrite'],
+  ...['pg_notify', 'pg_notify_here', 'pg_notify_internal', 'pg_notify_forward', 'loread', 'lowrite'],
   // Functions that run a query given as a string or a cursor, or that read a whole table, schema or database.
   ...['query_to_xml', 'query_to_xmlschema', 'query_to_xml_and_xmlschema', 'cursor_to_xml', 'cursor_to_xmlschema'],
   ...['table', 'schema', 'database'].flatMap((source) => [`${source}_to_xml`, `${source}_to_xml_and_xmlschema`]),

@@ -290,7 +290,7 @@ function notify(messages: readonly string[]): string {
       const [channel, payload] = message.split('\0');
       return `(${literal(channel)}, ${literal(payload)})`;
     });
-    statements.push(`SELECT pg_catalog.pg_notify_here(n.c, n.p) FROM (VALUES ${values.join(', ')}) n (c, p)`);
+    statements.push(`SELECT pg_catalog.pg_notify_internal(n.c, n.p) FROM (VALUES ${values.join(', ')}) n (c, p)`);
   }
   return statements.join('; ');
 }

@@ -74,7 +74,7 @@ const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
  * the transaction is read-only.
  */
 const EFFECTFUL_FUNCTIONS: readonly string[] = [
-  ...['nextval', 'setval', 'setval_here', 'setval_original', 'set_config', 'current_setting'],
+  ...['nextval', 'setval', 'setval_here', 'setval_internal', 'setval_forward', 'set_config', 'current_setting'],
   ...LARGE_OBJECT_FUNCTIONS,
   'lo_open',
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot', 'pg_logical_emit_message', 'pg_notify'],

@@ -66,7 +66,10 @@ const BUILT_INS: readonly (readonly [RegExp, number])[] = [
   [/^pg_(?:backup_start|(?:create|copy)_\w+_slot|replication_origin_session_setup)$/, UNKNOWN_CODE],
   [/^pg_(?:(?:cancel|terminate)_backend|reload_conf|switch_wal|promote|stat_reset\w*)$/, Effect.external],
   [/^pg_(?:drop_replication_slot|replication_slot_advance|logical_(?:emit|slot_get)\w+)$/, Effect.external],
-  [/^(?:lo_(?:im|ex)port|pg_create_restore_point|pg_rotate_logfile|setval(?:_here|_original)?)$/, Effect.external],
+  [
+    /^(?:lo_(?:im|ex)port|pg_create_restore_point|pg_rotate_logfile|setval(?:_here|_internal|_forward)?)$/,
+    Effect.external,
+  ],
 ];
 const ANY_BUILT_IN = new RegExp(BUILT_INS.map(([pattern]) => pattern.source).join('|'));
 

@@ -92,7 +92,7 @@ describe('the values of a sequence', { timeout: 400_000 }, () => {
     const hasFollowed = async () => (await queryOnce(postgresUri, 'SELECT FROM t_id_seq WHERE last_value > 1')).length;
     await waitFor('node 3 follows the reservation', async () => (await hasFollowed()) === 1);
     // A slow server would not have followed it yet.
-    await queryOnce(postgresUri, `SELECT setval_here('t_id_seq', 1, false)`);
+    await queryOnce(postgresUri, `SELECT setval_internal('t_id_seq', 1, false)`);
     await cluster.dev('partition', '3', '1,2');
     const code = client.query(INSERT).then(
       () => 'committed',

@@ -137,6 +137,7 @@ const FILES: readonly string[] = [
   'base/own-objects.sql',
   'replay/session-state.sql',
   // These modules come last, because they alter the objects of all other modules.
+  'security/built-in-privileges.sql',
   'base/pinned-settings.sql',
   'security/own-privileges.sql',
   // These files install nothing. They only define pieces of SQL for use elsewhere.

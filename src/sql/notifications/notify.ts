@@ -28,18 +28,18 @@ const BUILT_AS_CALL = [
   .map(plainLiteral)
   .join(', ');
 
-const callOf = ({ conditionname = '', payload = '' }: NotifyStmt): string =>
-  `pg_catalog.pg_notify(${plainLiteral(conditionname)}, ${plainLiteral(payload)})`;
+const callOf = ({ conditionname = '', payload = '' }: NotifyStmt, name = 'pg_catalog.pg_notify'): string =>
+  `${name}(${plainLiteral(conditionname)}, ${plainLiteral(payload)})`;
 
 /**
- * Rewrites NOTIFY as pg_notify(), which the proxy has redefined to reach all nodes
- * (catalog/sql/notifications/notify.sql). A real NOTIFY would stay on this node and prevent PREPARE TRANSACTION.
+ * Rewrites NOTIFY as a call that reaches all nodes (catalog/sql/notifications/notify.sql). A real NOTIFY would stay
+ * on this node and prevent PREPARE TRANSACTION.
  */
 export const notify = (node: NotifyStmt): StatementKind => ({
   type: 'write',
   certain: true,
   copyIn: false,
-  instead: { sql: perform(callOf(node)), tag: 'NOTIFY' },
+  instead: { sql: perform(callOf(node, 'multimaster.notify')), tag: 'NOTIFY' },
 });
 
 /** Rewrites each NOTIFY inside DO, CREATE FUNCTION or CREATE RULE. Returns undefined if nothing is rewritten. */

@@ -264,7 +264,7 @@ class Walker {
     const { manner, source } = context;
     const { routines, resolver, kinds } = this.#database;
     const [name, schema = ''] = stringsOf(call.funcname).reverse();
-    const setsPosition = name === 'setval' || name === 'setval_original';
+    const setsPosition = /^setval(?:_here|_forward)?$/.test(name);
     if (setsPosition || name === 'nextval') this.effects.plan.sequences.addArgument(call, source, manner);
     this.effects.plan.sequences.setsPosition ||= setsPosition;
     const named = routines.named(name, schema);

@@ -191,6 +191,39 @@ async function upgradeOneByOne(cluster: Installation): Promise<void> {
   }
 }
 
+/** The release expects C code in setval_here() and pg_notify_here(), and does not share privileges with them. */
+async function goesBack(main: string): Promise<void> {
+  const cluster = await Installation.start(main);
+  const { all } = cluster;
+  const [one, two] = all;
+  await run(
+    one,
+    'CREATE SEQUENCE ticket; CREATE ROLE plain; GRANT ALL ON ticket TO plain',
+    `CREATE VIEW back AS SELECT setval_here('ticket', 100)`,
+    'REVOKE EXECUTE ON FUNCTION setval_here(regclass, bigint), pg_notify FROM PUBLIC',
+  );
+  for (const program of [undefined, main, undefined]) {
+    await one.stopProxy();
+    one.main = program;
+    await startAll([one]);
+    await cluster.underWrites(all, () => cluster.changeSchema(one));
+    await run(one, `SELECT setval('ticket', 100000)`, `SELECT nextval('ticket')`, 'TABLE back');
+    expect(await one.values(`SELECT nextval('ticket')::int`)).toEqual([101]);
+
+    const heard: unknown[] = [];
+    const client = await one.connect();
+    await client.on('notification', ({ payload }) => heard.push(payload)).query('LISTEN news');
+    await run(two, `NOTIFY news, 'two'`);
+    await run(one, `NOTIFY news, 'one'`);
+    await expect.poll(() => heard.toSorted()).toEqual(['one', 'two']);
+    await client.query('SET ROLE plain');
+    for (const call of [`setval('ticket', 1)`, `setval_here('ticket', 1)`, `pg_notify_here('news', '')`])
+      await expect(client.query(`SELECT ${call}`), call).rejects.toMatchObject({ code: '42501' });
+    await client.end();
+  }
+  expect(await one.pgmm('verify')).toContain('the same on node 1, node 2, node 3');
+}
+
 async function upgradeTogether(cluster: Installation): Promise<void> {
   await cluster.replacePrograms();
   await startAll(cluster.all);
@@ -255,6 +288,7 @@ export function describeRelease(release: Release): void {
     else if (release.lacks?.includes('backups') !== true)
       it('is upgraded after a stop of all proxies, and its backup is restored', () =>
         upgradesAndRestores(main, upgradeTogether));
+    if (release === RELEASES.at(-1)) it('runs again on a node that has been upgraded', () => goesBack(main));
     if (release === RELEASES.at(-2)) it('is refused as a peer, with the way to upgrade it', () => isRefused(main));
   });
 }

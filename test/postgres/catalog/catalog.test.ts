@@ -613,14 +613,14 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
 
   it('restores the built-in pg_notify() once nothing depends on its replacement', async () => {
     const own = async () => (await column(`SELECT proname FROM pg_proc WHERE oid = 3036`))[0];
-    expect(await own()).toBe('pg_notify_original');
+    expect(await own()).toBe('pg_notify_here');
     await announced(`CREATE VIEW told AS SELECT pg_notify('a', 'b') IS NULL AS nothing`);
     await uninstallCatalog(client);
     expect(await own()).toBe('pg_notify_here');
     await client.query(`LISTEN a; SELECT * FROM told; DROP VIEW told`);
     await uninstallCatalog(client);
     expect(await own()).toBe('pg_notify');
-    expect(await column(`SELECT proname FROM pg_proc WHERE proname ~ '_(here|original)$'`)).toEqual([]);
+    expect(await column(`SELECT proname FROM pg_proc WHERE proname ~ '_here$|^(setval|pg_notify)_'`)).toEqual([]);
     await client.query(`SELECT pg_notify('a', 'b')`);
   });
 

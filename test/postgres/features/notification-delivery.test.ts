@@ -10,7 +10,7 @@ let server: TestPostgres;
 
 beforeAll(async () => {
   server = await startPostgres();
-  await (await server.connect()).query('ALTER FUNCTION pg_notify RENAME TO pg_notify_here');
+  await (await server.connect()).query('ALTER FUNCTION pg_notify RENAME TO pg_notify_internal');
 });
 afterAll(() => server.stop());
 

@@ -32,7 +32,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'token()',
     'node_xid_offset()',
     'with_xid_offset(pg_snapshot)',
-    'without_xid_offset(xid8)',
     'xid_offset()',
   ),
   ...group(
@@ -41,7 +40,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'changed_shared_objects(bigint)',
     'custom_settings(text,text[])',
     'explain_locks(regclass[])',
-    'future_xid()',
     'note_catalog_locks()',
     'note_owners()',
     'note_roles(text)',
@@ -193,6 +191,11 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
+  ...group(
+    "It shows only roughly how many transaction IDs the server has assigned, as any new row's xmin does.",
+    'future_xid()',
+    'without_xid_offset(xid8)',
+  ),
   'client_address(integer)': "It returns the session's own address, and neither the key nor a signature.",
   'cluster_position(oid,bigint,boolean)':
     'It changes nothing, and reports only on a sequence that the caller may read.',
@@ -208,6 +211,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'make_private(regclass)': "It only keeps other sessions from a temporary table of the caller's session.",
   'note_listening(text)':
     'It changes a setting that any role may change, and takes the weakest lock on an empty table.',
+  'notify(text,text)': 'It does what the statement NOTIFY does, which needs no privilege.',
   'open_temporary_schema()': 'To create something in that schema still needs TEMPORARY.',
   'ready_to_hold()': 'It changes settings that any role may change, and writes and deletes a row that nobody reads.',
   'ready_to_park(text,integer)': "It checks and marks only the caller's transaction.",

@@ -6,6 +6,7 @@
 DO $do$
 BEGIN
   IF to_regprocedure('pg_catalog.{{name}}_here{{parameters}}') IS NULL THEN
+    {{note_new_wrapper({{name}}{{parameters}})}}
     ALTER FUNCTION pg_catalog.{{name}}{{parameters}} RENAME TO {{name}}_here;
   END IF;
 END
@@ -17,6 +18,7 @@ $do$;
 DO $do$
 BEGIN
   IF to_regprocedure('pg_catalog.{{name}}_here{{parameters}}') IS NULL THEN RETURN; END IF;
+  {{return_privileges({{name}}{{parameters}}, {{name}}_here{{parameters}})}}
   DROP FUNCTION pg_catalog.{{name}}{{parameters}};
   ALTER FUNCTION pg_catalog.{{name}}_here{{parameters}} RENAME TO {{name}};
 EXCEPTION WHEN dependent_objects_still_exist THEN
@@ -28,26 +30,7 @@ $do$;
 -- Makes the C code of a built-in function available under the suffix `_here`. The function itself can then get an SQL
 -- body, which the planner inlines. Unlike a wrapper, it keeps its OID, so that older defaults and views get the new
 -- behavior too. It must not be declared STRICT, or a body with CASE would not be inlined.
-{{copy_code({{name}}, {{parameters}}, {{result}}, {{name}})}}
-
--- @define copy_code(name, parameters, result, symbol)
-CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{symbol}}';
-DO $do$
-DECLARE
-  original regprocedure := 'pg_catalog.{{name}}_here{{parameters}}';
-  grantee regrole;
-BEGIN
-  -- Undo the database's default privileges, which pg_dump would reproduce.
-  FOR grantee IN
-    SELECT x.grantee FROM pg_proc p, aclexplode(p.proacl) x WHERE p.oid = original AND x.grantee NOT IN (0, p.proowner)
-  LOOP
-    EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original, grantee);
-  END LOOP;
-  IF NOT has_function_privilege('public', original, 'EXECUTE') THEN
-    EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original);
-  END IF;
-END
-$do$;
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{name}}';
 
 -- @define restore_original(name, parameters, result)
 -- Reverts keep_original(). The copy stays if a user's object depends on it.
@@ -63,32 +46,41 @@ BEGIN
 END
 $do$;
 
--- @define displace_built_in(oid, name, parameters, result, symbol)
--- Frees the name of a built-in function for a wrapper. Views, rules and defaults that are older than the installation
--- have the function's OID. It therefore gets the suffix `_original`, and must then get an SQL body that calls the
--- wrapper, as after keep_original(). A copy with the suffix `_here` has the C code.
-DO $do$
-BEGIN
-  IF (SELECT p.proname FROM pg_proc p WHERE p.oid = {{oid}}) <> '{{name}}_original' THEN
-    EXECUTE format('ALTER FUNCTION %s RENAME TO {{name}}_original', {{oid}}::regprocedure);
-  END IF;
-END
-$do$;
+-- @define displace_built_in(name, parameters, result, symbol)
+-- Like rename_built_in(), for a wrapper that views, rules and defaults must call even if they are older than the
+-- installation. The wrapper finds the C code in a copy with the suffix `_internal`. forward_displaced() must follow it.
+{{rename_built_in({{name}}, {{parameters}})}}
 
-{{copy_code({{name}}, {{parameters}}, {{result}}, {{symbol}})}}
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_internal{{parameters}} RETURNS {{result}}
+LANGUAGE internal AS '{{symbol}}';
+
+-- @define forward_displaced(name, parameters, result, values)
+-- Older objects have the OID of the renamed function, and their dumps have its name. It gets an SQL body that leads to
+-- the wrapper, as after keep_original(). After a downgrade, however, the wrapper of 0.10 calls it and needs the C code.
+-- A further function makes that choice, because a body that uses a parameter twice is not always inlined.
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_forward{{parameters}} RETURNS {{result}}
+LANGUAGE sql AS $function$
+  SELECT CASE WHEN pg_catalog.pg_get_functiondef(pg_catalog.to_regprocedure('pg_catalog.{{name}}{{parameters}}'))
+      OPERATOR(pg_catalog.~) '{{name}}_internal'
+    THEN pg_catalog.{{name}}{{values}} ELSE pg_catalog.{{name}}_internal{{values}} END
+$function$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}}
+LANGUAGE sql AS 'SELECT pg_catalog.{{name}}_forward{{values}}';
 
 -- @define restore_displaced(name, parameters, result, symbol)
--- Reverts displace_built_in(), and drops the wrapper.
+-- Reverts displace_built_in(). A wrapper that stays still needs the other functions.
+{{restore_built_in({{name}}, {{parameters}})}}
+
 DO $do$
 BEGIN
-  IF to_regprocedure('pg_catalog.{{name}}_original{{parameters}}') IS NULL THEN RETURN; END IF;
-  DROP FUNCTION pg_catalog.{{name}}_here{{parameters}};
-  ALTER FUNCTION pg_catalog.{{name}}_original{{parameters}} RENAME TO {{name}}_here;
-  CREATE OR REPLACE FUNCTION pg_catalog.{{name}}_here{{parameters}} RETURNS {{result}}
-  LANGUAGE internal AS '{{symbol}}';
-EXCEPTION WHEN dependent_objects_still_exist THEN
-  RAISE WARNING '{{name}}_original() remains because other objects depend on {{name}}_here()';
+  IF to_regprocedure('pg_catalog.{{name}}_internal{{parameters}}') IS NULL
+    OR to_regprocedure('pg_catalog.{{name}}_here{{parameters}}') IS NOT NULL THEN RETURN; END IF;
+  CREATE OR REPLACE FUNCTION pg_catalog.{{name}}{{parameters}} RETURNS {{result}} LANGUAGE internal AS '{{symbol}}';
+  BEGIN
+    DROP FUNCTION pg_catalog.{{name}}_forward{{parameters}}, pg_catalog.{{name}}_internal{{parameters}};
+  EXCEPTION WHEN dependent_objects_still_exist THEN
+    RAISE WARNING '{{name}}_forward() and {{name}}_internal() remain because other objects depend on them';
+  END;
 END
 $do$;
-
-{{restore_built_in({{name}}, {{parameters}})}}

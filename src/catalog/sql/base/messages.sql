@@ -46,7 +46,7 @@ $function$;
 DO $do$
 DECLARE
   original record;
-  grantee record;
+  checked regprocedure;
 BEGIN
   FOR original IN {{emit_originals}} LOOP
     IF original.has_own_name THEN
@@ -67,7 +67,6 @@ BEGIN
         RETURN pg_logical_emit_message_here(%2$s);
       END
       $function$;
-      GRANT EXECUTE ON FUNCTION pg_catalog.pg_logical_emit_message_checked(%3$s) TO PUBLIC;
 
       CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message(%1$s) RETURNS pg_lsn
       LANGUAGE plpgsql STRICT AS $function$
@@ -82,15 +81,13 @@ BEGIN
       $function$
     $create$, original.parameters, original.arguments, original.types, original.oid);
     IF original.has_own_name THEN
-      {{copy_grants(original.oid, {{emit_wrapper}})}}
+      {{set_grantees({{emit_wrapper}}, ({{grantees(original.oid)}}), EXECUTE)}}
     END IF;
-    FOR grantee IN {{grantees(original.oid)}} LOOP
-      EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original.oid::regprocedure, grantee.name);
-    END LOOP;
-    -- Record the new privileges as the initial privileges, so that pg_dump does not write the change into dumps.
-    DELETE FROM {{initial_privileges}};
-    INSERT INTO pg_init_privs (objoid, classoid, objsubid, privtype, initprivs)
-    SELECT p.oid, p.tableoid, 0, 'i', p.proacl FROM pg_proc p WHERE p.oid = original.oid;
+    {{set_grantees(original.oid::regprocedure, (SELECT NULL AS name, NULL AS option WHERE false), EXECUTE)}}
+    {{record_privileges(original.oid)}}
+    checked := format('pg_catalog.pg_logical_emit_message_checked(%s)', original.types);
+    {{set_grantees(checked, (SELECT 'PUBLIC' AS name, NULL AS option), EXECUTE)}}
+    {{record_privileges(checked)}}
   END LOOP;
 END
 $do$;
@@ -105,17 +102,16 @@ GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
 DO $do$
 DECLARE
   original record;
-  grantee record;
 BEGIN
   FOR original IN {{emit_originals}} LOOP
     CONTINUE WHEN original.has_own_name;
     BEGIN
-      {{copy_grants({{emit_wrapper}}, original.oid::regprocedure)}}
+      {{set_grantees(original.oid::regprocedure, ({{grantees({{emit_wrapper}})}}), EXECUTE)}}
       EXECUTE format(
         'DROP FUNCTION pg_catalog.pg_logical_emit_message(%1$s), pg_catalog.pg_logical_emit_message_checked(%1$s)',
         original.types);
       EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message', original.oid::regprocedure);
-      DELETE FROM {{initial_privileges}};
+      DELETE FROM {{initial_privileges(original.oid)}};
     EXCEPTION WHEN dependent_objects_still_exist THEN
       RAISE WARNING 'pg_logical_emit_message() remains a wrapper because other objects depend on it';
     END;
@@ -136,21 +132,5 @@ SELECT p.oid, p.proname = 'pg_logical_emit_message' AS has_own_name, oidvectorty
   (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments
 FROM pg_proc p WHERE p.oid IN (3577, 3578)
 
--- @define grantees(oid)
--- The roles other than the owner that may execute a function.
-SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS name,
-  CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
-FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
-WHERE p.oid = {{oid}} AND a.grantee <> p.proowner
-
 -- @define emit_wrapper
 format('pg_catalog.pg_logical_emit_message(%s)', original.types)::regprocedure
-
--- @define initial_privileges
-pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = original.oid
-
--- @define copy_grants(from, to)
-EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', {{to}});
-FOR grantee IN {{grantees({{from}})}} LOOP
-  EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', {{to}}, grantee.name, grantee.option);
-END LOOP;

@@ -9,7 +9,7 @@
 -- Returns a transaction ID slightly above all assigned IDs, by trying higher IDs until pg_xact_status() rejects one as
 -- being in the future. The snapshot's xmax may be too low, because it advances only when transactions end.
 CREATE OR REPLACE FUNCTION multimaster.future_xid() RETURNS xid
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   known bigint := pg_snapshot_xmax(pg_current_snapshot_here())::text::bigint;
   distance bigint := 64;

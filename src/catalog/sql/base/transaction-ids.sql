@@ -47,15 +47,14 @@ RETURN format('%s:%s:%s', {{with_offset(pg_snapshot_xmin(s))}}, {{with_offset(pg
   array_to_string(ARRAY(SELECT {{with_offset(x)}} FROM pg_snapshot_xip(s) x), ','))::pg_snapshot;
 
 CREATE OR REPLACE FUNCTION pg_catalog.pg_current_snapshot() RETURNS pg_snapshot STABLE PARALLEL SAFE COST 1
-RETURN CASE WHEN {{is_client}} THEN multimaster.with_xid_offset(pg_current_snapshot_here())
-  ELSE pg_current_snapshot_here() END;
+RETURN {{client_snapshot}};
 
 CREATE OR REPLACE FUNCTION pg_catalog.txid_current_snapshot() RETURNS txid_snapshot STABLE PARALLEL SAFE COST 1
-RETURN pg_current_snapshot()::text::txid_snapshot;
+RETURN {{client_snapshot}}::text::txid_snapshot;
 
 -- Returns the server's own ID for one that a client has. An ID without any offset is taken as it is.
 CREATE OR REPLACE FUNCTION multimaster.without_xid_offset(id xid8) RETURNS xid8
-LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own numeric;
   highest numeric;
@@ -77,7 +76,7 @@ CREATE OR REPLACE FUNCTION pg_catalog.pg_xact_status(xid8) RETURNS text PARALLEL
 RETURN pg_xact_status_here(multimaster.without_xid_offset($1));
 
 CREATE OR REPLACE FUNCTION pg_catalog.txid_status(bigint) RETURNS text PARALLEL SAFE COST 1
-RETURN pg_xact_status($1::text::xid8);
+RETURN pg_xact_status_here(multimaster.without_xid_offset($1::text::xid8));
 
 -- @grants
 
@@ -133,6 +132,9 @@ $do$;
 -- PL/pgSQL. The offset is a constant in a function, so that reading it takes no lock and needs no snapshot.
 EXECUTE format('CREATE OR REPLACE FUNCTION multimaster.node_xid_offset() RETURNS bigint '
   'STABLE PARALLEL SAFE COST 1 RETURN %L::bigint', {{value}});
+
+-- @define client_snapshot
+CASE WHEN {{is_client}} THEN multimaster.with_xid_offset(pg_current_snapshot_here()) ELSE pg_current_snapshot_here() END
 
 -- @define xid_span
 -- The distance between the offsets of two nodes.

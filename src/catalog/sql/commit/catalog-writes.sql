@@ -154,6 +154,7 @@ BEGIN
   IF tg_event = 'ddl_command_end' AND tg_tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE') THEN
     PERFORM multimaster.record_unknown_code();
   END IF;
+  {{share_built_in_privileges}}
   {{track_effects}}
   IF NOT {{is_client}} THEN RETURN; END IF;
   IF tg_event = 'ddl_command_start' THEN

@@ -7,7 +7,7 @@
 
 -- @install
 
-{{displace_built_in(3036, pg_notify, (text, text), void, pg_notify)}}
+{{displace_built_in(pg_notify, (text, text), void, pg_notify)}}
 
 {{rename_built_in(pg_listening_channels, ())}}
 
@@ -17,40 +17,13 @@ LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION pg_catalog.pg_notify(text, text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  channel text := coalesce($1, '');
-  payload text := coalesce($2, '');
-BEGIN
-  IF pg_catalog.current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
-    PERFORM pg_catalog.pg_notify_here(channel, payload);
-    RETURN;
-  END IF;
-  -- Validate the arguments as the built-in function does. The notification is sent only at commit, which is too late to
-  -- report an error to the sender.
-  IF channel OPERATOR(pg_catalog.=) '' THEN
-    RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
-  ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN
-    RAISE EXCEPTION 'channel name too long' USING ERRCODE = 'invalid_parameter_value';
-  ELSIF pg_catalog.octet_length(payload) OPERATOR(pg_catalog.>=) 8000 THEN
-    RAISE EXCEPTION 'payload string too long' USING ERRCODE = 'invalid_parameter_value';
-  END IF;
-  IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
-    PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
-    {{mark_notification}};
-    PERFORM pg_catalog.pg_logical_emit_message(true, '{{NOTIFY_PREFIX}}',
-      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
-      pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
-  END IF;
-  PERFORM pg_catalog.pg_logical_emit_message(true, '{{NOTIFY_PREFIX}}',
-    {{to_utf8(channel)}}
-      OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
-      {{to_utf8(payload)}});
-END
-$function$;
+{{notify_body}};
 
-CREATE OR REPLACE FUNCTION pg_catalog.pg_notify_original(text, text) RETURNS void
-LANGUAGE sql PARALLEL RESTRICTED AS 'SELECT pg_catalog.pg_notify($1, $2)';
+-- Replaces the statement NOTIFY, which needs no privilege on pg_notify().
+CREATE OR REPLACE FUNCTION multimaster.notify(text, text) RETURNS void
+{{notify_body}};
+
+{{forward_displaced(pg_notify, (text, text), void, ($1, $2))}}
 
 -- Called by an event trigger after a function or DO block has created a routine or rule. The proxy cannot rewrite a
 -- NOTIFY in a statement that is assembled at run time, and it would reach only the listeners of one node.
@@ -79,11 +52,48 @@ BEGIN
 END
 $function$;
 
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.notify(text, text) TO PUBLIC;
+
 -- @uninstall
 
 {{restore_displaced(pg_notify, (text, text), void PARALLEL RESTRICTED, pg_notify)}}
 
 {{restore_built_in(pg_listening_channels, ())}}
+
+-- @define notify_body
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  channel text := coalesce($1, '');
+  payload text := coalesce($2, '');
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.pg_notify_internal(channel, payload);
+    RETURN;
+  END IF;
+  -- Validate the arguments as the built-in function does. The notification is sent only at commit, which is too late to
+  -- report an error to the sender.
+  IF channel OPERATOR(pg_catalog.=) '' THEN
+    RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
+  ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN
+    RAISE EXCEPTION 'channel name too long' USING ERRCODE = 'invalid_parameter_value';
+  ELSIF pg_catalog.octet_length(payload) OPERATOR(pg_catalog.>=) 8000 THEN
+    RAISE EXCEPTION 'payload string too long' USING ERRCODE = 'invalid_parameter_value';
+  END IF;
+  IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+    {{mark_notification}};
+    PERFORM pg_catalog.pg_logical_emit_message(true, '{{NOTIFY_PREFIX}}',
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
+  END IF;
+  PERFORM pg_catalog.pg_logical_emit_message(true, '{{NOTIFY_PREFIX}}',
+    {{to_utf8(channel)}}
+      OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      {{to_utf8(payload)}});
+END
+$function$
 
 -- @define to_utf8(text)
 -- Converts a text to UTF-8 bytes. In a UTF8 database, the slower multimaster.to_utf8() is not called. Speed matters

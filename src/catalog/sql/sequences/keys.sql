@@ -256,7 +256,7 @@ pg_catalog.concat({{uses}}, ',', pg_catalog.concat_ws(' ', {{sequence}}, pg_cata
   {{direction}}, pg_catalog.pg_sequence_last_value({{sequence}})))
 
 -- @define set_position(sequence, position, direction)
-setval_here({{sequence}}, ({{direction}} * floor({{position}} / 2.0))::bigint, mod({{position}}, 2) <> 0)
+setval_internal({{sequence}}, ({{direction}} * floor({{position}} / 2.0))::bigint, mod({{position}}, 2) <> 0)
 
 -- @define is_temporary_sequence(sequence)
 EXISTS (SELECT FROM pg_class c

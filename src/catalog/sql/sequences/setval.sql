@@ -6,9 +6,9 @@
 
 -- @install
 
-{{wrap_setval(1576, (regclass, bigint), ($1, $2), setval_oid)}}
+{{wrap_setval((regclass, bigint), ($1, $2), setval_oid)}}
 
-{{wrap_setval(1765, (regclass, bigint, boolean), ($1, $2, $3), setval3_oid)}}
+{{wrap_setval((regclass, bigint, boolean), ($1, $2, $3), setval3_oid)}}
 
 -- Like setval(), but used when the proxy itself repositions a sequence. Unlike the setval() wrapper above, it does not
 -- record the call for the check at COMMIT. It also leaves a client's currval() and lastval() unchanged.
@@ -23,7 +23,7 @@ BEGIN
     EXCEPTION WHEN object_not_in_prerequisite_state THEN latest := NULL;
     END;
   END IF;
-  PERFORM setval_here(relation, value, is_called);
+  PERFORM setval_internal(relation, value, is_called);
   IF latest IS NULL THEN RETURN value; END IF;
   -- The setval() above may have changed the session's currval(), and only a second setval() can restore it. That second
   -- call must not move the sequence. So it runs in a subtransaction, after an ALTER SEQUENCE that gives the sequence a
@@ -32,7 +32,7 @@ BEGIN
     PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
       relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))
     FROM pg_sequence s WHERE s.seqrelid = relation;
-    PERFORM setval_here(relation, latest);
+    PERFORM setval_internal(relation, latest);
     RAISE SQLSTATE 'MM000';
   EXCEPTION WHEN SQLSTATE 'MM000' THEN
     RETURN value;
@@ -58,8 +58,8 @@ pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences
 -- @define setval_entry(sequence)
 pg_catalog.concat(' ', {{sequence}}::pg_catalog.oid, ' ')
 
--- @define wrap_setval(oid, parameters, values, symbol)
-{{displace_built_in({{oid}}, setval, {{parameters}}, bigint STRICT, {{symbol}})}}
+-- @define wrap_setval(parameters, values, symbol)
+{{displace_built_in(setval, {{parameters}}, bigint STRICT, {{symbol}})}}
 
 CREATE OR REPLACE FUNCTION pg_catalog.setval{{parameters}} RETURNS bigint
 LANGUAGE plpgsql STRICT AS $function$
@@ -70,9 +70,8 @@ BEGIN
     PERFORM pg_catalog.set_config('multimaster.set_sequences',
       pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), {{setval_entry($1)}}), true);
   END IF;
-  RETURN pg_catalog.setval_here{{values}};
+  RETURN pg_catalog.setval_internal{{values}};
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION pg_catalog.setval_original{{parameters}} RETURNS bigint
-LANGUAGE sql AS 'SELECT pg_catalog.setval{{values}}';
+{{forward_displaced(setval, {{parameters}}, bigint, {{values}})}}

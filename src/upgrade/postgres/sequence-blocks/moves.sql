@@ -75,7 +75,7 @@ BEGIN
   END IF;
   target := now.sign * (place - now.step);
   SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
-    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
+    setval_internal(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
   SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * {{values_per_microsecond}},
     CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * {{values_per_wal_byte}} END)
   INTO most FROM pg_class c WHERE c.oid = relation;
@@ -106,7 +106,7 @@ BEGIN
   SELECT s.log_cnt = 0 AND c.relpersistence = 'p' INTO must_log
   FROM multimaster.read_sequence(sequence_oid) s, pg_class c WHERE c.oid = sequence_oid;
   SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began,
-    pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
+    pg_sequence_last_value(sequence_oid) AS last, setval_internal(sequence_oid, target),
     pg_current_wal_insert_lsn() AS wal_ended INTO seen;
   IF seen.last IS DISTINCT FROM last THEN RETURN false; END IF;
   -- If the WAL has grown only by the record of setval(), no nextval() ran concurrently. It would have written a second

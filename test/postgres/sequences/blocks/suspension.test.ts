@@ -75,7 +75,7 @@ describe.each(BOTH_VERSIONS)('a suspended sequence block on $name', ({ postgresB
     await value(writer, SUSPEND);
     expect(await value(writer, `multimaster.hand_over('s', 2)`)).toContain('recipient');
     // As if a reserve below the block had run into it.
-    await writer.query(`SELECT ${RESUME}; SELECT setval_here('s', 10)`);
+    await writer.query(`SELECT ${RESUME}; SELECT setval_internal('s', 10)`);
     expect(await value(client, CLAIM)).toHaveProperty('apart');
     expect(await value(client, `multimaster.probe('g', true, ARRAY['s'::regclass::oid])`)).toBe(null);
   });
