@@ -83,6 +83,7 @@ FROM (VALUES
   (ARRAY['pg_xact_status(xid8)', 'txid_status(bigint)'], '_here', false),
   (ARRAY['inet_client_addr()'], '_here', false),
   (ARRAY['inet_client_port()'], '_here', false),
+  (ARRAY['pg_is_in_recovery()'], '_here', false),
   (ARRAY['pg_current_xact_id_if_assigned()'], '_here', true),
   (ARRAY['statement_timestamp()'], '_here', true),
   (ARRAY['current_query()'], '_here', true)
