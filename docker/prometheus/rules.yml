@@ -67,6 +67,16 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: 'Node {{ $labels.node }} is {{ $value }} log entries behind and is not catching up.' }
+      - alert: PgmmFollowerLagging
+        expr: max by (job, node) (pgmm_follower_lag_seconds) > 30
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: 'Follower {{ $labels.node }} is {{ $value | humanizeDuration }} behind.' }
+      - alert: PgmmFollowerNotReady
+        expr: max by (job, node) (pgmm_follower_ready) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: 'Follower {{ $labels.node }} is not ready for readers.' }
       - alert: PgmmNodesDiffer
         expr: pgmm_differences > 0
         labels: { severity: critical }

@@ -45,8 +45,9 @@ const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/follower', '/lag', '/in
  * - `/healthz`: 200 while the process responds. Otherwise restart it.
  * - `/readyz`: 200 if this node accepts writes. On 503, which lists the reasons, send clients elsewhere.
  * - `/writer`: 200 if this node is ready and holds the write lease. Use it to send all clients to one node.
+ * - `/follower`: 200 if this node is a follower, and ready for readers.
  *
- * With `?graceful`, a failed `/lag`, `/readyz` or `/writer` answers 404 if existing sessions can still write. HAProxy's
+ * With `?graceful`, a failed check answers 404 if existing sessions can still do what it checks for. HAProxy's
  * `disable-on-404` then sends no new clients, but keeps the open connections.
  *
  * `pgmm join` uses the remaining paths:
@@ -154,19 +155,23 @@ export class AdminServer {
         return;
       case '/readyz': {
         const { writable, reasons, node } = source.readiness();
-        sendJson(response, this.#checkStatus(writable, query), { ready: writable, node, reasons });
+        sendJson(response, this.#checkStatus(writable, query, ['sessionsCanWrite']), {
+          ready: writable,
+          node,
+          reasons,
+        });
         return;
       }
       case '/writer': {
         const { writable, holdsLease = false, node } = source.readiness();
         const isWriter = writable && holdsLease;
-        sendJson(response, this.#checkStatus(isWriter, query), { writer: isWriter, node });
+        sendJson(response, this.#checkStatus(isWriter, query, ['sessionsCanWrite']), { writer: isWriter, node });
         return;
       }
       case '/follower': {
         const { notFollowing: reasons = ['it is not a follower'], node } = source.readiness();
         const ready = reasons.length === 0;
-        sendJson(response, this.#checkStatus(ready, query), { ready, node, reasons });
+        sendJson(response, this.#checkStatus(ready, query, ['sessionsCanRead']), { ready, node, reasons });
         return;
       }
       case '/handover':
@@ -209,11 +214,11 @@ export class AdminServer {
     return buildStatusResponse(source.status(), { events: events.list, totals: await metrics.totals() }, brief);
   }
 
-  /** Returns the HTTP status for the result of a health check. */
-  #checkStatus(hasPassed: boolean, query: string): number {
+  /** Returns the HTTP status for the result of a health check. Any of `keptBy` makes a failure graceful. */
+  #checkStatus(hasPassed: boolean, query: string, keptBy: readonly ('sessionsCanWrite' | 'sessionsCanRead')[]): number {
     if (hasPassed) return 200;
     const isGraceful = new URLSearchParams(query).has('graceful');
-    return isGraceful && this.#options.source.readiness().sessionsCanWrite === true ? 404 : 503;
+    return isGraceful && keptBy.some((name) => this.#options.source.readiness()[name] === true) ? 404 : 503;
   }
 
   #answerLag(query: string, response: ServerResponse): void {
@@ -224,7 +229,8 @@ export class AdminServer {
       return;
     }
     const { node, lag, reason } = this.#options.source.lag();
-    sendJson(response, this.#checkStatus(lag !== null && lag <= max, query), { node, lag, max, reason });
+    const status = this.#checkStatus(lag !== null && lag <= max, query, ['sessionsCanWrite', 'sessionsCanRead']);
+    sendJson(response, status, { node, lag, max, reason });
   }
 }
 

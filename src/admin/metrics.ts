@@ -3,6 +3,7 @@ import type { Impairment, Latencies } from '../cluster/core/health/report.ts';
 import type { ComparisonStatus } from '../features/comparison/types.ts';
 import type { HeadStartOutcome } from '../replication/core/received-offers.ts';
 import { SEVERITIES, type Finding } from './diagnosis/finding.ts';
+import { FollowerMetrics, type FollowerFigures } from './follower-metrics.ts';
 import { registerTallies, Tally } from './tally.ts';
 import { registerProcessMetrics } from './process-metrics.ts';
 import type { Build } from '../cluster/build.ts';
@@ -139,6 +140,7 @@ export class Metrics {
   readonly #exclusions: Counter<'node' | 'cause'>;
   readonly #lag: Gauge<'node'>;
   readonly #lagBytes: Gauge<'node'>;
+  readonly #followers: FollowerMetrics;
   readonly #latency: Gauge<'node' | 'resource'>;
   readonly #impaired: Gauge<'node' | 'resource'>;
   readonly #retainedWal: Gauge<'slot'>;
@@ -310,6 +312,7 @@ export class Metrics {
     this.#lagBytes = gauge('lag_bytes', 'WAL written here since the last entry that a node committed; approximate.', [
       'node',
     ]);
+    this.#followers = new FollowerMetrics(this.registry);
     this.#retainedWal = gauge('slot_retained_wal_bytes', 'WAL that PostgreSQL keeps for a replication slot.', ['slot']);
     this.#aborts = counter('aborts_total', 'Transactions that did not commit, by SQLSTATE.', ['sqlstate']);
     this.#intercepted = new Counter({
@@ -383,10 +386,20 @@ export class Metrics {
   forgetNode(node: number): void {
     this.#nodes.delete(node);
     this.#committedIndex.remove({ node });
-    this.#member.remove({ node });
-    for (const cause of EXCLUSION_CAUSES) this.#exclusions.remove({ node, cause });
     this.#lag.remove({ node });
     this.#lagBytes.remove({ node });
+    this.#forgetMember(node);
+  }
+
+  #forgetMember(node: number): void {
+    this.#member.remove({ node });
+    for (const cause of EXCLUSION_CAUSES) this.#exclusions.remove({ node, cause });
+  }
+
+  setFollowers(followers: readonly FollowerFigures[]): void {
+    this.#followers.set(followers);
+    // A former member would otherwise be reported as excluded for ever.
+    for (const { id } of followers) this.#forgetMember(id);
   }
 
   setHealth(nodes: readonly { id: number; latencies?: Latencies }[], impairments: readonly Impairment[]): void {

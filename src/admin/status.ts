@@ -26,7 +26,7 @@ export interface ClusterStatus extends Build {
   readonly clusterProtocolVersion: number;
   readonly cluster: string;
   readonly node: number;
-  /** This node's Raft role. */
+  /** This node's Raft role, which is unrelated to `followers`. */
   readonly role: 'leader' | 'follower' | 'candidate';
   readonly term: number;
   /** The Raft leader; null if this node knows of no leader. */
@@ -34,9 +34,14 @@ export interface ClusterStatus extends Build {
   /** Whether this node accepts writes. If it does not, `reasons` explains why in sentences for an operator. */
   readonly writable: boolean;
   readonly reasons: readonly string[];
+  /** Set only on a follower: the reasons why it is not ready for readers. */
+  readonly notFollowing?: readonly string[];
   /** The index of the last entry in this node's decision log, and of the last entry known to be decided. */
   readonly log: { readonly last: number; readonly committed: number };
+  /** The nodes that can be members. */
   readonly nodes: readonly NodeStatus[];
+  /** The nodes that have data but no vote. A proxy before SINCE_0_11 omits this field. */
+  readonly followers?: readonly FollowerStatus[];
   /** The nodes that vote but hold no data, and whether each is reachable. */
   readonly witnesses: readonly Pick<NodeStatus, 'id' | 'reachable'>[];
   /** The established peer links, including links to witnesses. */
@@ -151,6 +156,13 @@ export interface NodeStatus {
   readonly report?: NodeDetails | undefined;
 }
 
+export interface FollowerStatus extends Omit<NodeStatus, 'state' | 'epoch' | 'latencies'> {
+  /** Whether it is reachable and ready for readers. A witness does not know of its maintenance. */
+  readonly ready: boolean;
+  /** The milliseconds for which it has lacked a commit; null if it is unreachable, or has not caught up yet. */
+  readonly lagMs: number | null;
+}
+
 interface NodeDetails extends Pick<Build, 'version'> {
   readonly commit?: string | undefined;
   readonly postgresVersion: string | null;
@@ -222,10 +234,10 @@ export interface StatusSource {
 }
 
 /** Whether this node accepts writes, with the reasons if it does not. */
-export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'> & {
+export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons' | 'notFollowing'> & {
   readonly holdsLease?: boolean;
   /** Whether existing sessions can write. Unlike `writable`, this stays true during a drain. */
   readonly sessionsCanWrite?: boolean;
-  /** Set on a follower: the reasons why it is not ready for readers. */
-  readonly notFollowing?: readonly string[];
+  /** Set on a follower: whether its data is current for existing sessions, which stays true during a drain. */
+  readonly sessionsCanRead?: boolean;
 };

@@ -22,6 +22,14 @@ interface Target {
   readonly file?: string;
 }
 
+type Listed = readonly { readonly id: number; readonly metrics: string }[];
+
+interface Playground {
+  readonly nodes: Listed;
+  readonly witnesses: Listed;
+  readonly followers?: Listed;
+}
+
 interface Answer {
   readonly url: string;
   readonly status?: StatusAnswer;
@@ -54,12 +62,13 @@ function targets(urls: readonly string[], { config, dir }: Options): Target[] {
   const file = config ?? DEFAULT_CONFIG_FILE;
   if (urls.length === 0 && dir === undefined) return [{ url: adminAddress(loadConfig(file)), file }];
   if (dir === undefined) return urls.map((url) => ({ url }));
-  const { nodes, witnesses } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Record<
-    'nodes' | 'witnesses',
-    { id: number; metrics: string }[]
-  >;
+  const {
+    nodes,
+    witnesses,
+    followers = [],
+  } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Playground;
   const directory = new PlaygroundDirectory(dir);
-  return [...nodes, ...witnesses].map(({ id, metrics }) => ({
+  return [...nodes, ...witnesses, ...followers].map(({ id, metrics }) => ({
     url: new URL('/', metrics).href,
     file: directory.node(id).config,
   }));

@@ -2,13 +2,13 @@ import { diagnose } from '../admin/diagnosis/diagnose.ts';
 import type { Finding, FindingCode } from '../admin/diagnosis/finding.ts';
 import type { Observations } from '../admin/diagnosis/observations.ts';
 import { asParagraph } from '../admin/diagnosis/text.ts';
-import type { ClusterStatus, Lag, NodeStatus, Readiness, StatusSource } from '../admin/status.ts';
+import type { ClusterStatus, FollowerStatus, Lag, NodeStatus, Readiness, StatusSource } from '../admin/status.ts';
 import { describeSlowness } from '../cluster/core/health/report.ts';
 import { NO_LEADER } from '../commit/core/reports.ts';
 import type { NodeConfig } from '../config/schema.ts';
 import { shownSettings } from '../config/shown-settings.ts';
 
-import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
+import { dataNodes, othersWithData, witnessesOf } from './parts.ts';
 import { BUILD } from '../cluster/build.ts';
 import { NodeReports } from '../cluster/node-reports.ts';
 import { findDrift, listIn, versionIn } from '../postgres/server-profile.ts';
@@ -19,7 +19,7 @@ import { describeStoredXids, NO_STORED_XIDS } from '../sql/stored-xids.ts';
 import type { RoutingStatus } from '../wire/router-messages.ts';
 import { CatchUpWatch } from './status/catch-up-watch.ts';
 import { Gauges } from './status/gauges.ts';
-import { nodeStatus } from './status/node-status.ts';
+import { followerStatus, nodeStatus } from './status/node-status.ts';
 import type { StatusParts } from './status/status-parts.ts';
 
 /** The maximum number of advisory locks that the status lists. */
@@ -47,6 +47,7 @@ const LOGGED: readonly FindingCode[] = [
   'clock-skew',
   'node-slow',
   'link-down',
+  'follower-behind',
 ];
 /** The findings that are not sent to peers, because each peer has its own finding about the same problem. */
 const UNREPORTED: readonly FindingCode[] = [
@@ -94,7 +95,7 @@ export class NodeStatusSource implements StatusSource {
       }),
       readProfile: () =>
         replica.isUp ? databases.profile().then((read) => serverSettings.addProblems(read)) : undefined,
-      peers: () => otherNodes(config).filter((id) => links.isUp(id)),
+      peers: () => othersWithData(config).filter((id) => links.isUp(id)),
       send: (to, report) => links.send(to, report),
       log,
     });
@@ -114,6 +115,7 @@ export class NodeStatusSource implements StatusSource {
       sessionsCanWrite: commits.isWritable,
       ...(commits.isFollower && {
         notFollowing: [maintenance.reason, commits.outdated].filter((reason) => reason !== undefined),
+        sessionsCanRead: commits.isCurrent,
       }),
     };
   }
@@ -158,11 +160,10 @@ export class NodeStatusSource implements StatusSource {
       ...summary,
       nodes: summary.nodes.map((one) => ({
         ...one,
-        protocolVersion:
-          one.id === summary.node ? BUILD.protocolVersion : this.#parts.node.lastHeartbeatOf(one.id as NodeId)?.version,
+        ...this.#details(one),
         latencies: node.core.health.latenciesOf(one.id as NodeId),
-        report: one.reachable ? this.#report(one.id as NodeId) : undefined,
       })),
+      followers: this.#followers().map((one) => ({ ...one, ...this.#details(one) })),
       inDoubt: commits.inDoubt(),
       largeTransactions: replica.largeTransactions,
       lease: commits.lease.status,
@@ -177,7 +178,8 @@ export class NodeStatusSource implements StatusSource {
    * it, so it is cached until the reason changes or the next sample is taken.
    */
   cause(reason: string): string {
-    if (this.#cause?.reason !== reason) this.#cause = { reason, headline: diagnose(this.#summary())[0].headline };
+    if (this.#cause?.reason !== reason)
+      this.#cause = { reason, headline: diagnose(this.#summary()).at(0)?.headline ?? reason };
     return this.#cause.headline;
   }
 
@@ -185,7 +187,8 @@ export class NodeStatusSource implements StatusSource {
   #summary(): ClusterStatus {
     const { config, node, raft, replica, listener } = this.#parts;
     const { role, term, leader, lastIndex, commitIndex } = raft.status;
-    const { writable, reasons } = this.readiness();
+    const { writable, reasons, notFollowing } = this.readiness();
+    const isVoter = notFollowing === undefined;
     return {
       ...BUILD,
       clusterProtocolVersion: node.core.logState.version,
@@ -193,19 +196,21 @@ export class NodeStatusSource implements StatusSource {
       node: config.node,
       writable,
       reasons,
+      ...(!isVoter && { notFollowing }),
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       term,
       leader,
       log: { last: lastIndex, committed: commitIndex },
       nodes: dataNodes(config).map((other) => this.#node(other)),
+      followers: this.#followers(),
       witnesses: witnessesOf(config, (id) => this.observer.isReachable(id)),
       links: this.#parts.links.protections,
       referee: this.#parts.referee?.status ?? null,
       voters: node.core.logState.voters ?? null,
-      voiceless: node.core.votingRightProblem ?? null,
+      voiceless: isVoter ? (node.core.votingRightProblem ?? null) : null,
       voicelessPeers: node.withoutVotingRight,
-      unconfirmedCopies: node.unconfirmedCopies,
-      insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
+      unconfirmedCopies: node.unconfirmedCopies.filter((id) => isVoter || id !== config.node),
+      insecurePeers: othersWithData(config).filter((id) => node.isInsecure(id)),
       impairments: node.core.health.impairments.map((one) => ({
         ...one,
         figures: one.slowness && describeSlowness(one.slowness),
@@ -233,7 +238,7 @@ export class NodeStatusSource implements StatusSource {
   }
 
   #observations(): Observations {
-    const { config, replica, listener, catchUp, logRefusal, databases } = this.#parts;
+    const { config, commits, replica, listener, catchUp, logRefusal, databases } = this.#parts;
     const { observations } = this.observer;
     const serverFailure = replica.failure && asFailure(replica.failure);
     return {
@@ -251,6 +256,7 @@ export class NodeStatusSource implements StatusSource {
         ),
       ),
       catchUpStall: this.#catchUp.stall,
+      maxReplayDelayMs: commits.isFollower ? config.follower.maxReplayDelay : undefined,
       replayFailure: catchUp.replayFailure,
       isHistoryLost: catchUp.lostHistory !== undefined,
       historyFrom: this.#historyFrom,
@@ -269,15 +275,23 @@ export class NodeStatusSource implements StatusSource {
     const { leader } = raft.status;
     const nodes = dataNodes(config).map((other) => ({ ...this.#node(other), leads: other.id === leader }));
     const lease = commits.lease.status;
-    return { nodes, lease, conflicts: conflicts.list, events: events.list, settings: shownSettings(config) };
+    const followers = this.#followers();
+    return { nodes, followers, lease, conflicts: conflicts.list, events: events.list, settings: shownSettings(config) };
   }
 
   lags(): readonly Pick<NodeStatus, 'id' | 'lag'>[] {
     const { config, raft } = this.#parts;
-    return dataNodes(config).map((other) => {
-      const { id, reachable, lag } = this.#node(other);
-      return { id, lag: reachable && raft.status.leader !== null ? lag : null };
-    });
+    return [...dataNodes(config).map((other) => this.#node(other)), ...this.#followers()].map(
+      ({ id, reachable, lag }) => ({ id, lag: reachable && raft.status.leader !== null ? lag : null }),
+    );
+  }
+
+  #details({ id, reachable }: Pick<NodeStatus, 'id' | 'reachable'>): Pick<NodeStatus, 'protocolVersion' | 'report'> {
+    const { config, node } = this.#parts;
+    return {
+      protocolVersion: id === config.node ? BUILD.protocolVersion : node.lastHeartbeatOf(id as NodeId)?.version,
+      report: reachable ? this.#report(id as NodeId) : undefined,
+    };
   }
 
   #report(id: NodeId): NodeStatus['report'] {
@@ -302,6 +316,15 @@ export class NodeStatusSource implements StatusSource {
 
   #node(entry: NodeConfig): NodeStatus {
     return nodeStatus(entry, this.#parts, this.observer);
+  }
+
+  #followers(): FollowerStatus[] {
+    const { config, maintenance } = this.#parts;
+    return config.followers.map((entry) => {
+      const status = followerStatus(entry, this.#parts, this.observer);
+      const draining = entry.id === config.node ? maintenance.drainingSince : this.reports.of(entry.id)?.maintenance;
+      return { ...status, ready: status.ready && (draining ?? null) === null };
+    });
   }
 
   /** Polls the state that changes without an event: writability, catch-up and findings. Called periodically. */

@@ -27,7 +27,7 @@ import { RecordedSettings } from './recorded-settings.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { BUILD } from '../cluster/build.ts';
-import { nodeStatus } from './status/node-status.ts';
+import { followerStatus, nodeStatus } from './status/node-status.ts';
 import { Voter } from './voter.ts';
 
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
@@ -116,7 +116,11 @@ export class Witness {
       links: this.#voter.links,
       peerLogs: this.#voter.peerLogs,
     });
-    this.#metrics.refresh = () => this.#metrics.setFindings(diagnose(this.#status()));
+    this.#metrics.refresh = () => {
+      const status = this.#status();
+      this.#metrics.setFindings(diagnose(status));
+      this.#metrics.setFollowers(status.followers ?? []);
+    };
     this.#admin = new AdminServer({
       ...adminSettings(config, log),
       metrics: this.#metrics,
@@ -267,8 +271,9 @@ export class Witness {
     logIndex.set(lastIndex);
     logTerm.set(term);
     logLeader.set(role === 'leader' ? 1 : 0);
-    for (const { id } of dataNodes(this.#config)) {
-      this.#metrics.setMember(id, this.#node.core.logState.members.has(id));
+    const members = dataNodes(this.#config);
+    for (const { id } of members) this.#metrics.setMember(id, this.#node.core.logState.members.has(id));
+    for (const { id } of [...members, ...this.#config.followers]) {
       const committed = this.#node.lastHeartbeatOf(id)?.committed;
       if (committed !== undefined) this.#metrics.setNode(id, committed, Math.max(0, commitIndex - committed), 0);
     }
@@ -292,6 +297,7 @@ export class Witness {
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       log: { last: lastIndex, committed: commitIndex },
       nodes: dataNodes(this.#config).map((entry) => nodeStatus(entry, parts, this.#observer)),
+      followers: this.#config.followers.map((entry) => followerStatus(entry, parts, this.#observer)),
       witnesses: witnessesOf(this.#config, (id) => this.#observer.isReachable(id)),
       links: this.#voter.links.protections,
       referee: null,

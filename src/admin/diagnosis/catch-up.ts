@@ -5,9 +5,19 @@ import type { ClusterStatus } from '../status.ts';
 import { readLog } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 
-export function diagnoseStall({ node, observed }: ClusterStatus): Finding[] {
+/** The milliseconds after `follower.max_replay_delay` within which the readers in a replay's way have ended. */
+const CANCEL_TIME = 10_000;
+
+/** Whether the replay on a follower waits for a lock, and has not yet done so for longer than it should. */
+export function isDelayedByReader({ observed: { catchUpStall: stall, maxReplayDelayMs } }: ClusterStatus): boolean {
+  if (stall === undefined || maxReplayDelayMs === undefined) return false;
+  return stall.cause.type === 'lock' && stall.ageMs < maxReplayDelayMs + CANCEL_TIME;
+}
+
+export function diagnoseStall(status: ClusterStatus): Finding[] {
+  const { node, observed } = status;
   const stall = observed.catchUpStall;
-  if (stall === undefined) return [];
+  if (stall === undefined || isDelayedByReader(status)) return [];
   return [
     finding(
       'catch-up-stalled',

@@ -126,7 +126,8 @@ function diagnoseData(status: ClusterStatus): Finding[] {
   const others = [...new Set(differences.map(({ node }) => node))];
   const objects = [...new Set(differences.map(({ object, database }) => `${object} of database ${database}`))];
   const more = objects.length > 3 ? ` and ${objects.length - 3} more` : '';
-  const differsFromAll = others.length > 1 && differences.length >= objects.length * (status.nodes.length - 1);
+  const compared = status.nodes.filter(({ id }) => id !== status.node).length;
+  const differsFromAll = others.length > 1 && differences.length >= objects.length * compared;
   const [odd, rest] = differsFromAll ? [[status.node], others] : [others, [status.node]];
   return [
     finding(

@@ -13,8 +13,9 @@ import {
   diagnoseUntested,
   diagnoseVersions,
 } from './data.ts';
-import { isWitness, runHere, type ProxyDown } from './facts.ts';
+import { isFollower, isReady, isWitness, runHere, type ProxyDown } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
+import { diagnoseFollowers, diagnoseFollowersList, followerNotReady, followerWithoutLeader } from './followers.ts';
 import { diagnoseImpairments, isImpaired } from './impairments.ts';
 import { diagnoseNodeLists } from './node-lists.ts';
 import {
@@ -50,14 +51,14 @@ import {
 
 /**
  * Returns what is wrong and what to do about it; nothing if all is well. A cause precedes its effects, and an effect
- * that needs no action of its own is omitted. A data node that refuses writes has at least one finding.
+ * that needs no action of its own is omitted. A data node that is not ready has at least one finding.
  *
  * The function is pure. The status page, `pgmm status`, `pgmm check`, `pgmm_finding`, the error of a failed start and
  * the HINT of a refused client all show its result.
  */
 export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
   if ('proxy' in facts) return diagnoseProxyDown(facts);
-  if (facts.reasons.some((reason) => reason.includes(FENCED))) return [fenced(facts)];
+  if ((facts.notFollowing ?? facts.reasons).some((reason) => reason.includes(FENCED))) return [fenced(facts)];
   const dataDir = diagnoseDataDir(facts);
   const log = diagnoseLog(facts, facts.observed.failure);
   // A node without its log takes no part in Raft and does not use its server, so it knows nothing about either.
@@ -66,12 +67,14 @@ export function diagnose(facts: ClusterStatus | ProxyDown): Finding[] {
   const own = [...dataDir, ...diagnoseOwnServer(facts)];
   return [
     ...own,
+    ...(isFollower(facts) ? diagnoseFollowersList(facts, peers) : []),
     ...(facts.leader === null ? withoutLeader(facts, peers, own) : withLeader(facts, peers, own)),
-    ...diagnoseNodeLists(facts, peers),
+    ...(isFollower(facts) ? [] : diagnoseNodeLists(facts, peers)),
     ...diagnoseSettings(facts),
     ...diagnoseArchive(facts),
     ...diagnoseLowDisks(facts),
     ...diagnoseClocks(facts, peers),
+    ...diagnoseFollowers(facts),
     ...diagnoseServerSettings(facts),
     ...diagnoseVersions(facts),
     ...diagnoseUntested(facts),
@@ -107,7 +110,8 @@ function withoutLeader(status: ClusterStatus, peers: readonly Peer[], own: reado
   // A peer's problem can explain the lack of a leader only if enough nodes run.
   const isMajorityLost = absence.some(({ code }) => code === 'majority-lost');
   const others = isMajorityLost ? [...absence, ...reported] : [...reported, ...absence];
-  const causes = [...links, ...others, ...diagnoseReferee(status)];
+  const cutOff = isFollower(status) ? [followerWithoutLeader(status)] : [];
+  const causes = [...links, ...cutOff, ...others, ...diagnoseReferee(status)];
   return [
     ...(causes.length + own.length > 0 ? causes : [noLeader(status)]),
     ...diagnoseMaintenance(status),
@@ -122,9 +126,10 @@ function withLeader(status: ClusterStatus, peers: readonly Peer[], own: readonly
     (status.impairments ?? []).some(({ node, cutFrom }) => cutFrom !== undefined && (node === id || cutFrom === id));
   const isDiskFull = own.some(({ code }) => code === 'postgres-disk-full');
   const state = [...(isDiskFull ? [] : diagnoseReturn(status)), ...diagnoseMaintenance(status)];
-  const isUnexplained = !status.writable && !isWitness(status) && own.length + state.length === 0;
+  const explain = isFollower(status) ? followerNotReady : diagnoseRefusal;
+  const isUnexplained = !isReady(status) && !isWitness(status) && own.length + state.length === 0;
   return [
-    ...(isUnexplained && !isImpaired(status, status.node) ? [diagnoseRefusal(status)] : state),
+    ...(isUnexplained && !isImpaired(status, status.node) ? [explain(status)] : state),
     ...diagnoseSlots(status),
     ...diagnoseLinks(status, peers),
     ...diagnoseImpairments(status),

@@ -16,6 +16,11 @@ export interface ProxyDown extends Viewpoint {
 
 export const isWitness = ({ postgres }: ClusterStatus): boolean => postgres.address === 'none';
 
+export const isFollower = ({ notFollowing }: ClusterStatus): boolean => notFollowing !== undefined;
+
+/** Whether the node does its work, which is to accept writes, or on a follower to serve reads. */
+export const isReady = ({ writable, notFollowing }: ClusterStatus): boolean => writable || notFollowing?.length === 0;
+
 /** Returns a pgmm command for the node that is being diagnosed. */
 export function runHere(here: Viewpoint, words: string, condition?: string): SuggestedCommand {
   return command(here.node, commandText(words, here.configFile), condition);

@@ -80,6 +80,8 @@ export interface Observations {
   readonly replayFailure?: (Failure & { readonly index: number }) | undefined;
   /** Set while catch-up makes no progress. */
   readonly catchUpStall?: Stall | undefined;
+  /** Set on a follower: the value of `follower.max_replay_delay`. */
+  readonly maxReplayDelayMs?: number | undefined;
   /** Whether donors have discarded history that this node needs. */
   readonly isHistoryLost?: boolean | undefined;
   /** The log index after which this node has history. */

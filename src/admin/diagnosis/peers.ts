@@ -1,6 +1,6 @@
 /** Findings about the other nodes, and about the majority. */
 import type { ClusterStatus, NodeStatus } from '../status.ts';
-import { isWitness, readLog, runHere, statusOn } from './facts.ts';
+import { isFollower, isReady, isWitness, readLog, runHere, statusOn } from './facts.ts';
 import { command, finding, type Finding, type SuggestedCommand } from './finding.ts';
 import { isImpaired } from './impairments.ts';
 import { fresh, type PeerObservations } from './observations.ts';
@@ -16,10 +16,11 @@ type Contact = 'reachable' | 'rolled-back' | 'wrong-secret' | 'refused' | 'one-w
 
 export interface Peer extends PeerObservations {
   readonly contact: Contact;
-  /** Undefined for a witness. */
+  /** Undefined for a witness or follower. */
   readonly data: NodeStatus | undefined;
 }
 
+/** Returns the other voters. */
 export function peersOf({ node, nodes, witnesses, observed }: ClusterStatus): Peer[] {
   return [...nodes, ...witnesses]
     .filter(({ id }) => id !== node)
@@ -30,7 +31,11 @@ export function peersOf({ node, nodes, witnesses, observed }: ClusterStatus): Pe
     });
 }
 
-function contactWith({ regression, handshake, silentMs = Infinity }: PeerObservations, timeout: number): Contact {
+/** Returns the contact with a peer that is not reachable. */
+export function contactWith(
+  { regression, handshake, silentMs = Infinity }: PeerObservations,
+  timeout: number,
+): Exclude<Contact, 'reachable'> {
   if (fresh(regression, HANDSHAKE_FRESH) !== undefined) return 'rolled-back';
   // A peer that has just stopped also has a recent heartbeat and no link, so only a very recent one counts.
   return fresh(handshake, HANDSHAKE_FRESH) ?? (silentMs < timeout / 4 ? 'one-way' : 'silent');
@@ -120,6 +125,7 @@ function spareVotes({ referee }: ClusterStatus, peers: readonly Peer[], counted:
 export function diagnoseAbsence(status: ClusterStatus, peers: readonly Peer[]): Finding[] {
   const { node, leader, log, voiceless, voicelessPeers, unconfirmedCopies = [] } = status;
   const silent = having(peers, 'silent');
+  if (leader === null && isFollower(status)) return silent.map(doesNotAnswer);
   const copies = unconfirmedCopies.filter((id) => !idsOf(silent).includes(id));
   if (leader === null && copies.length > 0)
     return [
@@ -183,8 +189,9 @@ function lacksHistory(status: ClusterStatus, peers: readonly Peer[], { data }: P
   // A proxy reports 0 until it has connected to its server.
   const committed = data?.committed ?? 0;
   if (data?.state !== 'excluded' || committed === 0) return false;
-  const donors = [status.observed, ...having(peers, 'reachable').filter((peer) => peer.data !== undefined)];
-  return donors.every((donor) => (donor.historyFrom ?? 0) > committed);
+  const others = having(peers, 'reachable').filter((peer) => peer.data !== undefined);
+  const donors = isFollower(status) ? others : [status.observed, ...others];
+  return donors.length > 0 && donors.every((donor) => (donor.historyFrom ?? 0) > committed);
 }
 
 function needsCopy(peer: Peer): Finding {
@@ -235,13 +242,13 @@ function isNoMember({ id, report }: NodeStatus): Finding {
 
 /** Returns the notices that depend on the membership, which is current only while there is a leader. */
 export function diagnoseMembers(status: ClusterStatus, peers: readonly Peer[]): Finding[] {
-  const { leader, writable, referee, voicelessPeers } = status;
+  const { leader, referee, voicelessPeers } = status;
   if (leader === null) return [];
   const reachable = having(peers, 'reachable');
   const healthy = reachable.flatMap(({ data, problems = [] }) => (problems.length === 0 ? (data ?? []) : []));
   const findings: Finding[] = [];
   const open = healthy.filter(({ state, report }) => state === 'member' && (report?.maintenance ?? null) === null);
-  if (!writable && !isWitness(status) && open.length > 0) {
+  if (!isReady(status) && !isWitness(status) && open.length > 0) {
     const where = open.map(({ id, client }) => (client === null ? `node ${id}` : `node ${id} (${client})`));
     const explanation = `Send clients to ${where.join(' or ')} meanwhile.`;
     findings.push(finding('use-other-nodes', [], 'Other nodes are available', explanation));
@@ -249,7 +256,7 @@ export function diagnoseMembers(status: ClusterStatus, peers: readonly Peer[]): 
   findings.push(...healthy.filter(({ id, state }) => state !== 'member' && !isImpaired(status, id)).map(isNoMember));
   const voting = reachable.filter(({ id }) => !voicelessPeers.includes(id)).length;
   const isVoteMissing = voting < peers.length || (referee !== null && referee.state !== 'active');
-  if (isVoteMissing && spareVotes(status, peers, voting) <= 0) {
+  if (isVoteMissing && !isFollower(status) && spareVotes(status, peers, voting) <= 0) {
     const explanation = 'Do not stop another node: if one more fails, all writes stop.';
     findings.push(finding('no-spare-vote', [], 'The cluster has no vote to spare', explanation));
   }

@@ -1,7 +1,7 @@
 /** Findings about the settings of the PostgreSQL servers. */
 import type { Drift } from '../../postgres/server-profile.ts';
 import type { ClusterStatus } from '../status.ts';
-import { runHere } from './facts.ts';
+import { isFollower, runHere } from './facts.ts';
 import { finding, type Finding } from './finding.ts';
 import { named, subject } from './text.ts';
 
@@ -32,15 +32,19 @@ export const diagnoseTuning = (status: ClusterStatus): Finding[] =>
 const describe = ({ name, here, there }: Drift): string =>
   here === there ? `${name} differs` : `${name} is '${there}', not '${here}'`;
 
-function listDrift({ nodes }: ClusterStatus, isTuning: boolean): { id: number; list: string }[] {
-  return nodes.flatMap(({ id, report }) => {
+const withServers = ({ nodes, followers = [] }: ClusterStatus) => [...nodes, ...followers];
+
+/** A follower has another workload than the members, so its tuning is not compared. */
+function listDrift(status: ClusterStatus, isTuning: boolean): { id: number; list: string }[] {
+  if (isTuning && isFollower(status)) return [];
+  return (isTuning ? status.nodes : withServers(status)).flatMap(({ id, report }) => {
     const drift = (report?.drift ?? []).filter((one) => (one.isTuning === true) === isTuning);
     return drift.length === 0 ? [] : { id, list: `On node ${id}, ${drift.map(describe).join('; ')}.` };
   });
 }
 
-function diagnoseFiles({ nodes }: ClusterStatus): Finding[] {
-  return nodes.flatMap(({ id, report: { restartObstacles = [], refusedSettings = [] } = {} }) => {
+function diagnoseFiles(status: ClusterStatus): Finding[] {
+  return withServers(status).flatMap(({ id, report: { restartObstacles = [], refusedSettings = [] } = {} }) => {
     const found: Finding[] = [];
     if (restartObstacles.length > 0) {
       const explanation = `${restartObstacles.join(' ')} Correct that server's configuration before it is restarted.`;
@@ -57,7 +61,7 @@ function diagnoseFiles({ nodes }: ClusterStatus): Finding[] {
 }
 
 function diagnosePendingRestarts(status: ClusterStatus): Finding[] {
-  const { nodes } = status;
+  const nodes = withServers(status);
   const waitingFor = (wanted: (name: string) => boolean): number[] =>
     nodes.filter(({ report }) => report?.pendingRestart?.some(wanted) === true).map(({ id }) => id);
   const ids = waitingFor(() => true);

@@ -65,7 +65,7 @@ const isWaiting = ({ code }: Failure): boolean =>
 
 function unusableServer(status: ClusterStatus, { code, message }: Failure): Finding {
   const { node } = status;
-  const hasDonor = status.nodes.length > 1;
+  const hasDonor = status.nodes.some(({ id }) => id !== node);
   if (code === 'founders-differ')
     return finding(
       'wrong-server',

@@ -1,4 +1,5 @@
-import type { ClusterStatus, NodeStatus, StatusAnswer } from '../../admin/status.ts';
+import type { ClusterStatus, FollowerStatus, NodeStatus, StatusAnswer } from '../../admin/status.ts';
+import { isFollower } from '../../admin/diagnosis/facts.ts';
 import type { Finding } from '../../admin/diagnosis/finding.ts';
 import { commandLines, named } from '../../admin/diagnosis/text.ts';
 import { serverState } from '../../admin/diagnosis/server.ts';
@@ -7,15 +8,12 @@ import { describeBuild } from '../../cluster/build.ts';
 
 /** Formats the status of one node as lines of text for the operator. */
 export function formatStatus(status: ClusterStatus & Pick<StatusAnswer, 'findings'>): string[] {
-  const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
+  const { cluster, node, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
-  const { findings, clusterProtocolVersion } = status;
-  const reasons = status.reasons.join('; ');
-  const cause = status.writable || postgres.address === 'none' ? undefined : findings.at(0)?.headline;
-  const writes = status.writable ? 'accepts writes' : `does not accept writes: ${cause ?? reasons}`;
+  const { findings, clusterProtocolVersion, followers = [] } = status;
   return [
-    `node ${node} of cluster "${cluster}" (${headcount(status)}): ${writes}`,
-    `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
+    `node ${node} of cluster "${cluster}" (${headcount(status)}): ${describeService(status)}`,
+    `  decision log   ${describeRole(status)}, term ${term}, ${leads}; ${log.committed} entries decided`,
     `  pgmm           ${describeBuild(status)}; the cluster uses protocol ${clusterProtocolVersion}`,
     '  PostgreSQL     ' +
       (postgres.address === 'none' ? 'none' : `${serverState(status)} (${postgres.address}), ${clients} clients`),
@@ -35,12 +33,28 @@ export function formatStatus(status: ClusterStatus & Pick<StatusAnswer, 'finding
     ...aligned([
       ['', 'node', 'state', 'epoch', 'reachable', 'committed', 'behind', ...REPORT_COLUMNS],
       ...nodes.map((one) => ['', ...describeNode(one, leader !== null), ...describeReport(one)]),
+      ...followers.map((one) => ['', ...describeFollower(one, leader !== null), ...describeReport(one)]),
     ]),
     ...(status.jobs ?? []).map(describeJob),
     ...(status.largeTransactions ?? []).map(describeLarge),
     ...describeAllInDoubt(inDoubt.filter(({ ageMs }) => ageMs >= IN_DOUBT_AFTER_MS)),
     ...findings.flatMap(formatFinding),
   ];
+}
+
+function describeService(status: ClusterStatus & Pick<StatusAnswer, 'findings'>): string {
+  const { writable, notFollowing, reasons, postgres, findings } = status;
+  if (writable) return 'accepts writes';
+  if (notFollowing?.length === 0) return 'is a follower, and serves reads';
+  const cause = postgres.address === 'none' ? undefined : findings.at(0)?.headline;
+  const refusal = isFollower(status) ? 'is a follower, and is not ready for readers' : 'does not accept writes';
+  return `${refusal}: ${cause ?? (notFollowing ?? reasons).join('; ')}`;
+}
+
+/** Avoids Raft's name for a voter that does not lead, which also names a kind of node. */
+function describeRole(status: ClusterStatus): string {
+  if (isFollower(status)) return 'no vote';
+  return status.role === 'follower' ? 'voter' : status.role;
 }
 
 export function formatFinding(finding: Finding): string[] {
@@ -193,9 +207,19 @@ function describeNode(node: NodeStatus, hasLeader: boolean): string[] {
   return [String(id), shown, String(epoch), reachable ? 'yes' : 'no', ...progress.map((one) => String(one ?? '?'))];
 }
 
+function describeFollower(follower: FollowerStatus, hasLeader: boolean): string[] {
+  const { id, reachable, ready, committed, lag, lagMs, report } = follower;
+  const problem = typeof report?.maintenance === 'string' ? 'in maintenance' : 'not ready';
+  const state = reachable ? `follower, ${ready ? 'ready' : problem}` : 'follower';
+  const behind = `${(reachable && hasLeader ? lag : null) ?? '?'}${lagMs === null ? '' : ` (${duration(lagMs)})`}`;
+  return [String(id), state, '-', reachable ? 'yes' : 'no', String((reachable ? committed : null) ?? '?'), behind];
+}
+
+const duration = (ms: number): string => (ms < 10_000 ? `${ms} ms` : `${Math.round(ms / 1000)} s`);
+
 const REPORT_COLUMNS = ['pgmm', 'protocol', 'PostgreSQL', 'WAL kept', 'clients'];
 
-function describeReport({ report, protocolVersion }: NodeStatus): string[] {
+function describeReport({ report, protocolVersion }: NodeStatus | FollowerStatus): string[] {
   const protocol = String(protocolVersion ?? '?');
   if (report === undefined) return ['?', protocol, '?', '?', '?'];
   const { version, commit, postgresVersion, retainedWal, clients } = report;
@@ -206,7 +230,7 @@ function describeReport({ report, protocolVersion }: NodeStatus): string[] {
 }
 
 function describeInDoubt({ gid, origin, database, state, ageMs, waitsFor }: ClusterStatus['inDoubt'][number]): string {
-  const age = ageMs < 10_000 ? `${ageMs} ms` : `${Math.round(ageMs / 1000)} s`;
+  const age = duration(ageMs);
   return `    ${gid}  ${state} for ${age}, from node ${origin}, database ${database}; waits for ${waitsFor.join(', ')}`;
 }
 

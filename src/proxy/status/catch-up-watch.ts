@@ -27,12 +27,13 @@ export class CatchUpWatch {
 
   /** Samples the progress of catch-up, and logs it periodically until this node has caught up. */
   sample(): void {
-    const { node, raft, catchUp, replica, log } = this.#parts;
+    const { node, commits, raft, catchUp, replica, log } = this.#parts;
     const now = performance.now();
     const { core } = node;
     const position = {
       now,
-      isMember: core.state === 'member',
+      // A follower is always a little behind, which counts only while it is not ready.
+      isMember: commits.isFollower ? commits.isCurrent : core.state === 'member',
       decided: raft.status.commitIndex,
       committed: core.committed,
     };

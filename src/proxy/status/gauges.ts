@@ -67,8 +67,9 @@ export class Gauges {
     metrics.setFindings(diagnose(status));
     metrics.setHealth(status.nodes, node.core.health.impairments);
     this.#countTraffic();
-    for (const { id } of dataNodes(config)) {
-      metrics.setMember(id, node.core.logState.members.has(id));
+    metrics.setFollowers(status.followers ?? []);
+    for (const { id } of dataNodes(config)) metrics.setMember(id, node.core.logState.members.has(id));
+    for (const { id } of [...dataNodes(config), ...config.followers]) {
       const committed = id === config.node ? node.core.committed : node.lastHeartbeatOf(id)?.committed;
       if (committed === undefined) continue;
       metrics.setNode(id, committed, Math.max(0, commitIndex - committed), replica.history.walSince(committed));

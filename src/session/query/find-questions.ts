@@ -8,10 +8,11 @@ import type { Questions } from './questions.ts';
 const MARK = new Needle('multimaster');
 const FUNCTION = new RegExp(
   String.raw`\bmultimaster"?\s*\.\s*"?` +
-    String.raw`(outcome|current_gid|in_doubt|token|nodes|transactions|lease|table_waits|conflicts|events|settings)\b`,
+    '(outcome|current_gid|in_doubt|token|transactions|' +
+    String.raw`nodes|followers|lease|table_waits|conflicts|events|settings)\b`,
 );
 /** Matches the monitoring views for which the proxy must collect the cluster's status. */
-const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events|settings)\b/;
+const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|followers|lease|table_waits|conflicts|events|settings)\b/;
 const GID = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
 /** Only this many bytes at the start of a message are searched. The rest is assumed to be bulk data. */
 export const SEARCHED_BYTES = 64 * 1024;

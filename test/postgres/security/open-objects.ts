@@ -12,6 +12,7 @@ export const READABLE: Readonly<Record<string, string>> = {
     'conflicts',
     'table_waits',
     'events',
+    'followers',
     'lease',
     'nodes',
     'settings',

@@ -28,7 +28,7 @@ async function poll() {
     answeredAt = Date.now();
     const now = performance.now();
     for (const past of status.history ?? []) remember({ ...past, startedAt: status.startedAt }, now - past.ageMs);
-    const nodes = status.nodes.map(({ id, reachable, lag }) => ({
+    const nodes = dataNodes(status).map(({ id, reachable, lag }) => ({
       id,
       lag: reachable && status.leader !== null ? lag : null,
     }));

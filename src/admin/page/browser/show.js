@@ -1,10 +1,12 @@
 // Turns an answer of /status into the page's text.
-/* exported showStatus, showFailure, showUnknown */
+/* exported dataNodes, showStatus, showFailure, showUnknown */
 
 /** @typedef {import('../../status.ts').StatusAnswer} Status */
+/** @typedef {import('../../status.ts').FollowerStatus} Follower */
+/** @typedef {Status['nodes'][number] | Follower} DataNode */
 
 const MAX_ITEMS = 20;
-const SHADES = { member: 'good', joining: 'soso', excluded: 'bad', unknown: '' };
+const SHADES = { member: 'good', follower: 'good', joining: 'soso', excluded: 'bad', unknown: '' };
 
 /** @param {number | null} value */
 const number = (value) => (value === null ? 'unknown' : value.toLocaleString('en'));
@@ -23,10 +25,14 @@ function age(ms) {
   return ms < 7_200_000 ? `${Math.floor(ms / 60_000)} min` : `${Math.floor(ms / 3_600_000)} h`;
 }
 
-/** @type {(status: Status, node: Status['nodes'][number]) => Item} */
-function stateCell({ leader, findings }, { id, state: logged, reachable, report }) {
+/** @type {(status: Status) => DataNode[]} */
+const dataNodes = ({ nodes, followers = [] }) => [...nodes, ...followers];
+
+/** @type {(status: Status, node: DataNode) => Item} */
+function stateCell({ leader, findings }, node) {
+  const { id, reachable, report } = node;
   // Without a leader, this node does not learn of exclusions.
-  const state = leader === null ? 'unknown' : logged;
+  const state = 'ready' in node ? 'follower' : leader === null ? 'unknown' : node.state;
   const problem = findings.find(({ severity, nodes }) => severity !== 'notice' && nodes.includes(id));
   if (!reachable) return { text: `${state}, no answer`, className: 'bad' };
   if (problem)
@@ -36,10 +42,18 @@ function stateCell({ leader, findings }, { id, state: logged, reachable, report 
       className: problem.severity === 'critical' || state === 'excluded' ? 'bad' : 'soso',
     };
   if (report?.maintenance) return { text: `${state}, in maintenance`, className: 'soso' };
+  if ('ready' in node && !node.ready) return { text: `${state}, not ready`, className: 'soso' };
   return { text: state, className: SHADES[state] };
 }
 
-/** @type {(status: Status, node: Status['nodes'][number]) => Item[]} */
+/** @type {(status: Status, node: DataNode) => Item} */
+function lagCell({ leader }, node) {
+  const text = number(node.reachable && leader !== null ? node.lag : null);
+  const ms = 'ready' in node ? node.lagMs : null;
+  return ms === null ? { text } : { text, detail: ms < 1000 ? `${ms} ms` : age(ms) };
+}
+
+/** @type {(status: Status, node: DataNode) => Item[]} */
 function nodeRow(status, node) {
   const { id, report } = node;
   const roles = [...(id === status.node ? ['this one'] : []), ...(id === status.leader ? ['leader'] : [])];
@@ -48,7 +62,7 @@ function nodeRow(status, node) {
   return [
     { text: String(id), detail: roles.join(', ') },
     stateCell(status, node),
-    { text: number(node.reachable && status.leader !== null ? node.lag : null) },
+    lagCell(status, node),
     { text: number(node.reachable ? node.committed : null), className: 'more' },
     { text: versions ?? 'unknown', detail: report && `since ${time(report.startedAt)}`, className: 'more' },
     { text: typeof report?.retainedWal === 'number' ? megabytes(report.retainedWal) : 'unknown', className: 'more' },
@@ -131,9 +145,10 @@ function* factItems(status) {
   yield { text: build, detail: `since ${time(startedAt)}, ${plural(clients, 'client')}` };
   yield { text: `PostgreSQL: ${status.serverState}`, detail: postgres.address };
   const decided = `${number(log.committed)} of ${number(log.last)} log entries decided`;
+  const role = status.notFollowing ? 'has no vote' : `is ${status.role === 'follower' ? 'a voter' : status.role}`;
   yield {
     text: leader === null ? 'No leader' : `Node ${leader} leads`,
-    detail: `this node is ${status.role} in term ${status.term}; ${decided}`,
+    detail: `this node ${role} in term ${status.term}; ${decided}`,
   };
   for (const { id, reachable } of witnesses)
     yield { text: `Witness ${id}`, detail: reachable ? 'reachable' : 'no answer' };
@@ -162,24 +177,28 @@ let lastStatus;
 
 /** @param {Status} status */
 function showStatus(status) {
-  const { cluster, writable, findings } = status;
+  const { cluster, writable, notFollowing, findings } = status;
+  const isReady = writable || notFollowing?.length === 0;
+  const service = notFollowing
+    ? `This follower ${isReady ? 'serves reads' : 'is not ready for readers'}`
+    : `Writes are ${writable ? 'accepted' : 'refused'}`;
   const isWitness = status.postgres.address === 'none';
   lastStatus = status;
   document.body.className = '';
-  document.title = `${writable ? '' : '(!) '}${cluster} / node ${status.node}`;
+  document.title = `${isReady ? '' : '(!) '}${cluster} / node ${status.node}`;
   setText('title', `Cluster ${cluster}, node ${status.node}`);
   setVerdict({
     shade:
-      !writable || findings.some(({ severity }) => severity === 'critical')
+      !isReady || findings.some(({ severity }) => severity === 'critical')
         ? 'bad'
         : findings.length > 0
           ? 'soso'
           : 'good',
-    state: `Writes are ${writable ? 'accepted' : 'refused'}: ${status.headcount}`,
+    state: `${service}: ${status.headcount}`,
     reasons: isWitness ? status.reasons.join(' ') : (findings.at(0)?.headline ?? ''),
   });
   setFindings(findings);
-  const rows = status.nodes.map((node) => nodeRow(status, node));
+  const rows = dataNodes(status).map((node) => nodeRow(status, node));
   setRows('nodes', rows);
   setList('work', [...workItems(status)], 'Nothing.');
   setList('doubt', [...inDoubtItems(status)], 'None for more than a second.');
@@ -194,7 +213,7 @@ function forgetStatus() {
   if (lastStatus === undefined) return;
   const status = lastStatus;
   document.title = `(?) ${status.cluster} / node ${status.node}`;
-  const rows = status.nodes.map((node) =>
+  const rows = dataNodes(status).map((node) =>
     nodeRow(status, node).map(({ text, className }, column) => ({
       text: column === 0 ? text : 'unknown',
       className: className === 'more' ? className : '',

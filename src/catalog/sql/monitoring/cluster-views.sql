@@ -9,7 +9,15 @@ SELECT multimaster.define_view('multimaster.nodes', $view$
     id integer, state text, leads boolean, epoch bigint, reachable boolean, committed bigint, lag bigint, client text
   )
 $view$);
-SELECT multimaster.set_comment('multimaster.nodes', NULL, 'the nodes with data, as this one sees them');
+SELECT multimaster.set_comment('multimaster.nodes', NULL, 'the nodes that can be members, as this one sees them');
+
+SELECT multimaster.define_view('multimaster.followers', $view$
+  SELECT f.id, f.reachable, f.ready, f.committed, f.lag, f."lagMs" * interval '1 millisecond' AS lag_time, f.client
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'followers') f (
+    id integer, reachable boolean, ready boolean, committed bigint, lag bigint, "lagMs" float8, client text
+  )
+$view$);
+SELECT multimaster.set_comment('multimaster.followers', NULL, 'the followers, as this node sees them');
 
 SELECT multimaster.define_view('multimaster.transactions', $view$
   SELECT d.gid, d.origin, d.database, d.state, d.age, d.waits_for FROM multimaster.in_doubt() d
@@ -62,6 +70,7 @@ SELECT multimaster.set_comment('multimaster.settings', NULL,
 -- @grants
 
 GRANT SELECT ON multimaster.nodes TO PUBLIC;
+GRANT SELECT ON multimaster.followers TO PUBLIC;
 GRANT SELECT ON multimaster.transactions TO PUBLIC;
 GRANT SELECT ON multimaster.lease TO PUBLIC;
 GRANT SELECT ON multimaster.table_waits TO PUBLIC;
