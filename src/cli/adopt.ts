@@ -7,7 +7,7 @@ import type { ClusterStatus } from '../admin/status.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { commandSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
-import { isWitness, type Config } from '../config/schema.ts';
+import { isFollower, isWitness, type Config } from '../config/schema.ts';
 import { adopt, adoptLocked } from '../proxy/operations/adopt.ts';
 import { findDamaged } from '../proxy/operations/damaged-files.ts';
 import { refuseServerInUse } from '../proxy/other-proxy.ts';
@@ -73,7 +73,7 @@ async function run(config: Config, options: Options, print: Print): Promise<void
     );
     return;
   }
-  const awaitsVoters = lostLog && !hasVotingRight(config) && (await lacksVoters(config));
+  const awaitsVoters = lostLog && needsVotingRight(config) && (await lacksVoters(config));
   if (awaitsVoters)
     print(
       `node ${config.node} votes again when ${majorityOf(config)} other voters have admitted it, and fewer are ` +
@@ -90,7 +90,7 @@ async function run(config: Config, options: Options, print: Print): Promise<void
     if (stuck !== undefined) return asParagraph(stuck);
     if (status?.reclone?.state === 'held') return status.reclone.problem ?? undefined;
     // Peers whose ports are open may have lost their logs too.
-    const canBeAdmitted = status === undefined || hasVotingRight(config) || !hasTooFewVoters(config, status);
+    const canBeAdmitted = status === undefined || !needsVotingRight(config) || !hasTooFewVoters(config, status);
     return canBeAdmitted ? undefined : `too few other nodes can vote at present: see "${commandText('status')}"`;
   });
 }
@@ -102,6 +102,7 @@ async function run(config: Config, options: Options, print: Print): Promise<void
  */
 async function refuseForgottenNodes(config: Config): Promise<void> {
   const { dataDir, node, nodes } = config;
+  if (isFollower(config)) return;
   if (nodes.length > 1 || !existsSync(join(dataDir, 'raft')) || (await findDamaged(config)).length > 0) return;
   const { lastIndex } = await readStoredLog(dataDir);
   const decided = new IdentityFile(dataDir).current?.decided ?? 0;
@@ -112,7 +113,8 @@ async function refuseForgottenNodes(config: Config): Promise<void> {
   );
 }
 
-const hasVotingRight = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.voice.counts !== false;
+const needsVotingRight = (config: Config): boolean =>
+  !isFollower(config) && new IdentityFile(config.dataDir).current?.voice.counts === false;
 
 const hasTooFewVoters = (config: Config, { voicelessPeers }: ClusterStatus): boolean =>
   voicelessPeers.length > 0 &&

@@ -1,10 +1,8 @@
 import { Command } from 'commander';
-import { isMap, type YAMLSeq } from 'yaml';
-import { adminToken } from '../admin/token.ts';
+import { isMap, type YAMLMap, type YAMLSeq } from 'yaml';
 import { recordFormerOutcomes } from '../cluster/clients/former-outcomes.ts';
-import { IdentityFile } from '../cluster/identity/identity.ts';
 import { loadConfig } from '../config/load.ts';
-import { isWitness, type Config } from '../config/schema.ts';
+import { isFollower, isWitness, type Config } from '../config/schema.ts';
 import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
 import { dropOwnSlots } from '../proxy/operations/leave.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
@@ -13,15 +11,17 @@ import { commandText, FENCED } from '../runtime/command-text.ts';
 import { lockDirectory, lockHolder } from '../runtime/directory-lock.ts';
 import { configOption } from './config-option.ts';
 import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/decision.ts';
-import { covers, examineSurvivor, hasLostOnlyLog, withoutRows, type Salvage } from './force-quorum/survivor.ts';
+import { areMajority, checkOtherSurvivors, hasCopiedLog } from './force-quorum/others.ts';
+import { covers, examineSurvivor, hasLostOnlyLog, withoutRows } from './force-quorum/survivor.ts';
 import { joinLine } from './join/token.ts';
 import { startProxy } from './join/watch.ts';
+import { named } from '../admin/diagnosis/text.ts';
 import { ask, type Print } from './progress.ts';
-import { majorityOf, runningOthers } from './quorum.ts';
+import { runningOthers } from './quorum.ts';
 import { forgetLog } from './restore/new-cluster.ts';
 import { putLogAside, successorName } from './restore/state.ts';
 import { controlService, requireRoot } from './service.ts';
-import { adminOf, askStatus, tryAskOwnStatus } from './status/ask.ts';
+import { tryAskOwnStatus } from './status/ask.ts';
 import { awaitRecoveryEnd, resetRecoverySettings } from './copy/recovery-end.ts';
 import { findServerLog } from './force-quorum/server-log.ts';
 
@@ -67,6 +67,9 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   if (hasCopiedLog(config)) print('data_dir is a copy: commits that were made after it was taken would be lost');
   print('recovery targets would be reset, and synchronous_standby_names emptied if too few standbys are connected');
   print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
+  const followers = config.followers.map(({ id }) => id).filter((id) => id !== node);
+  if (followers.length > 0)
+    print(`that includes the followers (${named(followers)}): add --follower to the join command for each of them`);
   if (dryRun && options.pointInTime)
     print(
       `check the data at port ${config.postgres.port}. If the target is wrong, restore again. Otherwise run:\n` +
@@ -113,13 +116,14 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   const serverLog = await findServerLog(config, pointInTime === true);
   const running = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
   const others = await runningOthers(config);
-  const hasQuorum = (running?.leader ?? null) !== null || (await countVoters(config, others)) >= majorityOf(config);
+  const hasQuorum = (running?.leader ?? null) !== null || (await areMajority(config, others));
   if (hasQuorum && serverLog.isRestored && others.length > 0)
     throw new Error(
       `this server was restored, but node ${others.map(({ id }) => id).join(', ')} still runs: stop pgmm there`,
     );
   if (hasQuorum && !serverLog.isRestored && !(await hasLostOnlyLog(config))) {
-    const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
+    const ids = [...(isFollower(config) ? [] : [config.node]), ...others.map(({ id }) => id)].join(', ');
+    if (ids === '') throw new Error(`node ${config.node} still has a leader: if that has just failed, try again`);
     const cannotVote = running?.leader === null && running.voicelessPeers.length > 0;
     if (cannotVote) throw new Error(`nodes ${ids} are running, but not all can vote: see docs/how-to/reclone.md`);
     throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
@@ -138,44 +142,6 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   };
 }
 
-const hasCopiedLog = ({ dataDir }: Config): boolean => new IdentityFile(dataDir).current?.isCopy === true;
-
-/** Counts this node and the running `others`, except those whose copied `data_dir` waits for an absent voter. */
-async function countVoters(config: Config, others: Config['nodes']): Promise<number> {
-  const running = others.length + 1;
-  if (running === config.nodes.length && config.referee === undefined) return running;
-  const token = adminToken(config.cluster.secret);
-  // A node whose admin port does not answer is counted, which is the safe assumption.
-  const answers = await Promise.allSettled(others.map((other) => askStatus(adminOf(other), token)));
-  const statuses = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
-  if (statuses.length < others.length || statuses.some(({ leader }) => leader !== null)) return running;
-  const copies = statuses.filter(({ node, unconfirmedCopies }) => unconfirmedCopies?.includes(node) === true);
-  return running - copies.length - Number(hasCopiedLog(config));
-}
-
-/**
- * Returns an error message if another surviving node may have newer data than this node. The new cluster must start
- * from the node with the newest data, because all other nodes will copy from it.
- */
-async function checkOtherSurvivors(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
-  if (own.isUnconfirmed && config.nodes.some(({ id, witness }) => id !== config.node && !witness))
-    return (
-      `node ${config.node} has lost its decision log, and may lack commits that it cannot list: run this command on ` +
-      'a node whose log is intact, if there is one'
-    );
-  for (const other of others.filter(({ witness }) => !witness)) {
-    const status = await askStatus(adminOf(other), adminToken(config.cluster.secret)).catch(
-      (error: unknown) => error as Error,
-    );
-    if (status instanceof Error) return `node ${other.id} is running, but its admin port ${status.message}`;
-    if (status.cluster !== config.cluster.name) return `node ${other.id} belongs to cluster "${status.cluster}" by now`;
-    const committed = status.nodes.find(({ id }) => id === other.id)?.committed ?? 0;
-    const isAhead = committed >= own.committed && status.log.last > own.lastIndex;
-    if (isAhead || committed > own.committedThrough) return `node ${other.id} has newer data: run this command there`;
-  }
-  return undefined;
-}
-
 function singleNodeConfig(file: string, { node, cluster: before }: Config, { former, cluster }: Decision): string {
   return editedConfig(file, (document) => {
     document.setIn(['cluster', 'name'], cluster);
@@ -183,6 +149,7 @@ function singleNodeConfig(file: string, { node, cluster: before }: Config, { for
     document.delete('referee');
     const nodes = document.get('nodes') as YAMLSeq;
     nodes.items = nodes.items.filter((item) => isMap(item) && item.get('id') === node);
+    (nodes.items[0] as YAMLMap).delete('follower');
   });
 }
 

@@ -7,7 +7,7 @@ import { Command } from 'commander';
 import { escapeIdentifier as quote } from 'pg';
 import { firstDatabase } from '../config/databases.ts';
 import { loadConfig } from '../config/load.ts';
-import type { Config } from '../config/schema.ts';
+import { isFollower, type Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import { programEnvironment } from '../postgres/environment.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
@@ -28,6 +28,7 @@ export function importCommand(print: Print = console.log): Command {
     .option('--dry-run', 'show what would be done, but change nothing')
     .action(async (name: string, { config: file, dryRun }: { config: string; dryRun?: true }) => {
       const config = loadConfig(file);
+      if (isFollower(config)) throw new Error(`node ${config.node} is a follower, which accepts no writes`);
       const tools = await examine(config, name);
       const old = oldName(name, timeOf(new Date()));
       print(`database "${name}" ${dryRun ? 'would be' : 'is being'} renamed to "${old}", and loaded through the proxy`);

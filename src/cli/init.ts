@@ -52,7 +52,8 @@ async function init(options: Options, print: Print): Promise<void> {
     return firstConfig(options, former);
   });
   const omitted = (await ownDatabases(config.postgres)).filter((name) => !isListedDatabase(name, config.databases));
-  const isNew = config.nodes.length === 1 && new IdentityFile(config.dataDir).current === undefined;
+  const isAlone = config.nodes.every(({ id }) => id === config.node);
+  const isNew = isAlone && new IdentityFile(config.dataDir).current === undefined;
   if (isNew)
     print(`databases: ${config.databases.join(', ')}${omitted.length > 0 ? `; not ${omitted.join(', ')}` : ''}`);
   if (options.copy && !isNew)

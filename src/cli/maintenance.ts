@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Argument, Command } from 'commander';
 import type { ClusterStatus } from '../admin/status.ts';
 import { loadConfig } from '../config/load.ts';
-import { isWitness, type Config } from '../config/schema.ts';
+import { isFollower, isWitness, type Config } from '../config/schema.ts';
 import { EXCLUSION_FILE, IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/operations/maintenance.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
@@ -42,6 +42,8 @@ export function maintenanceCommand(print: (line: string) => void = console.log):
       if (exclude && wanted === 'off') throw new Error('--exclude applies only to "maintenance on"');
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients`);
+      if (exclude && isFollower(config))
+        throw new Error(`node ${config.node} is a follower, for which no commit waits: omit --exclude`);
       const running = await runningNode(config);
       if (wanted === 'on') await refuseToBreakQuorum(config, options);
       await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, exclude, wait, print });
@@ -58,7 +60,7 @@ interface Step {
 
 async function begin(config: Config, { running, dryRun, exclude, wait, print }: Step): Promise<void> {
   const { node } = config;
-  if (running !== undefined) for (const line of describeAvailableMembers(running)) print(line);
+  if (running !== undefined) for (const line of describeAvailableNodes(running)) print(line);
   if (dryRun) {
     print(
       running === undefined
@@ -172,29 +174,32 @@ async function untilDrained(config: Config, begun: ClusterStatus, print: (line: 
  * was still catching up, clients could connect, but their writes would fail.
  */
 async function untilReady(config: Config, print: (line: string) => void): Promise<void> {
+  const work = isFollower(config) ? 'serve reads' : 'accept writes';
   let lastPrinted: string | undefined;
   const probe = async (): Promise<boolean> => {
     const others = whyNotReady(await tryAskOwnStatus(config));
-    if (others !== lastPrinted && others !== '')
-      print(`waiting until node ${config.node} can accept writes: ${others}`);
+    if (others !== lastPrinted && others !== '') print(`waiting until node ${config.node} can ${work}: ${others}`);
     lastPrinted = others;
     return others === '';
   };
   while (!(await probe())) await sleep(POLL_INTERVAL_MS);
 }
 
-/** Returns the reasons, other than maintenance, why the node does not accept writes, or '' if there are none. */
+/** Returns the reasons, other than maintenance, why the node is not ready, or '' if there are none. */
 function whyNotReady(status: ClusterStatus | undefined): string {
   if (status === undefined) return 'its proxy does not answer yet';
-  const others = status.reasons.filter((reason) => !reason.startsWith(IN_MAINTENANCE)).join('; ');
+  const others = (status.notFollowing ?? status.reasons)
+    .filter((reason) => !reason.startsWith(IN_MAINTENANCE))
+    .join('; ');
   return others === '' ? '' : others + timeLeft(status.catchUp?.secondsLeft ?? null);
 }
 
-/** Returns a message that lists the members to which clients can switch while this node is in maintenance. */
-function describeAvailableMembers({ nodes, node }: ClusterStatus): string[] {
-  const others = nodes
-    .filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable)
-    .filter(({ report }) => (report?.maintenance ?? null) === null);
+/** Returns a message that lists the nodes to which clients can switch while this node is in maintenance. */
+function describeAvailableNodes({ nodes, followers = [], notFollowing, node }: ClusterStatus): string[] {
+  const others = [
+    ...nodes.filter(({ state, reachable }) => state === 'member' && reachable),
+    ...(notFollowing === undefined ? [] : followers.filter(({ ready }) => ready)),
+  ].filter(({ id, report }) => id !== node && (report?.maintenance ?? null) === null);
   if (others.length === 0) return ['warning: no other member is reachable, so clients cannot connect anywhere'];
   return [`node ${others.map(({ id }) => id).join(', ')} can accept the clients`];
 }

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Option } from 'commander';
 import { otherVotes } from '../admin/votes.ts';
-import type { Config, NodeConfig } from '../config/schema.ts';
+import { isFollower, type Config, type NodeConfig } from '../config/schema.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { whyUnreachable } from './check/machine.ts';
@@ -17,7 +17,7 @@ export const majorityOf = ({ nodes, referee }: Config): number =>
   Math.floor((nodes.length + Number(referee !== undefined)) / 2) + 1;
 
 /** The other nodes and witnesses whose peer ports accept connections. */
-export async function runningOthers({ node, nodes }: Config): Promise<NodeConfig[]> {
+export async function runningOthers({ node, nodes }: Pick<Config, 'node' | 'nodes'>): Promise<NodeConfig[]> {
   const others = nodes.filter(({ id }) => id !== node);
   const problems = await Promise.all(others.map(({ peer }) => whyUnreachable(peer)));
   return others.filter((_, at) => problems[at] === undefined);
@@ -35,7 +35,8 @@ const POLL_INTERVAL_MS = 200;
  * determines `isRunning`.
  */
 export async function refuseToBreakQuorum(config: Config, { force }: ForceOptions, isRunning?: boolean): Promise<void> {
-  if (force === true || config.nodes.length === 1 || !(isRunning ?? lockHolder(config.dataDir) !== undefined)) return;
+  if (force === true || config.nodes.length === 1 || isFollower(config)) return;
+  if (!(isRunning ?? lockHolder(config.dataDir) !== undefined)) return;
   const deadline = performance.now() + PEER_RETURN_GRACE_MS;
   for (;;) {
     const status = await tryAskOwnStatus(config);
@@ -53,7 +54,7 @@ export async function refuseToBreakQuorum(config: Config, { force }: ForceOption
 
 /** Throws if other nodes are running but have no quorum without this node. Used while the local proxy is stopped. */
 export async function refuseToAbandonQuorum(config: Config, { force }: ForceOptions): Promise<void> {
-  if (force === true) return;
+  if (force === true || isFollower(config)) return;
   const running = (await runningOthers(config)).length;
   const votes = running + Number(config.referee !== undefined);
   if (running === 0 || votes >= majorityOf(config)) return;

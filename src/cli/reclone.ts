@@ -33,7 +33,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
     .description("replace this node's data with a copy of another node's (see docs/how-to/reclone.md)")
     .addOption(configOption())
     .option('--from <node>', 'id of the node to copy (default: any member)')
-    .option('--wait', 'show progress until the node is a member again')
+    .option('--wait', 'show progress until the node serves clients again')
     .option('--dry-run', 'show what would be done, but change nothing')
     .addOption(new Option('--list-old', 'only list the data that earlier reclones have kept').conflicts(COPY_OPTIONS))
     .addOption(
@@ -56,7 +56,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       const others = otherNodes(config).map(String);
       if (others.length === 0) throw new Error('no other node has data to copy: see docs/how-to/backup.md');
       if (from !== undefined && !others.includes(from))
-        throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
+        throw new Error(`--from: expected another member (${others.join(', ')}), got ${from}`);
       await refuseUnfitNode(config);
       await refuseToBreakQuorum(config, options);
       for (const line of lostWrites(config)) print(line);

@@ -1,6 +1,7 @@
 import { Command, Option } from 'commander';
 import { loadConfig } from '../config/load.ts';
 import { dataNodes } from '../proxy/parts.ts';
+import { commandText } from '../runtime/command-text.ts';
 import { configOption } from './config-option.ts';
 import { withMembers, type Member } from './repair/members.ts';
 import { repairInRounds } from './repair/rounds.ts';
@@ -33,10 +34,14 @@ async function repair(options: Options, print: (line: string) => void): Promise<
   const { database, table: names = null, from, dryRun = false } = options;
   if (names === null && options.allTables === undefined) throw new Error('specify --table or --all-tables');
   const config = loadConfig(options.config);
+  if (config.followers.some(({ id }) => String(id) === from))
+    throw new Error(`--from: node ${from} is a follower, and only a member can be the source`);
   if (!dataNodes(config).some(({ id }) => String(id) === from))
     throw new Error(`--from: ${options.config} lists no node ${from} with data`);
   await withMembers(config, async ({ members, absent }) => {
     for (const [id, reason] of absent) print(`node ${id} is left out: ${reason}`);
+    if (config.followers.length > 0)
+      print(`followers are not compared: afterwards, run "${commandText('verify')}", and reclone one that differs`);
     const source = members.find(({ id }) => String(id) === from);
     if (source === undefined) throw new Error(`node ${from} cannot be the source until it is a reachable member`);
     const all = targetsOfNodes(config, options.config);

@@ -1,5 +1,6 @@
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { loadConfig } from '../config/load.ts';
+import { allNodes } from '../config/schema.ts';
 import { parseDuration } from '../config/values.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { configOption } from './config-option.ts';
@@ -37,12 +38,13 @@ export function restartCommand(print: Print = console.log): Command {
     .addOption(forceOption())
     .action(async (named: string[], options: Options) => {
       const config = loadConfig(options.config);
-      const ids = config.nodes.map(({ id }) => id);
+      const ids = allNodes(config).map(({ id }) => id);
       const unknown = named.find((name) => !ids.map(String).includes(name));
       if (unknown !== undefined) throw new Error(`node ${unknown} is not listed under "nodes" in ${options.config}`);
       const { proxyOnly = false, resume = false, force = false, timeout } = options;
       const nodes = named.length === 0 ? ids : named.map(Number);
-      const restart = new RollingRestart(config, { nodes, proxyOnly, resume, force, timeout }, print);
+      const optional = named.length === 0 ? config.followers.map(({ id }) => id) : [];
+      const restart = new RollingRestart(config, { nodes, optional, proxyOnly, resume, force, timeout }, print);
       let outcome = 'nothing was restarted';
       try {
         await restart.prepare();

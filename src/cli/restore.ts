@@ -8,11 +8,12 @@ import { indexAtTime } from '../features/backup/time-target.ts';
 import { walEvents, type WalEvent } from '../features/backup/wal-events.ts';
 import { knownSecrets } from '../cluster/secrets/keyring.ts';
 import { loadConfig } from '../config/load.ts';
-import { isWitness, type Config } from '../config/schema.ts';
+import { isFollower, isWitness, type Config } from '../config/schema.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
 import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
 import { refuseServerInUse } from '../proxy/other-proxy.ts';
 import type { Print } from './progress.ts';
+import { restoreFollower, type FollowerOptions } from './restore/follower.ts';
 import { listEvents } from './restore/list.ts';
 import { prepareNewCluster } from './restore/new-cluster.ts';
 import { baseClusterName, putLogAside, RestoreState } from './restore/state.ts';
@@ -34,7 +35,7 @@ import { configOfCopy } from './copy/detach.ts';
 import { addServerOptions, refuseServerOptions } from './init/options.ts';
 import { rehearse } from './restore/rehearsal.ts';
 
-interface Options extends Partial<ServerControl>, WitnessOptions {
+interface Options extends Partial<ServerControl>, WitnessOptions, FollowerOptions {
   readonly from?: string;
   readonly wal?: string;
   readonly list?: true;
@@ -72,6 +73,12 @@ export function restoreCommand(print: Print = console.log): Command {
         'name of the restored cluster, on a witness, which needs no backup',
       ).conflicts('list'),
     )
+    .addOption(
+      new Option(
+        '--follower-of <cluster>',
+        'name of the restored cluster, on a follower, which then takes a copy',
+      ).conflicts(['list', 'from', 'witnessOf', 'rehearse']),
+    )
     .option('--force', 'without a target, replace data that is newer than the end of the archive')
     .option('--dry-run', 'show what would be done, but change nothing')
     .option('--rehearse', 'restore to an ordinary server on a spare machine; needs no configuration file');
@@ -80,6 +87,9 @@ export function restoreCommand(print: Print = console.log): Command {
     if (isNode) refuseServerOptions(command, '--rehearse');
     const config = isNode ? loadConfig(options.config) : configOfCopy(command);
     if (isNode && isWitness(config)) return restoreWitness(config, options, print);
+    if (isNode && isFollower(config) && options.list !== true) return restoreFollower(config, options, print);
+    if (options.followerOf !== undefined)
+      throw new Error(`node ${config.node} is not a follower: specify a backup with --from, and omit --follower-of`);
     if (options.from === undefined || options.witnessOf !== undefined)
       throw new Error(`node ${config.node} has data: specify a backup with --from, and omit --witness-of`);
     const directory = resolve(options.from);
@@ -135,10 +145,12 @@ async function restore(config: Config, restoration: Restoration, options: Option
     release();
   }
   print(`node ${node} is restored ${outcome}`);
-  print('Next: restore each other node in the same way, start all proxies, and take a new backup with a new archive');
+  print('Next: restore each other member in the same way, start all proxies, and take a new backup with a new archive');
   print('All nodes must print this cluster name. If the archive has grown meanwhile, restore the earlier ones again.');
   for (const { id } of config.nodes.filter(({ witness }) => witness))
     print(`on witness ${id}: ${commandText(`restore --witness-of ${state.cluster}`)}`);
+  for (const { id } of config.followers)
+    print(`on follower ${id}: ${commandText(`restore --follower-of ${state.cluster}`)}`);
 }
 
 function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEvent>): number | undefined {

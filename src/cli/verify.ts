@@ -9,6 +9,7 @@ import { PRINT_INTERVAL_MS, type Print } from './progress.ts';
 import { compareOnce, type Pass, type VerifyOptions } from './verify/compare.ts';
 import { withIndexes } from './verify/indexes.ts';
 import { formatReport, type VerifyReport } from './verify/report.ts';
+import { FollowersBehind } from './verify/snapshot.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris, type Targets } from './verify/targets.ts';
 import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
@@ -99,6 +100,7 @@ async function compare(targets: Targets, options: Partial<VerifyOptions>): Promi
     timeLeft: () => Math.max(0, deadline - Date.now()),
     equal: new Map(),
     previous: [],
+    behind: new Set(),
   };
   for (let reports = 0, failures = 0; ;) {
     try {
@@ -106,6 +108,10 @@ async function compare(targets: Targets, options: Partial<VerifyOptions>): Promi
       const needed = report.differences.some(({ kind }) => kind === 'interrupted') ? 3 : 2;
       if (report.same || (++reports >= needed && pass.timeLeft() === 0)) return report;
     } catch (error) {
+      if (error instanceof FollowersBehind) {
+        for (const name of error.followers) pass.behind.add(name);
+        continue;
+      }
       const isTransient = [INTERRUPTED, UNREACHABLE].includes(errorCode(error));
       if (!isTransient || (++failures > 1 && pass.timeLeft() === 0)) throw error;
     }

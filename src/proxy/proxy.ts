@@ -423,7 +423,8 @@ export class Proxy {
       log: this.#log,
       listener: () => this.#listener,
       keepOut: (isKeptOut) => this.#node.step({ type: 'keep-out', isKeptOut }),
-      canMoveClients: () => this.#commits.isWritable && this.#node.core.logState.members.size > 1,
+      canMoveClients: () =>
+        this.#commits.isCurrent && [...this.#node.core.logState.members.keys()].some((id) => id !== this.#config.node),
     });
   }
 
@@ -434,7 +435,7 @@ export class Proxy {
       status: () => this.#status.status(),
       clients: {
         drain: (isWanted) => this.#maintenance.drainForRestart(isWanted),
-        whyUnwritable: () => (this.#maintenance.isKeptOut ? undefined : this.#commits.unwritable),
+        whyNotReady: () => (this.#maintenance.isKeptOut ? undefined : this.#commits.outdated),
       },
     });
   }

@@ -8,7 +8,7 @@ vi.mock('../../src/cli/status/ask.ts');
 vi.mock('../../src/runtime/directory-lock.ts', () => ({ lockHolder: () => 1 }));
 afterEach(() => vi.restoreAllMocks());
 
-const config = { node: 3, nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] } as unknown as Config;
+const config = { node: 3, nodes: [{ id: 1 }, { id: 2 }, { id: 3 }], followers: [] } as unknown as Config;
 
 /** Returns node 3's view of the cluster, with the given maintenance state for node 2. */
 function status(maintenance: string | null): StatusAnswer {

@@ -43,7 +43,9 @@ export async function createRestorePoint(config: Config, name: string, dryRun: b
 }
 
 async function untilCommitted(config: Config, index: number): Promise<void> {
-  const isCommitted = async (): Promise<boolean> =>
-    (await askOwnStatus(config)).nodes.some(({ id, committed }) => id === config.node && (committed ?? -1) >= index);
+  const isCommitted = async (): Promise<boolean> => {
+    const { nodes, followers = [] } = await askOwnStatus(config);
+    return [...nodes, ...followers].some(({ id, committed }) => id === config.node && (committed ?? -1) >= index);
+  };
   await poll(`node ${config.node} commits entry ${index}`, isCommitted, POLL_OPTIONS);
 }

@@ -22,11 +22,10 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
     [name],
   );
   if (rows.length === 0) {
-    const fix =
-      config.nodes.length === 1
-        ? `CREATE DATABASE ${quoteIdentifier(name)};`
-        : `If the cluster has it, run "${commandText('reclone')}". Otherwise remove it from "databases", and run ` +
-          `"${commandText(`import ${shellWord(name)}`)}" on the node that has it, or CREATE DATABASE through a proxy.`;
+    const fix = config.nodes.every(({ id }) => id === config.node)
+      ? `CREATE DATABASE ${quoteIdentifier(name)};`
+      : `If the cluster has it, run "${commandText('reclone')}". Otherwise remove it from "databases", and run ` +
+        `"${commandText(`import ${shellWord(name)}`)}" on the node that has it, or CREATE DATABASE through a proxy.`;
     return [failed(title, 'does not exist', fix)];
   }
   const [{ encoding, allowed }] = rows;

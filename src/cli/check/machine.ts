@@ -2,7 +2,7 @@ import { access, constants, mkdtemp, open, rm, statfs } from 'node:fs/promises';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { dirname, join } from 'node:path';
-import { isWitness, type Config, type NodeConfig } from '../../config/schema.ts';
+import { allNodes, isWitness, type Config, type NodeConfig } from '../../config/schema.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import { missingOptions } from '../../runtime/sockets.ts';
 import { failed, ok, warning } from './result.ts';
@@ -17,7 +17,7 @@ const VOLATILE = new Set([0x0102_1994, 0x8584_58f6]);
 
 /** Runs the checks that do not involve PostgreSQL: TCP keepalive, `data_dir`, and whether the peers are reachable. */
 export async function checkMachine(config: Config): Promise<CheckResult[]> {
-  const others = config.nodes.filter(({ id }) => id !== config.node);
+  const others = allNodes(config).filter(({ id }) => id !== config.node);
   return [checkKeepalive(), await checkDataDir(config.dataDir), ...(await Promise.all(others.map(checkPeer)))];
 }
 

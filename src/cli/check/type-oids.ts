@@ -32,11 +32,14 @@ export async function checkTypeOids(config: Config, file: string): Promise<Check
   const names = differing.slice(0, MAX_NAMED).map(({ object, database }) => `${object} in ${database}`);
   if (differing.length > MAX_NAMED) names.push(`and ${differing.length - MAX_NAMED} more`);
   const verify = commandText('verify');
+  const followers = config.followers.map(({ id }) => `node ${id}`);
   const fix =
     failures.length > 0
       ? `"${verify}" prints the fix when it can read every node.`
       : `First make sure that "${verify}" finds no difference. Then:\n` +
-        [...RECLONE_CAUTIONS, typeOidFix(differing, nodes, playgroundOf(file))].map((step) => `- ${step}`).join('\n');
+        [...RECLONE_CAUTIONS, typeOidFix(differing, nodes, playgroundOf(file), followers)]
+          .map((step) => `- ${step}`)
+          .join('\n');
   return [warning(TITLE, `differ between the nodes for ${names.join(', ')}: ${TYPE_OID_RISK}`, fix)];
 }
 

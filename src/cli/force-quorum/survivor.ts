@@ -4,13 +4,14 @@ import { gidsIn } from '../../commit/core/commit-queue.ts';
 import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
-import type { Config } from '../../config/schema.ts';
+import { isFollower, type Config } from '../../config/schema.ts';
 import { EMPTY } from '../../consensus/core/types.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared, type Prepared } from '../../proxy/operations/prepared.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
 import { readStoredLog, type StoredLog } from '../stored-log.ts';
 import { readStoredProgress } from '../stored-progress.ts';
+import { describeFollower, describeLaterCommits, untilFirstLoss } from './follower.ts';
 import { readPreparedRows, type PreparedRows } from './prepared-rows.ts';
 import type { ServerLog } from './server-log.ts';
 
@@ -79,11 +80,12 @@ export async function examineSurvivor(
     hasCommitted: (index) => progress.has(index),
     prepared: prepared.map(({ gid }) => gid as Gid),
   });
-  const plan = withChoices(isAtTarget ? planned.map(withoutCommit) : planned, wanted);
+  const skipped = state !== undefined && state.lastCommit > progress.highest;
+  const possible = isFollower(config) ? untilFirstLoss(planned, skipped) : planned;
+  const plan = withChoices(isAtTarget ? planned.map(withoutCommit) : possible, wanted);
   const details = await describePrepared(config, new Set(prepared.map(({ database }) => database)));
   // At a target, no transaction is in doubt, so its rows do not matter.
   const rows = isAtTarget ? new Map<string, PreparedRows>() : await readRows(config, prepared, isRestored);
-  const skipped = state !== undefined && state.lastCommit > progress.highest;
   const lacking = entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index));
   // If the log lacks entries that PostgreSQL has committed, a prepared replay may be a duplicate of one of them.
   const certain = plan.filter(
@@ -104,6 +106,7 @@ export async function examineSurvivor(
     lines: isAtTarget
       ? describeTarget(plan, details, progress.highest)
       : [
+          ...(isFollower(config) ? describeFollower(config.node, entries, plan, progress.highest) : []),
           ...(skipped
             ? [`LOST       all commits from entry ${progress.highest + 1} to entry ${state.lastCommit}`]
             : []),
@@ -113,7 +116,7 @@ export async function examineSurvivor(
             ...(rows.get(one.gid)?.lines ?? []).map((line) => ROW_INDENT + line),
           ]),
           ...(plan.length === 0 && !skipped ? [NONE_IN_DOUBT] : []),
-          describeUnknownCommits(config, entries),
+          isFollower(config) ? describeLaterCommits(entries, lastIndex) : describeUnknownCommits(config, entries),
         ],
   };
 }
@@ -130,9 +133,9 @@ export function covers(confirmed: readonly string[], current: readonly string[])
   return expected.sort().join() === after.sort().join();
 }
 
-/** Whether the cluster has only this node, and its decision log lacks entries that PostgreSQL has committed. */
+/** Whether the cluster has no voter but this node, and its decision log lacks entries that PostgreSQL has committed. */
 export async function hasLostOnlyLog(config: Config): Promise<boolean> {
-  if (config.nodes.length > 1) return false;
+  if (config.nodes.length > 1 || isFollower(config)) return false;
   const { highest } = await readStoredProgress(config);
   return highest > (await readStoredLog(config.dataDir)).lastIndex;
 }

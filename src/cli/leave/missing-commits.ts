@@ -2,7 +2,7 @@ import { IdentityFile } from '../../cluster/identity/identity.ts';
 import type { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { LogState } from '../../commit/core/log-state.ts';
 import { firstDatabase } from '../../config/databases.ts';
-import type { Config, NodeConfig } from '../../config/schema.ts';
+import { isFollower, type Config, type NodeConfig } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared } from '../../proxy/operations/prepared.ts';
 import { dataNodes, minimumMembers } from '../../proxy/parts.ts';
@@ -33,6 +33,11 @@ export async function refuseMissingCommits(
     print(`warning: ${problem}`);
     return;
   }
+  if (isFollower(config))
+    throw new Error(
+      `${problem}\nIf the members continue without this follower, use --removed while they run. If they are lost, ` +
+        `run "${commandText('force-quorum')}" first. To accept the loss of commits, use --force.`,
+    );
   throw new Error(
     `${problem}\nStart all proxies, wait until "${commandText('status')}" shows this node as a member without lag, ` +
       `and stop its proxy last. If the other nodes are lost, run "${commandText('force-quorum')}" first. If they ` +
@@ -76,7 +81,7 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
   }
   // Nodes that could not be checked matter only if the other voters form a majority without this node. Otherwise, as in
   // a cluster of two voters, every decided entry is in this node's log.
-  const otherVotes = config.nodes.length - 1 + Number(config.referee !== undefined);
+  const otherVotes = config.nodes.filter(({ id }) => id !== node).length + Number(config.referee !== undefined);
   if (failures.length === 0 || otherVotes < majorityOf(config)) return undefined;
   const unchecked = `could not compare with PostgreSQL on ${failures.join(', ')}`;
   if (isClusterRunning || !wasRequiredMember(config, log, identity.decided))

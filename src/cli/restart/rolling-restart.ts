@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CommandError } from '../../cluster/links/command-channel.ts';
-import { isWitness, type Config } from '../../config/schema.ts';
+import { allNodes, isWitness, type Config } from '../../config/schema.ts';
 import type { NodeState, Part } from '../../features/restart/protocol.ts';
 import { timeLeft, type Print } from '../progress.ts';
 import { isUnreachable, RemoteNode } from './remote-node.ts';
@@ -8,6 +8,8 @@ import { isUnreachable, RemoteNode } from './remote-node.ts';
 export interface RestartOptions {
   /** The nodes to restart. */
   readonly nodes: readonly number[];
+  /** Those of `nodes` that are left out if they cannot be restarted. */
+  readonly optional?: readonly number[];
   readonly proxyOnly: boolean;
   readonly resume: boolean;
   readonly force: boolean;
@@ -30,7 +32,7 @@ export class RollingRestart {
   readonly #config: Config;
   readonly #options: RestartOptions;
   readonly #print: Print;
-  readonly #all: readonly RemoteNode[];
+  #all: readonly RemoteNode[];
   #steps: readonly Step[] = [];
 
   constructor(config: Config, options: RestartOptions, print: Print) {
@@ -38,7 +40,9 @@ export class RollingRestart {
     this.#options = options;
     this.#print = print;
     // All commands open the nodes in the same order, so that one of them gets all.
-    this.#all = config.nodes.map(({ id }) => new RemoteNode(config, id)).sort((a, b) => a.id - b.id);
+    this.#all = allNodes(config)
+      .map(({ id }) => new RemoteNode(config, id))
+      .sort((a, b) => a.id - b.id);
   }
 
   /** Checks everything that can be known beforehand, and prints the order. Changes nothing. */
@@ -46,12 +50,20 @@ export class RollingRestart {
     await this.#excludeOtherCommands();
     const steps: Step[] = [];
     for (const node of this.#all.filter(({ id }) => this.#options.nodes.includes(id)))
-      steps.push(await about(node, () => this.#examine(node)));
+      try {
+        steps.push(await about(node, () => this.#examine(node)));
+      } catch (error) {
+        if (!this.#isOptional(node)) throw error;
+        this.#print(`${(error as Error).message}\nnode ${node.id} is a follower, and is left out`);
+        this.#all = this.#all.filter((one) => one !== node);
+        await node.close();
+      }
     // A node that cannot write goes first, because the others may need its vote. The leader goes last, so that the
-    // leadership moves only once.
+    // leadership moves only once. Only the followers come later, so that none can delay a voter.
+    const isFollower = ({ node }: Step): number => Number(this.#config.followers.some(({ id }) => id === node.id));
     const rank = ({ parts, state }: Step): number =>
       parts.length === 0 ? 0 : state.problems.length > 0 ? 1 : 2 + Number(state.isLeader);
-    this.#steps = steps.sort((a, b) => rank(a) - rank(b));
+    this.#steps = steps.sort((a, b) => isFollower(a) - isFollower(b) || rank(a) - rank(b));
     const due = this.#due;
     if (due.length > 0 && !this.#options.resume) await about(due[0].node, () => this.#untilQuorum(due[0].node));
     if (due.length === 0) this.#print('no node is left to restart');
@@ -89,6 +101,10 @@ export class RollingRestart {
     await Promise.all(this.#all.map((node) => node.close()));
   }
 
+  #isOptional({ id }: RemoteNode): boolean {
+    return this.#options.optional?.includes(id) === true;
+  }
+
   get #due(): Step[] {
     return this.#steps.filter(({ parts }) => parts.length > 0);
   }
@@ -105,7 +121,8 @@ export class RollingRestart {
 
   async #examine(node: RemoteNode): Promise<Step> {
     const { resume, proxyOnly } = this.#options;
-    const state = resume ? await this.#until(node, 'does not answer', () => null) : await node.state();
+    const isAwaited = resume && !this.#isOptional(node);
+    const state = isAwaited ? await this.#until(node, 'does not answer', () => null) : await node.state();
     const hasServer = !proxyOnly && !isWitness({ ...this.#config, node: node.id as Config['node'] });
     const parts: Part[] = resume ? state.due : hasServer ? ['postgres', 'proxy'] : ['proxy'];
     if (parts.length > 0) await node.call('check', parts);

@@ -45,22 +45,26 @@ export interface Pass extends Omit<VerifyOptions, 'waitMs'> {
   readonly equal: Map<string, TableResults>;
   /** The differences that the previous pass has found. The pass replaces them with its own. */
   previous: readonly Difference[];
+  /** The followers that an earlier pass has found too far behind. */
+  readonly behind: Set<string>;
 }
 
 /** How many times in a row a database's comparison is interrupted without progress before the pass fails. */
 const MAX_INTERRUPTIONS = MAX_TABLE_ATTEMPTS + 2;
 
-/** Compares the nodes that can be read. Each other node of a cluster is reported as a difference. */
+/** Compares the nodes that can be read. Each other node of a cluster is a difference, unless it is optional. */
 export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyReport> {
   pass.progress?.('connecting to the nodes');
   const all = await withConfiguredDatabases(given);
-  const { targets, differences, notes } = await findRoutes(all);
+  const { targets, differences, notes } = await findRoutes(all, pass.behind);
   if (all.hasDefaultDatabases === true)
     notes.push(
       'no proxy has reported the setting "databases", so some replicated databases may not have been compared',
     );
+  const followers = all.targets.filter(({ isFollower }) => isFollower === true).map(({ name }) => name);
+  const required = all.targets.filter(({ isOptional }) => isOptional !== true);
   const { common: databases, differences: missing } =
-    targets.length < Math.min(2, all.targets.length)
+    targets.length < Math.min(2, required.length)
       ? { common: [], differences: [] }
       : await compareDatabases({ ...all, targets });
   differences.push(...missing);
@@ -95,10 +99,10 @@ export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyRep
   // Snapshots at different log entries show differences that do not exist.
   const confirmed = confirmedBy(behind === undefined ? pass.previous : [], differences);
   pass.previous = behind === undefined ? differences : [];
-  const cures = fixesFor(confirmed, all.playground);
+  const cures = fixesFor(confirmed, all.playground, followers);
   // While the data differs, the operator must choose the donor, because a reclone discards a node's version.
   if (warnings.length > 0 && differences.length === 0)
-    cures.push(...RECLONE_CAUTIONS, `${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground)}`);
+    cures.push(...RECLONE_CAUTIONS, `${TYPE_OID_RISK}: ${typeOidFix(warnings, types, all.playground, followers)}`);
   if (passwords.length > 0) cures.push(PASSWORD_FIX);
   return {
     same: differences.length === 0,
@@ -111,17 +115,25 @@ export async function compareOnce(given: Targets, pass: Pass): Promise<VerifyRep
   };
 }
 
-async function findRoutes(all: Targets): Promise<{ targets: Target[]; differences: Difference[]; notes: string[] }> {
-  const routes = await Promise.all(all.targets.map((target) => findRoute(target, all.databases[0])));
+async function findRoutes(
+  all: Targets,
+  behind: ReadonlySet<string>,
+): Promise<{ targets: Target[]; differences: Difference[]; notes: string[] }> {
+  const wanted = all.targets.filter(({ name }) => !behind.has(name));
+  const routes = await Promise.all(wanted.map((target) => findRoute(target, all.databases[0])));
   const differences: Difference[] = [];
+  const omitted = (name: string, reason: string): string => `${name} is a follower, and is not compared: ${reason}`;
+  const notes = [...behind].map((name) => omitted(name, 'it did not reach the log entry of the members within --wait'));
   const found = routes.flatMap((route, at) => {
     if (!(route instanceof NodeError)) return [route];
     if (!all.isCluster) throw new Error(route.message, { cause: route });
-    const { name } = all.targets[at];
-    differences.push({ kind: 'connection', object: name, nodes: { [name]: route.reason } });
+    const { name, isOptional = false } = wanted[at];
+    if (isOptional) notes.push(omitted(name, route.reason));
+    else differences.push({ kind: 'connection', object: name, nodes: { [name]: route.reason } });
     return [];
   });
-  return { targets: found.map(({ target }) => target), differences, notes: found.flatMap(({ note }) => note ?? []) };
+  notes.push(...found.flatMap(({ note }) => note ?? []));
+  return { targets: found.map(({ target }) => target), differences, notes };
 }
 
 async function throttle(nodes: readonly NodeReader[], rate: number): Promise<void> {

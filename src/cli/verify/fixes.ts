@@ -4,9 +4,13 @@ import { commandText, shellWord } from '../../runtime/command-text.ts';
 
 /**
  * Returns advice on how to fix the differences. `verify` repairs nothing itself, because it cannot know which
- * node is right, and a repair could destroy valid rows that exist only on one node.
+ * node is right, and a repair could destroy valid rows that exist only on one node. `followers` cannot supply data.
  */
-export function fixesFor(differences: readonly Difference[], playground?: string): string[] {
+export function fixesFor(
+  differences: readonly Difference[],
+  playground?: string,
+  followers: readonly string[] = [],
+): string[] {
   const of = (...kinds: Difference['kind'][]): Difference[] => differences.filter(({ kind }) => kinds.includes(kind));
   const where = (found: readonly Difference[]): string => listed(found.flatMap(({ nodes }) => Object.keys(nodes)));
   if (of('connection').length > 0)
@@ -25,7 +29,7 @@ export function fixesFor(differences: readonly Difference[], playground?: string
         'repair anything',
     ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
-  const fixes = contents.length === 0 ? [] : contentFixes(contents, playground);
+  const fixes = contents.length === 0 ? [] : contentFixes(contents, playground, followers);
   if (prepared.length > 0)
     fixes.push(
       `${where(prepared)}: a running proxy finishes its prepared transactions, and "pgmm status" shows what they ` +
@@ -42,14 +46,23 @@ export function fixesFor(differences: readonly Difference[], playground?: string
  * operator must choose. The version that most nodes have can be the wrong one, because a valid change that failed to
  * replicate exists on only one node.
  */
-function contentFixes(differences: readonly Difference[], playground?: string): string[] {
+function contentFixes(
+  differences: readonly Difference[],
+  playground: string | undefined,
+  followers: readonly string[],
+): string[] {
   const keep = (group: readonly string[]): string => {
     const others = nodesOf(differences).filter((one) => !group.includes(one));
     return `to keep the data of ${listed(group)}: ${recloneSteps(others, group[0], playground)}`;
   };
+  // A group lists its members first.
+  const versions = (objects: readonly Difference[]): string[][] =>
+    groupAlike(objects).filter(([first]) => !followers.includes(first));
+  const all = versions(differences);
+  if (all.length === 1) return [`only followers differ from the members; ${keep(all[0])}`];
   // `pgmm repair` copies only rows, so it needs the same schema on all nodes.
   const repairs = differences.every(({ kind }) => kind === 'data')
-    ? differences.flatMap((one) => repairFixes(one, playground))
+    ? differences.flatMap((one) => repairFixes(one, versions([one]), playground))
     : [];
   return [
     'decide from the differences which nodes have the correct data; a majority can be wrong. Writes through another ' +
@@ -57,15 +70,15 @@ function contentFixes(differences: readonly Difference[], playground?: string): 
     ...repairs,
     ...(repairs.length > 0 ? ['add --dry-run to preview a repair; the alternative is to copy all databases:'] : []),
     'save any data that only the other nodes have, and write it through a proxy after one of the following',
-    ...groupAlike(differences).map(keep),
+    ...all.map(keep),
   ];
 }
 
-/** Returns one `pgmm repair` command for each version of a table. */
-function repairFixes({ database, table, nodes }: Difference, playground?: string): string[] {
-  if (database === undefined || table === undefined) return [];
+/** Returns one `pgmm repair` command for each version of a table that members have. */
+function repairFixes({ database, table }: Difference, versions: readonly string[][], playground?: string): string[] {
+  if (database === undefined || table === undefined || versions.length < 2) return [];
   const sudo = playground === undefined ? 'sudo ' : '';
-  return groupAlike([{ nodes }]).map((group) => {
+  return versions.map((group) => {
     const id = idOf(group[0]);
     const words = `repair --database ${shellWord(database)} --table ${shellWord(table)} --from ${id}`;
     return `to keep ${table} as on ${listed(group)}, run: ${sudo}${commandText(words, configOf(id, playground))}`;

@@ -74,12 +74,12 @@ export async function readList<Name extends keyof Lists>({ ask }: NodeReader, li
 /** The way in which a node can be read, with a note if that is not its proxy; or why it cannot be read. */
 export type Route = { readonly target: Target; readonly note?: string } | NodeError;
 
-/** Tries the node's proxy, and then a direct connection. */
+/** Tries the node's proxy, and then a direct connection, unless the node is optional. */
 export async function findRoute(target: Target, database: string): Promise<Route> {
   const attempt = (way: Target): Promise<NodeError | undefined> =>
     withReader(way, database, () => Promise.resolve(undefined)).catch((error: unknown) => error as NodeError);
   const first = await attempt(target);
-  if (first === undefined || target.proxy === undefined) return first ?? { target };
+  if (first === undefined || target.proxy === undefined || target.isOptional === true) return first ?? { target };
   const direct = { ...target, proxy: undefined };
   const second = await attempt(direct);
   if (second === undefined) return { target: direct, note: `${target.name} is read directly: ${first.reason}` };

@@ -6,12 +6,15 @@ import { VERIFY_SERVICE } from '../../features/comparison/verify/service.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';
-import { isWitness, type Config } from '../../config/schema.ts';
+import { allNodes, isWitness, type Config } from '../../config/schema.ts';
 import { openNodeService } from '../node-service.ts';
 
 /** A PostgreSQL server to compare, and the two ways to reach it. */
 export interface Target {
   readonly name: string;
+  readonly isFollower?: boolean;
+  /** Whether the node is left out if its proxy does not answer, or if it is too far behind. */
+  readonly isOptional?: boolean;
   /** Opens the VerifyService of the node's proxy. Without this function, the server is read directly. */
   readonly proxy?: (() => Promise<CommandService>) | undefined;
   /** Returns the settings for a direct connection. Throws if the server's address is unknown. */
@@ -46,12 +49,14 @@ export function targetsOfConfig(file: string): Targets {
 /** Milliseconds to wait for another node's server. A firewall that drops the connection must not cause a long delay. */
 const CONNECT_TIMEOUT = 3000;
 
-/** Returns all data nodes of a configuration, which is from `file`. */
+/** Returns all data nodes and then the followers of a configuration, which is from `file`. */
 export function targetsOfNodes(config: Config, file: string): Target[] {
-  return config.nodes
+  return allNodes(config)
     .filter(({ witness }) => !witness)
-    .map(({ id, postgres }): Target => ({
+    .map(({ id, postgres, follower }): Target => ({
       name: `node ${id}`,
+      isFollower: follower,
+      isOptional: follower && id !== config.node,
       proxy: () => openNodeService(config, id, VERIFY_SERVICE),
       connection: (database) => {
         if (id === config.node) return clientConfig(config.postgres, database);
@@ -70,16 +75,19 @@ export function playgroundOf(file: string): string | undefined {
 
 interface Playground {
   readonly nodes: readonly { readonly id: number; readonly uri: string; readonly postgresPort: number }[];
+  readonly followers?: Playground['nodes'];
 }
 
 /** The nodes of a playground of `pgmm dev`. Each is reached through its own proxy, so partitions do not matter. */
 export function targetsOfPlayground(dir: string): Targets {
-  const { nodes } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Playground;
-  const targets = nodes.map(({ id, uri, postgresPort }): Target => {
+  const { nodes, followers = [] } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Playground;
+  const targets = [...nodes, ...followers].map(({ id, uri, postgresPort }, at): Target => {
     const url = new URL(uri);
     url.port = String(postgresPort);
     return {
       name: `node ${id}`,
+      isFollower: at >= nodes.length,
+      isOptional: at >= nodes.length,
       proxy: () => openNodeService(loadConfig(join(dir, `node${id}`, 'pgmm.yaml')), id, VERIFY_SERVICE),
       connection: (database) => byUri(withDatabase(url, database)),
     };

@@ -41,15 +41,21 @@ export function compareTypeOids(database: string, nodes: readonly NodeTypes[]): 
 }
 
 /**
- * Returns the fewest reclones that give all nodes the same type OIDs. The donor has the oldest major version, because
+ * Returns the fewest reclones that give all nodes the same type OIDs. The donor is the member with the oldest major version, because
  * no server can load a copy from a newer version. The applications move to the donor first, because a pool would keep
  * a recloned node's former OIDs.
  */
-export function typeOidFix(warnings: readonly Warning[], nodes: readonly NodeTypes[], playground?: string): string {
+export function typeOidFix(
+  warnings: readonly Warning[],
+  nodes: readonly NodeTypes[],
+  playground?: string,
+  followers: readonly string[] = [],
+): string {
   const groups = groupAlike(warnings);
+  const isFollower = (node: string): number => Number(followers.includes(node));
   const [donor] = nodes
     .map(({ node, major }) => ({ node, major, others: groups.filter((group) => !group.includes(node)).flat() }))
-    .sort((a, b) => a.major - b.major || a.others.length - b.others.length);
+    .sort((a, b) => isFollower(a.node) - isFollower(b.node) || a.major - b.major || a.others.length - b.others.length);
   const reclones = recloneSteps(donor.others, donor.node, playground);
   return `restart the applications with connections to ${donor.node} only, then ${reclones}, then use all nodes again`;
 }

@@ -5,7 +5,7 @@ import type { ClusterStatus } from '../../admin/status.ts';
 import { otherVotes } from '../../admin/votes.ts';
 import type { CommandService } from '../../cluster/links/command-channel.ts';
 import type { CommandLinks } from '../../cluster/links/command-links.ts';
-import { isWitness, type Config } from '../../config/schema.ts';
+import { isFollower, isWitness, type Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { plural } from '../../runtime/plural.ts';
 import { operation } from '../comparison/verify/service.ts';
@@ -37,7 +37,7 @@ export interface RestartNode {
   /** A witness has no clients. */
   readonly clients?: {
     drain(isWanted: boolean): void;
-    whyUnwritable(): string | undefined;
+    whyNotReady(): string | undefined;
   };
 }
 
@@ -133,7 +133,7 @@ class RestartService implements CommandService {
         problems.push(`its PostgreSQL does not answer: ${(error as Error).message}`);
       }
     const status = this.#node.status();
-    const unfit = clients?.whyUnwritable() ?? status.voiceless ?? (status.leader === null ? 'it has no leader' : null);
+    const unfit = clients?.whyNotReady() ?? status.voiceless ?? (status.leader === null ? 'it has no leader' : null);
     return {
       isLeader: status.role === 'leader',
       due,
@@ -146,6 +146,7 @@ class RestartService implements CommandService {
   }
 
   #shortfall(status: ClusterStatus): string | null {
+    if (isFollower(this.#node.config)) return null;
     const { votes, missing } = otherVotes(status);
     const voters = 1 + votes + missing.length;
     const majority = Math.floor(voters / 2) + 1;

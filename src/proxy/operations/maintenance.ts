@@ -24,7 +24,7 @@ export interface MaintenanceOptions {
     readonly session: Pick<Config['session'], 'drainDelay' | 'drainTimeout'>;
   };
   readonly listener: () => Pick<Listener, 'drain' | 'sessions'>;
-  /** Whether this node's sessions can write, and the cluster has another member to which they can move. */
+  /** Whether this node's sessions can work, and the cluster has another member to which they can move. */
   readonly canMoveClients: () => boolean;
   readonly keepOut: (isKeptOut: boolean) => void;
   readonly log: Logger;

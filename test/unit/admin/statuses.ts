@@ -1,4 +1,4 @@
-import type { ClusterStatus, NodeStatus } from '../../../src/admin/status.ts';
+import type { ClusterStatus, FollowerStatus, NodeStatus } from '../../../src/admin/status.ts';
 import { DEFAULT_CONFIG_FILE } from '../../../src/runtime/command-text.ts';
 
 export const node = (id: number, change: Partial<NodeStatus> = {}): NodeStatus => ({
@@ -42,5 +42,27 @@ export const HEALTHY: ClusterStatus = {
   startedAt: '2025-01-01T00:00:00.000Z',
   configFile: DEFAULT_CONFIG_FILE,
   observed: { uptimeMs: 60_000, heartbeatTimeoutMs: 2000, peers: [] },
+};
+
+export const follower = (id: number, change: Partial<FollowerStatus> = {}): FollowerStatus => ({
+  id,
+  reachable: true,
+  ready: true,
+  committed: 7,
+  lag: 2,
+  lagMs: 12,
+  client: null,
+  ...change,
+});
+
+/** The status of follower 4 beside three members. */
+export const FOLLOWING: ClusterStatus = {
+  ...HEALTHY,
+  node: 4,
+  role: 'follower',
+  writable: false,
+  reasons: ['it is a follower'],
+  notFollowing: [],
+  followers: [follower(4)],
 };
 export const REFUSES = { writable: false, reasons: ['something'] };

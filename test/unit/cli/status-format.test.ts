@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import type { ClusterStatus } from '../../../src/admin/status.ts';
 import { diagnose } from '../../../src/admin/diagnosis/diagnose.ts';
 import { formatStatus as format } from '../../../src/cli/status/format.ts';
-import { HEALTHY } from '../admin/statuses.ts';
+import { follower, FOLLOWING, HEALTHY } from '../admin/statuses.ts';
 
 const formatStatus = (status: ClusterStatus): string[] => format({ ...status, findings: diagnose(status) });
 
@@ -63,4 +63,27 @@ it('shows the progress of large transactions', () => {
     '  large          transaction 750 (database app): decoding, 50 MB; 9 MB of WAL to read',
     '  large          transaction g (database app): sending, 50 MB; node 2 has 20 MB',
   ]);
+});
+
+it('lists the followers with their lag, outside the headcount', () => {
+  const followers = [
+    follower(4),
+    follower(5, { ready: false, lagMs: 90_000 }),
+    follower(6, { reachable: false, ready: false, lagMs: null }),
+  ];
+  const text = formatStatus({ ...STATUS, role: 'follower', followers }).join('\n');
+  expect(text).toContain('(1 of 1 node): accepts writes\n  decision log   voter, term 4');
+  expect(text).toMatch(/ 4 +follower, ready +- +yes +7 +2 \(12 ms\) /);
+  expect(text).toMatch(/ 5 +follower, not ready +- +yes +7 +2 \(90 s\) /);
+  expect(text).toMatch(/ 6 +follower +- +no +\? +\? /);
+});
+
+it('says that the node is a follower, and why it is not ready', () => {
+  expect(formatStatus(FOLLOWING).slice(0, 2)).toEqual([
+    'node 4 of cluster "dev" (3 of 3 nodes): is a follower, and serves reads',
+    '  decision log   no vote, term 4, node 1 leads; 9 entries decided',
+  ]);
+  expect(formatStatus({ ...FOLLOWING, notFollowing: ['its lag exceeds follower.max_lag'] })[0]).toMatch(
+    /is a follower, and is not ready for readers: The data of follower 4 may be too old$/,
+  );
 });
