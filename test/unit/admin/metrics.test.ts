@@ -35,6 +35,8 @@ describe('metrics', () => {
         'pgmm_event_loop_lag_seconds',
         'pgmm_exclusions_total',
         'pgmm_finding',
+        'pgmm_follower_lag_seconds',
+        'pgmm_follower_ready',
       ],
       ...[
         'pgmm_group_transactions',
