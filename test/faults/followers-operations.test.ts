@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { askStatus } from '../../src/cli/status/ask.ts';
@@ -27,7 +28,8 @@ describe("the operator's commands with a follower", { timeout: 120_000 }, () => 
   }
 
   async function untilEqual(): Promise<void> {
-    await expect.poll(() => ids(follower), { timeout: 30_000 }).toEqual(await ids(member));
+    const wanted = await ids(member);
+    await waitFor('node 2 has the same rows', async () => isDeepStrictEqual(await ids(follower), wanted));
   }
 
   /** Stops the follower's replay with a reader, whose connection the caller must end. */
