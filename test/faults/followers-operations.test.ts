@@ -79,7 +79,10 @@ describe("the operator's commands with a follower", { timeout: 120_000 }, () => 
       expect(await machine.values(ready)).toEqual([2]);
     }
     expect(await follower.pgmm('status')).toContain('is a follower, and serves reads');
-    expect(await follower.pgmm('check')).toMatch(/diagnosis +no findings/);
+    // The check fails if data_dir is in memory.
+    const checked = await follower.pgmm('check').catch(String);
+    expect(checked).toMatch(/diagnosis +no findings/);
+    expect(checked).not.toMatch(/^FAILED {3}(?!data_dir)/m);
   });
 
   it('compares the follower under writes, which it does not log as a catch-up', async () => {
@@ -143,7 +146,7 @@ describe("the operator's commands with a follower", { timeout: 120_000 }, () => 
     expect(await member.pgmm('restart', '--proxy-only', '--dry-run')).toMatch(/order: node 1 .*, node 2 /);
     expect(await member.pgmm('restart', '--proxy-only', '2')).toContain('restarted node 2');
     await follower.stopProxy();
-    await expect.poll(() => codesOn(member), { timeout: 30_000 }).toEqual(['follower-absent']);
+    await expect.poll(() => codesOn(member)).toEqual(['follower-absent']);
     expect(await member.pgmm('restart', '--proxy-only', '--dry-run')).toMatch(/left out\norder: node 1 [^,]*$/);
     await expect(member.pgmm('restart', '--dry-run', '2')).rejects.toThrow('could not connect');
     expect(await member.pgmm('verify')).toContain('node 2 is a follower, and is not compared');
@@ -186,19 +189,19 @@ describe("the operator's commands with a follower", { timeout: 120_000 }, () => 
     const { committed } = (await askStatus(member.admin)).log;
     await waitFor('node 2 has the log', async () => (await askStatus(follower.admin)).log.committed >= committed);
     await member.stopProxy('SIGKILL');
-    await expect.poll(() => codesOn(follower), { timeout: 30_000 }).toContain('follower-cut-off');
+    await expect.poll(() => codesOn(follower)).toContain('follower-cut-off');
     expect(await follower.pgmm('force-quorum', '--dry-run')).toContain('have acknowledged may be lost');
     await follower.stopProxy('SIGKILL');
     await reader.end();
 
     const output = await follower.pgmm('force-quorum', '--confirm', name);
-    expect(output).toMatch(/its data ends at log entry \d+ of 20.*the members may have made later commits/s);
+    expect(output).toMatch(/its data ends at log entry \d+ of 20.*it lacks \d+ commits.*may have made later commits/s);
     await startAll([follower]);
     expect(await ids(follower)).toEqual(kept);
     const [next] = await follower.values('INSERT INTO t DEFAULT VALUES RETURNING id');
     expect(next).toBeGreaterThan(kept.at(-1) as number);
     expect(await codesOn(follower)).toEqual([]);
     await member.startProxy();
-    await expect.poll(() => codesOn(member), { timeout: 30_000 }).toEqual(['fenced']);
+    await expect.poll(() => codesOn(member)).toEqual(['fenced']);
   });
 });

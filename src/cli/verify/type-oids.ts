@@ -41,9 +41,9 @@ export function compareTypeOids(database: string, nodes: readonly NodeTypes[]): 
 }
 
 /**
- * Returns the fewest reclones that give all nodes the same type OIDs. The donor is the member with the oldest major version, because
- * no server can load a copy from a newer version. The applications move to the donor first, because a pool would keep
- * a recloned node's former OIDs.
+ * Returns the fewest reclones that give all nodes the same type OIDs. The donor is the member with the oldest major
+ * version, because no server can load a copy from a newer version. The applications move to the donor first, because a
+ * pool would keep a recloned node's former OIDs.
  */
 export function typeOidFix(
   warnings: readonly Warning[],

@@ -22,7 +22,8 @@ describe('the fix that verify suggests', () => {
   it('never copies from a follower', () => {
     const table = (...values: string[]): Difference => ({ ...differing('data', ...values), database: 'd', table: 't' });
     expect(fixesFor([table('a', 'a', 'b')], undefined, ['node 3'])).toEqual([
-      'only followers differ from the members; to keep the data of node 1, node 2: on node 3 run "pgmm reclone --from 1 --wait"',
+      'only followers differ from the members; to keep the data of node 1, node 2: ' +
+        'on node 3 run "pgmm reclone --from 1 --wait"',
     ]);
     const fixes = fixesFor([table('a', 'b', 'c')], undefined, ['node 3']).join('\n');
     expect(fixes).toContain('--table t --from 2');
