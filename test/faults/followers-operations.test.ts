@@ -193,9 +193,13 @@ describe("the operator's commands with a follower", { timeout: 120_000 }, () => 
     expect(await follower.pgmm('force-quorum', '--dry-run')).toContain('have acknowledged may be lost');
     await follower.stopProxy('SIGKILL');
     await reader.end();
+    // The blocked replay can still prepare its transaction, which would change the plan.
+    const sessions = `SELECT pid FROM pg_stat_activity
+      WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()`;
+    await expect.poll(() => follower.values(sessions, { direct: true })).toEqual([]);
 
     const output = await follower.pgmm('force-quorum', '--confirm', name);
-    expect(output).toMatch(/its data ends at log entry \d+ of 20.*it lacks \d+ commits.*may have made later commits/s);
+    expect(output).toMatch(/its data ends at log entry \d+ of 20.*it lacks [12] commit.*may have made later commits/s);
     await startAll([follower]);
     expect(await ids(follower)).toEqual(kept);
     const [next] = await follower.values('INSERT INTO t DEFAULT VALUES RETURNING id');
