@@ -17,6 +17,7 @@ export type Blocker =
       readonly pid: number;
       readonly precedence?: Gid | undefined;
       readonly isAwaited?: boolean;
+      readonly isBackground?: boolean;
     }
   | { readonly type: 'transaction'; readonly gid: Gid; readonly between: readonly number[] };
 

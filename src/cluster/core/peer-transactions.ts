@@ -100,7 +100,7 @@ export class PeerTransactions {
         else this.#node.emit(effect);
         return;
       case 'overrule-backend':
-        if (following === undefined) this.#node.emit(effect);
+        if (following === undefined || effect.isBackground === true) this.#node.emit(effect);
         else if (following.isReplayOverdue) this.#node.emit({ ...effect, error: CONFLICT_WITH_REPLAY });
         return;
       case 'rollback-prepared':

@@ -96,6 +96,8 @@ export type Holder =
        * COMMIT of the replayed transaction.
        */
       readonly isAwaited?: boolean;
+      /** True for the work of the proxy or of PostgreSQL itself, which a follower aborts without delay. */
+      readonly isBackground?: boolean;
     }
   /** A transaction of this cluster that is prepared here, or is being replayed here. */
   | {
@@ -113,7 +115,13 @@ export type ParticipantEffect =
   | { readonly type: 'vote'; readonly to: NodeId; readonly gid: Gid; readonly error?: ErrorReport | undefined }
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
   /** Abort this backend's transaction with `error`, because it has lost a conflict with a replay. */
-  | { readonly type: 'overrule-backend'; readonly pid: number; readonly database: string; readonly error: ErrorReport }
+  | {
+      readonly type: 'overrule-backend';
+      readonly pid: number;
+      readonly database: string;
+      readonly error: ErrorReport;
+      readonly isBackground?: boolean;
+    }
   /** Report to the origin that the replay is waiting for a backend's lock, typically a table lock. */
   | { readonly type: 'awaits'; readonly to: NodeId; readonly gid: Gid }
   /** Abort a local transaction, because it blocks a transaction that the log has committed. */
@@ -488,7 +496,7 @@ export class Participant {
         t.cancelReason = { type: 'vote', error: reports.lostConflict(holder.precedence!, precedence, table) };
         return this.#emit({ type: 'cancel-apply', gid: t.gid });
       }
-      return this.#abortBackend(t, holder.pid, table);
+      return this.#abortBackend(t, holder.pid, table, holder.isBackground);
     }
     const unit = this.#view.unitOf(holder.gid);
     const other = parseGid(unit);
@@ -542,8 +550,9 @@ export class Participant {
     this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
   }
 
-  #abortBackend({ gid, gidParts, database }: RemoteTransaction, pid: number, table: string | undefined): void {
-    this.#emit({ type: 'overrule-backend', pid, database, error: reports.lostConflict(gid, gidParts, table) });
+  #abortBackend(t: RemoteTransaction, pid: number, table: string | undefined, isBackground = false): void {
+    const error = reports.lostConflict(t.gid, t.gidParts, table);
+    this.#emit({ type: 'overrule-backend', pid, database: t.database, error, ...(isBackground && { isBackground }) });
   }
 
   /** Whether the transaction's outcome is already fixed, so that it will release its locks without intervention. */

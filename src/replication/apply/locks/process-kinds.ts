@@ -1,4 +1,5 @@
 import type { ControlClient } from '../../../postgres/control-client.ts';
+import type { ConflictVictim } from '../../../ports/conflicts.ts';
 import { APPLICATION_NAME } from '../../commit/origins.ts';
 
 /**
@@ -25,6 +26,12 @@ export const REPAIR_WRITER = `${APPLICATION_NAME} repair writer`;
 
 /** The application_name of the sessions that allocate sequence values. */
 export const SEQUENCE_WRITER = `${APPLICATION_NAME} sequences`;
+
+/** Whether a backend works for the proxy or for PostgreSQL itself, and not for a client or a command. */
+export function isBackground(session: ConflictVictim | undefined, kind: ProcessKind | undefined): boolean {
+  if (session !== undefined) return session.isClient !== true;
+  return kind === 'server' || kind === 'proxy' || kind === 'sequences';
+}
 
 /** An SQL expression for the ProcessKind of the pg_stat_activity row with alias `a`. */
 export const PROCESS_KIND = `CASE

@@ -5,11 +5,11 @@ import type { Logger } from '../../../runtime/log.ts';
 import { Lifecycle } from '../../../runtime/lifecycle.ts';
 import type { ConflictVictim } from '../../../ports/conflicts.ts';
 import { PREPARED_PID } from '../../../ports/migrations.ts';
-import type { ReplicaEvents } from '../../events.ts';
+import type { Blocker, ReplicaEvents } from '../../events.ts';
 import type { Blocked } from './blockers.ts';
 import type { DatabaseReplica } from '../../database-replica.ts';
 import type { ContendedTable } from './hot-rows.ts';
-import type { ProcessKind } from './process-kinds.ts';
+import { isBackground, type ProcessKind } from './process-kinds.ts';
 
 export interface ReplayWatchOptions {
   /** Milliseconds after which an unfinished replay is checked for lock waits. */
@@ -190,6 +190,10 @@ export class ReplayWatch {
     return isLeased(gid, Date.now()) || (victim(pid)?.usesLease === true && victim(pid)?.precedence === undefined);
   }
 
+  #backend(pid: number, isAwaited: boolean, kinds: Kinds): Blocker {
+    return { type: 'backend', pid, isAwaited, isBackground: isBackground(this.#options.victim(pid), kinds.get(pid)) };
+  }
+
   #report(gid: Gid, { holder, between, table, isTableLock }: Blocked, database: DatabaseReplica, kinds: Kinds): void {
     const { events, victim } = this.#options;
     const other =
@@ -217,7 +221,7 @@ export class ReplayWatch {
     const users = pids.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (isTableLock && users.length > 0 && users.every((pid) => this.#awaits(gid, pid, kinds))) {
       database.pool.markWaiting(gid);
-      for (const pid of users) events.blocked(gid, { type: 'backend', pid, isAwaited: true }, table);
+      for (const pid of users) events.blocked(gid, this.#backend(pid, true, kinds), table);
       if (other !== undefined) events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
       return;
     }
@@ -231,7 +235,7 @@ export class ReplayWatch {
     const reportBackend = (pid: number): void => {
       const isAwaited = isOfServer(pid, kinds);
       if (isAwaited) database.pool.markWaiting(gid);
-      events.blocked(gid, { type: 'backend', pid, isAwaited }, table);
+      events.blocked(gid, this.#backend(pid, isAwaited, kinds), table);
     };
     const clients = between.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (other === undefined) {
