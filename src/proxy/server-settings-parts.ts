@@ -46,7 +46,7 @@ export function createServerSettings(
     onChanged,
     log,
     isServerUp: () => replica.isUp,
-    isWritable: () => commits.isWritable,
+    isCurrent: () => commits.isCurrent,
     committed: () => node.core.committed,
     needs: () => ({
       ...requiredResources(config, Math.max(0, replica.databases.length - namedDatabases(config).length)),

@@ -10,7 +10,7 @@ import { ControlClient } from '../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import { localServer, type JobParts } from './job-parts.ts';
-import { otherNodes } from './parts.ts';
+import { othersWithData } from './parts.ts';
 
 export interface VacuumParts {
   readonly ofPeers: PeerVacuums;
@@ -36,11 +36,11 @@ export function createVacuum(
   const pending = new PendingAnalyses({
     ...sessions,
     control: (key) => replica.database(key)?.control,
-    isMember: () => node.core.logState.members.has(config.node),
+    mayWork: () => commits.isFollower || node.core.logState.members.has(config.node),
     log,
   });
   const options: ClusterVacuumOptions = {
-    peers: () => (node.core.logState.version >= SINCE_0_11 ? otherNodes(config) : []),
+    peers: () => (node.core.logState.version >= SINCE_0_11 ? othersWithData(config) : []),
     isMember: (id) => node.core.logState.members.has(id),
     refusal: (key) => commits.refusal(key),
     committed,

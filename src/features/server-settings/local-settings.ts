@@ -44,7 +44,8 @@ interface Options {
   /** Runs the tasks one at a time, on a connection to the first database. */
   readonly withServer: <Result>(task: (client: ControlClient) => Promise<Result>) => Promise<Result>;
   readonly isServerUp: () => boolean;
-  readonly isWritable: () => boolean;
+  /** Whether this node accepts writes, or is a follower that has caught up. */
+  readonly isCurrent: () => boolean;
   readonly committed: () => number;
   readonly needs: () => Needs;
   /** Called when the server's settings may have changed. */
@@ -82,7 +83,7 @@ const COMMIT_WAIT = 10_000;
 export class LocalSettings implements CommandService {
   readonly #options: Options;
   #dueAt = 0;
-  #wasWritable = false;
+  #wasCurrent = false;
   #isPolling = false;
   /** The recorded changes that this server cannot store, each with the reason. */
   #refused = new Map<string, string>();
@@ -100,13 +101,13 @@ export class LocalSettings implements CommandService {
 
   /** Call this periodically. It uses the server only if there may be a change to store. */
   poll(): void {
-    const { isServerUp, isWritable, onChanged, log } = this.#options;
-    if (isWritable() && !this.#wasWritable) {
+    const { isServerUp, isCurrent, onChanged, log } = this.#options;
+    if (isCurrent() && !this.#wasCurrent) {
       // The server may have been restarted, and a change of this node whose outcome was unknown may have committed.
       this.#dueAt = 0;
       onChanged();
     }
-    this.#wasWritable = isWritable();
+    this.#wasCurrent = isCurrent();
     if (this.#isPolling || performance.now() < this.#dueAt || !isServerUp()) return;
     [this.#isPolling, this.#dueAt] = [true, Infinity];
     void this.#storeAll()

@@ -29,7 +29,9 @@ const TIMED_OUT = new PgError('57014', 'canceling statement due to statement tim
 const IS_OF_NODE = /^(?:08|53|57P|55000|40P01|42601|42704)/;
 
 export interface ClusterVacuumOptions {
-  /** The other data nodes. Empty while some of them have a version that does not know these requests. */
+  /**
+   * The other data nodes and the followers. Empty while some of them have a version that does not know these requests.
+   */
   readonly peers: () => readonly NodeId[];
   readonly isMember: (node: NodeId) => boolean;
   /** Returns the error with which this node refuses writes, if it does. */

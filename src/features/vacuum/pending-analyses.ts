@@ -36,7 +36,8 @@ interface Current {
 interface Options extends VacuumSessionOptions {
   /** Returns a connection for short queries, or undefined if the database is not open. */
   readonly control: (database: string) => Pick<ControlClient, 'ask'> | undefined;
-  readonly isMember: () => boolean;
+  /** False while this node is catching up in order to become a member, which must not take longer than necessary. */
+  readonly mayWork: () => boolean;
   readonly log: Logger;
 }
 
@@ -85,7 +86,7 @@ export class PendingAnalyses {
   }
 
   async #run(): Promise<void> {
-    if (!this.#options.isMember()) {
+    if (!this.#options.mayWork()) {
       await this.#lifecycle.sleep(RETRY_DELAY);
       return;
     }
