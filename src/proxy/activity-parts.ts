@@ -14,7 +14,7 @@ import type { LocalReplica } from '../replication/local-replica.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Listener } from '../session/frontend/listener.ts';
 import type { JobParts } from './job-parts.ts';
-import { dataNodes } from './parts.ts';
+import { dataNodes, othersWithData } from './parts.ts';
 import { createVacuum, type VacuumParts } from './vacuum-parts.ts';
 
 export interface ActivityParts {
@@ -34,11 +34,11 @@ export function createActivity(
 ): ActivityParts {
   const { node, commits, databases, log, links, replica } = parts;
   const self = config.node;
-  const nodes = (): NodeId[] => dataNodes(config).map(({ id }) => id);
+  // Like a hot standby, a follower lists and signals only its own sessions.
+  const nodes = (): NodeId[] => (commits.isFollower ? [self] : dataNodes(config).map(({ id }) => id));
   const send = (to: NodeId, message: PeerMessage): boolean => links.send(to, message);
   const isMember = (id: NodeId): boolean => node.core.logState.members.has(id);
   const knowsNewActions = (): boolean => node.core.logState.version >= SINCE_0_11;
-  const peers = (): NodeId[] => nodes().filter((id) => id !== self);
   const connection = new SharedConnection((key) =>
     connect(config, databases.nameOf(key), `${APPLICATION_NAME} activity`),
   );
@@ -60,7 +60,7 @@ export function createActivity(
     send,
     connection,
     waits,
-    reload,
+    reload: commits.isFollower ? () => Promise.resolve() : reload,
     log,
     vacuum: (database, command) => vacuum.ofPeers.request(database, command),
   });
@@ -74,5 +74,7 @@ export function createActivity(
     vacuum.pending.poll(database);
     views.add(database);
   };
-  return { cancels: new Cancels({ peers, send, cancelHere, log }), activity, vacuum, views, poll };
+  const isAwaited = (id: NodeId): boolean => commits.isFollower || nodes().includes(id);
+  const cancels = new Cancels({ peers: () => othersWithData(config), isAwaited, send, cancelHere, log });
+  return { cancels, activity, vacuum, views, poll };
 }

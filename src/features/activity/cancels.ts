@@ -10,8 +10,10 @@ const ANSWER_TIMEOUT = 5000;
 const WARNING_INTERVAL = 60_000;
 
 interface Options {
-  /** The other data nodes. */
+  /** The other data nodes and followers. */
   readonly peers: () => readonly NodeId[];
+  /** Whether the client waits for a node's answer. A member's client never waits for a follower. */
+  readonly isAwaited: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: CancelMessage) => boolean;
   /** Resolves to false if no session of this node has the process ID and the key. */
   readonly cancelHere: (pid: number, key: Buffer) => Promise<boolean>;
@@ -36,8 +38,10 @@ export class Cancels {
       return Promise.resolve(false);
     }
     return new Promise((resolve) => {
-      const asked = this.#options.peers().map(async (node) => {
-        if (await this.#ask(node, pid, key)) resolve(true);
+      const { peers, isAwaited } = this.#options;
+      const asked = peers().flatMap((node) => {
+        const answered = this.#ask(node, pid, key).then((isFound) => (isFound ? resolve(true) : undefined));
+        return isAwaited(node) ? [answered] : [];
       });
       void Promise.all(asked).then(() => resolve(false));
     });
@@ -57,11 +61,11 @@ export class Cancels {
   }
 
   async #ask(node: NodeId, pid: number, key: Buffer): Promise<boolean> {
-    const { send } = this.#options;
+    const { send, isAwaited } = this.#options;
     try {
       return await this.#requests.ask(node, ANSWER_TIMEOUT, (id) => send(node, { t: 'cancel', id, pid, key }));
     } catch (error) {
-      this.#warn((error as Error).message);
+      if (isAwaited(node)) this.#warn((error as Error).message);
       return false;
     }
   }
