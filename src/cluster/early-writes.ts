@@ -25,8 +25,9 @@ export interface EarlyWritesOptions {
   readonly directory: string;
   /** Whether the configuration lists no other node with data when the proxy starts. */
   readonly startsAlone: boolean;
+  /** Whether another member or a follower has data. */
   readonly hasOtherMember: () => boolean;
-  /** Returns the copy mark of each other member, or 0 for a member that has none. */
+  /** Returns the copy mark of each such node, or 0 if it has none. */
   readonly copyMarks: () => readonly number[];
   /** Reads the end of the local server's flushed WAL, and afterwards its highest committed log index. */
   readonly position: () => Promise<{ readonly flushed: Lsn; readonly committed: number }>;

@@ -42,7 +42,7 @@ export function createComparison(
     comparesTypeOids: () => config.typeOids === 'cluster',
     peers: () => {
       const { members } = node.core.logState;
-      if (node.core.refusal !== undefined) return [];
+      if (!commits.isCurrent) return [];
       return [...members.keys()].filter((id) => id !== config.node && links.isUp(id));
     },
   });

@@ -12,6 +12,7 @@ import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { EarlyWrites } from '../cluster/early-writes.ts';
 import type { LocalData } from '../cluster/local-data.ts';
+import type { Heartbeat } from '../cluster/messages.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { connect } from '../postgres/connect.ts';
@@ -32,7 +33,7 @@ import type { Logger } from '../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
 import { localServer } from './job-parts.ts';
-import { otherNodes } from './parts.ts';
+import { otherNodes, othersWithData } from './parts.ts';
 import { commandText } from '../runtime/command-text.ts';
 import type { CommandLinks } from '../cluster/links/command-links.ts';
 import { STANDBY_SERVICE, StandbyService } from '../features/standby/service.ts';
@@ -57,14 +58,19 @@ export function createEarlyWrites(
   log: Logger,
   { node, data }: { readonly node: () => ClusterNode; readonly data: () => LocalData },
 ): EarlyWrites {
+  // A follower's server is not used before it has the cluster's data.
+  const isFollowing = (beat: Heartbeat | undefined): boolean => beat?.isFollower === true && beat.postgres;
   return new EarlyWrites({
     directory: config.dataDir,
-    startsAlone: otherNodes(config).length === 0,
-    hasOtherMember: () => otherNodes(config).some((id) => node().core.logState.members.has(id)),
+    startsAlone: othersWithData(config).length === 0,
+    hasOtherMember: () =>
+      othersWithData(config).some(
+        (id) => node().core.logState.members.has(id) || isFollowing(node().lastHeartbeatOf(id)),
+      ),
     copyMarks: () =>
-      otherNodes(config).flatMap((id) => {
+      othersWithData(config).flatMap((id) => {
         const beat = node().lastHeartbeatOf(id);
-        return beat === undefined || beat.epoch === 0 ? [] : [beat.copyMark ?? 0];
+        return beat === undefined || (beat.epoch === 0 && !isFollowing(beat)) ? [] : [beat.copyMark ?? 0];
       }),
     position: async () => {
       const client = await connect(config, config.databases[0], 'pgmm copy');

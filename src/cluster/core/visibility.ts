@@ -25,9 +25,11 @@ export class Visibility {
     if (index > this.committedOn(node)) this.#committed.set(node, index);
   }
 
-  /** Reports a commit for which all members wait. They would otherwise learn of it from the next heartbeat. */
+  /** Reports a commit for which the other nodes wait. They would otherwise learn of it from the next heartbeat. */
   report(index: LogIndex): void {
-    for (const node of this.#otherMembers) this.#node.send(node, { t: 'committed', index });
+    const { follower, followers = [] } = this.#node.settings;
+    if (follower !== undefined) return;
+    for (const node of [...this.#otherMembers, ...followers]) this.#node.send(node, { t: 'committed', index });
   }
 
   get #otherMembers(): NodeId[] {

@@ -6,7 +6,7 @@ import { LockBudget } from '../../catalog/lock-budget.ts';
 import { EVENT_TRIGGERS } from '../../catalog/sql/triggers/event-triggers.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { RESTORE_LIMITS } from '../../sql/lifted-limit.ts';
-import type { Config } from '../../config/schema.ts';
+import { allNodes, type Config } from '../../config/schema.ts';
 import { markDeparted } from '../../replication/databases/departed-databases.ts';
 import { findDatabases, pickDatabases } from '../../replication/databases/known-databases.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
@@ -71,7 +71,7 @@ export async function leave(
         `would remove the slots, triggers and schema of pgmm from ${config.postgres.host}:${config.postgres.port}`,
       ];
     await endPrepared(config, prepared);
-    if (removed || config.nodes.length > 1) await markReplicated(config);
+    if (removed || allNodes(config).length > 1) await markReplicated(config);
     return [
       ...(prepared.length === 0 ? [] : [`rolled back ${prepared.length} prepared transactions`]),
       await removeOwnObjects(config),
