@@ -41,16 +41,23 @@ export class SequenceMessages {
   }
 
   /**
-   * Returns the statements that replay the message, and the names of its sequences. Returns undefined if the message
-   * was not signed for this gid.
+   * Returns the statements that replay the message, those that a follower adds, and the names of its sequences. Returns
+   * undefined if the message was not signed for this gid.
    */
-  replay(content: Buffer, gid: string, mayRefuse = false): { statements: string[]; sequences: string[] } | undefined {
+  replay(
+    content: Buffer,
+    gid: string,
+    mayRefuse = false,
+  ): Record<'statements' | 'moves' | 'sequences', string[]> | undefined {
     const body = verified(this.#secret, 'sequences', content);
     if (body === undefined) return undefined;
     const message = JSON.parse(body) as { gid: string; claims: Allocations };
     if (message.gid !== gid) return undefined;
     return {
       statements: message.claims.flatMap((allocation) => replayStatements(allocation, mayRefuse)),
+      moves: message.claims.flatMap((one) =>
+        'reserved' in one ? [`SELECT multimaster.follow_key(${literal(one.key)}, ${literal(one.sequence)})`] : [],
+      ),
       sequences: message.claims.map(({ sequence }) => sequence),
     };
   }

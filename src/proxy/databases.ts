@@ -23,6 +23,7 @@ import {
 import type { LocalReplica } from '../replication/local-replica.ts';
 import { dropUnusedOrigins, dropUnusedSlots, removeUnusedStateFiles } from '../replication/slots/leftovers.ts';
 import { isDiskFull, PgError } from '../runtime/errors.ts';
+import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../features/subscriptions/subscriptions.ts';
 import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
@@ -50,6 +51,10 @@ export interface DatabasesOptions {
   readonly dropped: (key: string) => void;
   /** Returns the data nodes that are not members. Empty if this node is none itself. */
   readonly absentNodes: () => readonly number[];
+  /** Returns the followers that have not committed an index, by default the latest. Empty if this node is no member. */
+  readonly followersBehind: (index: LogIndex | undefined) => Promise<readonly number[]>;
+  /** Reports whether a new database's template lacks changes that no node has any longer. */
+  readonly setTemplateLost: (key: string, isLost: boolean) => void;
   readonly isMember: () => boolean;
   /** Whether another node reports that it has dropped this database. */
   readonly isDroppedElsewhere: (key: string) => Promise<boolean>;
@@ -230,17 +235,20 @@ export class Databases implements ServerObjects {
 
   async isIncomplete(template: string, key: string): Promise<boolean> {
     if (!this.#incomplete.has(this.keyOf(template) ?? '')) return false;
-    if (!(await this.#options.isDroppedElsewhere(key))) return true;
-    await this.markIncomplete(key);
-    return false;
+    const isNeeded = !(await this.#options.isDroppedElsewhere(key));
+    this.#options.setTemplateLost(key, isNeeded);
+    if (!isNeeded) await this.markIncomplete(key);
+    return isNeeded;
   }
 
   async nodesMissingRoles(name: string): Promise<readonly number[]> {
-    const absent = this.#options.absentNodes();
-    if (absent.length === 0 || this.keyOf(name) === undefined) return [];
-    const client = await connect(this.#options.config, name, 'pgmm databases');
+    const { config, replica, absentNodes, followersBehind } = this.#options;
+    const [absent, key] = [absentNodes(), this.keyOf(name)];
+    if (absent.length + config.followers.length === 0 || key === undefined) return [];
+    const client = await connect(config, name, 'pgmm databases');
     const found = await client.ask(`SELECT WHERE ${fragment('has_kept_role_change')}`).finally(() => client.end());
-    return found.rowCount === 0 ? [] : absent;
+    if (found.rowCount === 0) return [];
+    return absent.length > 0 ? absent : await followersBehind(replica().database(key)?.rolesChangedAt);
   }
 
   blockClients(names: readonly string[]): void {

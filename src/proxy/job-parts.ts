@@ -2,9 +2,11 @@ import { DdlMessages } from '../catalog/ddl-message.ts';
 import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { clientConfig } from '../postgres/client-config.ts';
+import { CONFLICT_WITH_REPLAY } from '../commit/core/reports.ts';
 import { firstDatabase } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { JobCenter } from '../features/jobs/job-center.ts';
+import type { LocalReplica } from '../replication/local-replica.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import { Subscriptions, type SubscriptionsOptions } from '../features/subscriptions/subscriptions.ts';
@@ -42,10 +44,16 @@ export interface JobParts {
 
 export function createJobs(
   config: Config,
-  { node, commits, registry, databases, log }: JobParts,
-  signingSecret: () => string,
+  { node, commits, registry, databases, replica, log }: JobParts & { readonly replica: LocalReplica },
+  { signingSecret, onPhaseDone }: { signingSecret: () => string; onPhaseDone: () => void },
 ): JobCenter {
+  const { following } = node.core;
   return new JobCenter({
+    readers: following && {
+      areOverdue: () => following.isReplayOverdue,
+      abortBefore: (pid) => replica.abortClientsBefore(pid, CONFLICT_WITH_REPLAY),
+    },
+    onPhaseDone,
     objects: databases,
     firstDatabase: firstDatabase(config),
     nameOf: (key: string) => databases.nameOf(key),

@@ -20,7 +20,7 @@ import type { Config } from '../config/schema.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
-import type { LogIndex } from '../runtime/ids.ts';
+import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Databases } from './databases.ts';
 import { needTests } from './need-tests.ts';
@@ -114,6 +114,29 @@ export function absentNodes(config: Config, { core: { logState } }: ClusterNode)
   return dataNodes(config)
     .map(({ id }) => id)
     .filter((id) => !logState.members.has(id) && logState.lastEpoch(id) > 0);
+}
+
+/** The milliseconds for which `followersBehind` waits, so that the usual lag does not count. */
+const FOLLOWER_WAIT = 2000;
+
+/**
+ * Returns the followers that may still need the history up to `index`, or all that this node has committed, provided
+ * that this node is a member.
+ */
+export async function followersBehind(
+  config: Config,
+  node: ClusterNode,
+  index: LogIndex = node.core.committed,
+): Promise<number[]> {
+  if (!node.core.logState.members.has(config.node)) return [];
+  const isBehind = (id: NodeId): boolean => {
+    const { committed = 0, needed = committed } = node.lastHeartbeatOf(id) ?? {};
+    // A follower without data continues where its copy ends.
+    return (committed === 0 ? needed : Math.min(committed, needed)) < index;
+  };
+  const behind = (): number[] => config.followers.map(({ id }) => id).filter(isBehind);
+  await node.conditions.until(() => behind().length === 0, FOLLOWER_WAIT);
+  return behind();
 }
 
 function createCommits(

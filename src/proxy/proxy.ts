@@ -38,13 +38,20 @@ import { createComparison, type ComparisonParts } from './comparison-parts.ts';
 import { createActivity, type ActivityParts } from './activity-parts.ts';
 import { createAccessCheck } from './access-check.ts';
 import { readTls } from './listener-settings.ts';
-import { lastIndexOf } from './parts.ts';
+import { lastIndexOf, otherNodes } from './parts.ts';
 import { createJobs, createSubscriptions, victimRegistry } from './job-parts.ts';
 import { MEASURE_EVERY } from './observer.ts';
 import { createLogins, type LoginParts } from './login-parts.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
-import { absentNodes, createNode, createObserver, createReporter, type NodeParts } from './node-parts.ts';
+import {
+  absentNodes,
+  createNode,
+  createObserver,
+  createReporter,
+  followersBehind,
+  type NodeParts,
+} from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner, serveStandbys } from './reclone-parts.ts';
 import { RecordedSettings } from './recorded-settings.ts';
 import { serveRepairs } from './repair-parts.ts';
@@ -161,6 +168,7 @@ export class Proxy {
       history: this.#history,
       identity: this.#identity,
       replica: () => this.#replica,
+      isJobFailing: () => this.#jobs.isFailing,
     });
     const cloneClient = new CloneClient((to, message) => links.send(to, message));
     const reporter = createReporter(config, log, raft, this.#databases);
@@ -181,8 +189,9 @@ export class Proxy {
     this.#recloner = this.#createRecloner(cloneClient, supervisor);
     const registry = victimRegistry(this.#victims);
     const jobParts = { node: this.#node, commits: this.#commits, registry, databases: this.#databases, log };
-    this.#jobs = createJobs(config, jobParts, this.#signingSecret);
     const dataParts = { ...jobParts, links, replica: this.#replica, metrics: this.#metrics };
+    const onPhaseDone = (): void => this.#catchUp.onJobAdvanced();
+    this.#jobs = createJobs(config, dataParts, { signingSecret: this.#signingSecret, onPhaseDone });
     this.#sequences = createSequences(config, dataParts, this.#signingSecret);
     const { keeper: sequences, turns: sequenceMover } = this.#sequences;
     this.#serverSettings = createServerSettings(config, dataParts, this.#jobs, () => this.#status.reports.expire());
@@ -302,8 +311,12 @@ export class Proxy {
       config: this.#config,
       log: this.#log,
       isDroppedElsewhere: (database) => this.#history.isDropped(database, this.#node.core.committed),
+      setTemplateLost: (database, isLost) => {
+        if (this.#commits.isFollower) this.#catchUp.setTemplateLost(database, isLost ? otherNodes(this.#config) : []);
+      },
       hasTransactions: (key) => this.#node.core.participant.list().some(({ database }) => database === key),
       absentNodes: () => absentNodes(this.#config, this.#node),
+      followersBehind: (index) => followersBehind(this.#config, this.#node, index),
       isMember: () => this.#commits.isWritable,
       replica: () => this.#replica,
       clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
@@ -326,6 +339,7 @@ export class Proxy {
       this.#catchUp,
       this.#sequences.turns,
       this.#sequences.keeper,
+      this.#sequences.positions,
       this.#commits.advisoryLocks,
     ];
     for (const part of parts) part?.forgetDatabase(key);
@@ -491,7 +505,7 @@ export class Proxy {
         this.#sessions.poll(database);
         this.#serverSettings.local.wake(database);
       },
-      checkSequences: (database, sequences) => this.#sequences.turns.changed(database, sequences),
+      checkSequences: (database, sequences) => this.#sequences.changed(database, sequences),
       catchUp: this.#catchUp,
       links: this.#voter.links,
       fetchTimeout: this.#config.member.voteTimeout,

@@ -40,6 +40,7 @@ interface CatchUpParts extends CommonParts {
   readonly history: HistoryClient;
   readonly identity: IdentityKeeper;
   readonly replica: () => LocalReplica;
+  readonly isJobFailing: () => boolean;
 }
 
 export function createReplica(config: Config, parts: ReplicaParts): LocalReplica {
@@ -54,6 +55,7 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
       server: localServer(config),
       secrets: parts.secrets.keyring,
       stride: sequences.stride,
+      isFollower: isFollower(config),
       apply,
       directory: config.dataDir,
       dispatched: () => parts.node().core.dispatched,
@@ -128,6 +130,7 @@ export function createCatchUp(config: Config, parts: CatchUpParts): CatchUp {
       else replica().requests.apply(gid, database, source);
     },
     inOrder: (database) => replica().hasJobs(database),
+    isJobFailing: parts.isJobFailing,
     caughtUp: (gid, index, database) => parts.node().step({ type: 'caught-up', gid, index, database }),
     gapFilled: (from, to, entries) => parts.node().step({ type: 'gap-filled', from, to, entries }),
     onHistoryLost: (isSo) => parts.node().step({ type: 'history-gone', isLost: isSo }),

@@ -10,6 +10,7 @@ import { SequenceOrder } from '../features/sequences/blocks/sequence-order.ts';
 import { FIRST_VERSION, SINCE_0_11 } from '../commit/core/protocol-version.ts';
 import { AllocationWriter } from '../features/sequences/allocation-writer.ts';
 import { ClusterSequences } from '../features/sequences/cluster-sequences.ts';
+import { FollowerPositions } from '../features/sequences/follower-positions.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { JobParts } from './job-parts.ts';
@@ -21,6 +22,9 @@ export interface SequenceParts {
   readonly keeper: SequenceKeeper;
   readonly blocks: SequenceOrder;
   readonly turns: ClusterSequences;
+  readonly positions: FollowerPositions;
+  /** Called when a commit has changed the named sequences. Without names, the proxy has connected to its server. */
+  readonly changed: (database: string, names?: readonly string[]) => void;
   /** Must be called after each event that the node handles. Returns true if `keeper.isMixed` has changed. */
   readonly follow: () => boolean;
 }
@@ -74,13 +78,20 @@ export function createSequences(
     mover: new AllocationWriter({ ...writing, settings: 'SET synchronous_commit = off' }),
     count: (event) => metrics.sequenceTurns.inc({ event }),
   });
+  const control = (key: string) => replica.database(key)?.control;
+  const positions = new FollowerPositions({ control, isCurrent: () => commits.isCurrent, log });
+  const changed: SequenceParts['changed'] = (database, names) => {
+    if (!commits.isFollower) turns.changed(database, names);
+    else if (names === undefined) positions.add(database);
+  };
   let wasMixed = isMixed();
   const follow = (): boolean => {
     turns.follow();
+    positions.poll();
     if (wasMixed === isMixed()) return false;
     wasMixed = !wasMixed;
     keeper.scanSoon();
     return true;
   };
-  return { keeper, blocks: order, turns, follow };
+  return { keeper, blocks: order, turns, positions, changed, follow };
 }

@@ -7,7 +7,7 @@ import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/text/parser.ts';
 import { PgError } from '../runtime/errors.ts';
-import { parseLsn, ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
+import { parseLsn, ZERO_LSN, type Gid, type LogIndex, type Lsn } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
 import { Lifecycle } from '../runtime/lifecycle.ts';
 import type { ServerConnection, ConnectionOptions } from '../postgres/connection.ts';
@@ -63,6 +63,7 @@ export class DatabaseReplica {
   #notifier: Promise<ServerConnection> | undefined;
   #committers!: DatabaseCommitters;
   #oid = '';
+  #rolesChangedAt: LogIndex | undefined;
   #pool!: ApplyPool;
   readonly #reader: LiveReader;
   readonly #backlog: Backlog;
@@ -89,7 +90,10 @@ export class DatabaseReplica {
         this.#pool.schemaChanged(isChanging);
       },
       safetyChanged: options.safetyChanged,
-      rolesChanged: options.rolesChanged,
+      rolesChanged: () => {
+        this.#rolesChangedAt = options.dispatched();
+        options.rolesChanged();
+      },
       isClosed,
       log,
     });
@@ -245,6 +249,7 @@ export class DatabaseReplica {
       secrets,
       (gid, statement) => this.#jobs.onStatement(gid, statement),
       (gid, names) => this.#sequenceAllocations.set(gid, names.concat(this.#sequenceAllocations.get(gid) ?? [])),
+      this.#options.isFollower,
     );
     await loadParser();
     this.#pool = await ApplyPool.connect({
@@ -425,6 +430,11 @@ export class DatabaseReplica {
   /** Reloads the cached schema information after a job has changed the schema. */
   schemaChanged(): Promise<void> {
     return this.#schema.changed();
+  }
+
+  /** A log index after which no commit in this database has changed roles. Undefined if none is known. */
+  get rolesChangedAt(): LogIndex | undefined {
+    return this.#rolesChangedAt;
   }
 
   forgetRoles(): void {

@@ -403,6 +403,10 @@ export class LocalReplica {
     return this.#blockingBackends.abort(pid, error);
   }
 
+  abortClientsBefore(waiter: number, error: ErrorReport): Promise<void> {
+    return this.#blockingBackends.abortClientsBefore(waiter, error);
+  }
+
   /** Makes sure that the database is being decoded, because a local transaction is about to be prepared in it. */
   expectWrite(database: string): void {
     // There is no need to await a reconnect: a newly opened database starts with its decoder running.

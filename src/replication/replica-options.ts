@@ -18,6 +18,7 @@ export interface LocalReplicaOptions {
     | 'server'
     | 'secrets'
     | 'stride'
+    | 'isFollower'
     | 'apply'
     | 'safetyChanged'
     | 'committers'

@@ -26,6 +26,7 @@ const BASE: readonly string[] = [
 const FILES: readonly string[] = [
   'sequences/keys.sql',
   'sequences/turns.sql',
+  'sequences/following.sql',
   'security/write-guard.sql',
   // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
   // installed. Every function that they call must therefore be installed before the trigger function itself.

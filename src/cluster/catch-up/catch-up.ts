@@ -22,6 +22,8 @@ export interface CatchUpOptions extends HistoryFetcherOptions, GapFillerOptions 
    * commit until the job has ended. The two would deadlock.
    */
   readonly inOrder: (database: string) => boolean;
+  /** Whether this node has failed at a job, so that waiting for it may not help. */
+  readonly isJobFailing?: () => boolean;
   readonly caughtUp: (gid: Gid, index: LogIndex, database: string) => void;
   /**
    * Called with true when the donors have discarded history that this node needs, and with false when that problem
@@ -41,6 +43,10 @@ interface Wanted {
    * committed.
    */
   mustBeNext?: true;
+  /** Set while the transaction, which ends a job, waits until this follower has done that job. */
+  awaitsJob?: boolean;
+  /** Set if this node has completed a phase of a job since the last replay began. */
+  hasJobAdvanced?: boolean;
   /** The number of failed replays, and the last error. */
   failed?: { readonly times: number; readonly error: ErrorReport };
   /** The lock for which the replay was last found waiting, and the monotonic time of that check. */
@@ -52,6 +58,9 @@ const IN_ORDER_DELAY = 3;
 /** Milliseconds before a failed replay is retried. */
 const RETRY_DELAY = 500;
 
+/** Milliseconds between replays of the end of a job that is still running. They find out whether it has failed. */
+const JOB_DELAY = 10_000;
+
 /** Milliseconds for which a replay counts as blocked after a report. Reports are repeated several times a second. */
 const STILL_BLOCKED = 5000;
 
@@ -60,6 +69,10 @@ const REPORTED_FAILURES = 5;
 
 /** The SQLSTATE with which a replay fails if it cannot read the spool. */
 const IO_ERROR = '58030';
+
+/** Recognizes the error of multimaster.end_job(). */
+const isJobPending = ({ sqlstate, message }: ErrorReport): boolean =>
+  sqlstate === '55000' && /^job \d+ is still pending/.test(message);
 
 /**
  * Applies the transactions that the cluster committed without this node. `HistoryFetcher` gets them from a donor. Each
@@ -123,6 +136,7 @@ export class CatchUp {
    */
   sampleStall(isReturning: boolean): Stall | undefined {
     const committed = this.#options.committed();
+    if (this.#wanted.get(this.#next)?.awaitsJob === true) this.#stallTimer.progressed();
     const ageMs = this.#stallTimer.sample(performance.now(), committed, isReturning || this.#wanted.size > 0);
     return ageMs === undefined ? undefined : { index: this.#next, ageMs, cause: this.#stallCause() };
   }
@@ -184,6 +198,7 @@ export class CatchUp {
     this.#applying.delete(gid);
     const wanted = this.#wanted.get(index);
     if (wanted?.gid !== gid) return true;
+    if (this.#awaitsJob(index, wanted, error)) return true;
     if (error !== undefined) wanted.failed = { times: (wanted.failed?.times ?? 0) + 1, error };
     if (error === undefined) {
       this.#wanted.delete(index);
@@ -201,6 +216,34 @@ export class CatchUp {
       this.#lifecycle.after(error.sqlstate === '40P01' ? 0 : RETRY_DELAY, () => this.#tryApply(index));
     }
     return true;
+  }
+
+  /** A follower does each job later than the members, so the job's end often arrives too early. */
+  #awaitsJob(index: LogIndex, wanted: Wanted, error: ErrorReport | undefined): boolean {
+    const { isFollower, isJobFailing } = this.#options;
+    wanted.awaitsJob = isFollower === true && error !== undefined && isJobPending(error) && isJobFailing?.() !== true;
+    if (wanted.awaitsJob)
+      this.#lifecycle.after(wanted.hasJobAdvanced === true ? 0 : JOB_DELAY, () => this.#tryApply(index));
+    return wanted.awaitsJob;
+  }
+
+  /** Called when this node has completed a phase of a job. */
+  onJobAdvanced(): void {
+    for (const [index, wanted] of this.#wanted) {
+      wanted.hasJobAdvanced = true;
+      if (wanted.awaitsJob === true) this.#tryApply(index);
+    }
+  }
+
+  /**
+   * Records that this node cannot create a database, because the donors have dropped its template and with it the
+   * history that this node lacks. Without donors, the problem has ended.
+   */
+  setTemplateLost(database: string, donors: readonly NodeId[]): void {
+    const key = `template of ${database}`;
+    if (donors.length === 0) return this.#problems.resolved(key);
+    const error = new NoDonor('the other nodes have dropped its template', new Set(donors));
+    this.#readFailed(key, 'could not create a database', { database }, error);
   }
 
   #tryApply(index: LogIndex): void {
@@ -224,6 +267,7 @@ export class CatchUp {
     if (!isNext && (wanted.mustBeNext === true || this.#options.inOrder(wanted.database)))
       return this.#postponed.start(IN_ORDER_DELAY);
     this.#applying.set(wanted.gid, index);
+    wanted.hasJobAdvanced = false;
     const { spool } = this.#options;
     const { key, data } = available;
     const { members } = wanted;

@@ -4,7 +4,7 @@ import { quote } from '../../runtime/sql-text.ts';
 import type { SharedObject } from '../../sql/jobs/jobs.ts';
 import type { Action } from './action.ts';
 import { checkChange, checkCopy, checkDrop, checkMissedRoles, mayCreateDatabases } from './database-checks.ts';
-import { terminateAllSessions, vacate, waitUntilUnused } from './database-sessions.ts';
+import { dismissReaders, terminateAllSessions, vacate, waitUntilUnused } from './database-sessions.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
@@ -14,7 +14,8 @@ import type { WorkSession } from './work-session.ts';
  * - `run`: each node waits until its clients have left, so that the database's last commit is the same on all nodes.
  * - `finish`: each node executes the statement.
  *
- * `ServerObjects.blockClients` makes new clients wait from the first phase until the job ends.
+ * `ServerObjects.blockClients` makes new clients wait from the first phase until the job ends. A follower skips the
+ * first phase, and terminates its sessions in the second.
  */
 export const sharedOf = ({ job }: JobCommand): SharedObject => {
   if (job.shared === undefined) throw new Error(`a job of type "${job.action}" does not name its object`);
@@ -59,6 +60,10 @@ export const createDatabase: Action = {
     // PostgreSQL's own errors take precedence.
     if (note['existed'] !== true && (await mayCreateDatabases(session))) await session.server.requireRoomFor(name);
     if (!command.finishes) {
+      if (session.readers !== undefined && note['existed'] !== true) {
+        await checkCopy(session, template);
+        await dismissReaders(session, template);
+      }
       await createAndRegister(session, command, note);
       return;
     }
@@ -72,6 +77,7 @@ export const createDatabase: Action = {
         detail: 'This node was absent, and the others have dropped the database since.',
         hint: 'Copy another node\'s data with "pgmm reclone".',
       });
+    await dismissReaders(session, template);
     await vacate(session, template);
     try {
       await createAndRegister(session, command, note);
@@ -149,6 +155,7 @@ export const changeDatabase: Action = {
       if (newName !== undefined && note['taken'] !== true) await resume(session, name, newName);
       return;
     }
+    await dismissReaders(session, name);
     await vacate(session, name);
     try {
       // Store the database's permanent key under its OID, so that the key is found after the rename. Skip this if the

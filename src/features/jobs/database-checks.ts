@@ -45,13 +45,13 @@ export async function checkChange(session: WorkSession, name: string, renames: b
   if (renames && !mayCreate) throw denied('permission denied to rename database');
 }
 
-/** Refuses to drop a database from whose history an absent node has yet to get a change of roles. */
+/** Refuses to drop a database from whose history an absent node or a follower has yet to get a change of roles. */
 export async function checkMissedRoles(session: WorkSession, name: string): Promise<void> {
   const nodes = await session.server.nodesMissingRoles(name);
   if (nodes.length === 0) return;
   throw new PgError('55006', `database "${name}" is needed by an absent node`, {
     detail: `A session in this database has changed roles, and node ${nodes.join(', node ')} may lack that change.`,
-    hint: 'Drop the database when "pgmm status" shows all nodes as members.',
+    hint: 'Drop the database when "pgmm status" shows that the node has caught up, or when it has been removed.',
   });
 }
 

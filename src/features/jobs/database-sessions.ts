@@ -85,6 +85,18 @@ async function terminateClientSessions(session: WorkSession, database: string): 
 }
 
 /**
+ * On a follower, terminates each session of a database when it is idle, or when the replay is overdue. Returns when
+ * none is left.
+ */
+export async function dismissReaders(session: WorkSession, database: string): Promise<void> {
+  const { readers } = session;
+  if (readers === undefined) return;
+  const DISMISS = `SELECT CASE WHEN $2 OR state = 'idle' THEN pg_catalog.pg_terminate_backend(pid) END
+    FROM pg_catalog.pg_stat_activity WHERE ${IS_USER}`;
+  while ((await session.run(DISMISS, [database, readers.areOverdue()])).length > 0) await pause(session);
+}
+
+/**
  * Disconnects all clients and the proxy from a database. Called once all nodes have agreed to the job. The proxy
  * disconnects only when no prepared transactions remain in the database, because it has to commit or roll back each of
  * them.

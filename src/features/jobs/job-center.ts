@@ -17,12 +17,12 @@ import { checkDetach } from './detach.ts';
 import { nameIndex } from './index-name.ts';
 import type { Run } from './index-trial.ts';
 import { isInterruption, type Job, type JobCommand } from './job.ts';
-import { JobQueue } from './job-queue.ts';
+import { JobQueue, type JobQueueOptions } from './job-queue.ts';
 import { jobStatements } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
 import { databasesBlockedBy, prepareSharedJob } from './shared-jobs.ts';
 
-export interface JobCenterOptions {
+export interface JobCenterOptions extends Pick<JobQueueOptions, 'readers' | 'onPhaseDone'> {
   readonly self: NodeId;
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly objects: ServerObjects;
@@ -275,6 +275,11 @@ export class JobCenter implements ClusterJobs {
     }
   }
 
+  /** Whether this node has failed at a job that it must complete. */
+  get isFailing(): boolean {
+    return this.#queues.values().some((queue) => queue.isFailing);
+  }
+
   get status(): readonly JobStatus[] {
     return [...this.#known].flatMap(([database, jobs]) =>
       jobs.map(({ number, command, origin, goal, reports }) => ({
@@ -308,7 +313,7 @@ export class JobCenter implements ClusterJobs {
   #queue(database: string): JobQueue {
     let queue = this.#queues.get(database);
     if (queue === undefined) {
-      const { self, registry, members, log, objects: server } = this.#options;
+      const { self, registry, members, readers, onPhaseDone, log, objects: server } = this.#options;
       queue = new JobQueue({
         name: database,
         database,
@@ -316,6 +321,8 @@ export class JobCenter implements ClusterJobs {
         registry,
         server,
         members,
+        readers,
+        onPhaseDone,
         log,
         writer: this.#writer(database),
         connect: (purpose, job) => this.#connect(this.#executionDatabaseOf(database, job), purpose),

@@ -7,8 +7,9 @@ import type { VictimRegistry } from '../../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import { drivesJob, nextStep, type JobFailure } from './core/next-step.ts';
 import type { CoordinatedWriter } from './coordinated-writer.ts';
-import type { Job } from './job.ts';
+import { withoutTimeouts, type Job } from './job.ts';
 import { jobStatements, JobTable } from './job-table.ts';
+import type { Readers } from './readers.ts';
 import type { ServerObjects } from './server-objects.ts';
 import { JobTableLock } from './job-table-lock.ts';
 import { Work } from './work.ts';
@@ -22,6 +23,10 @@ export interface JobQueueOptions {
   readonly writer: CoordinatedWriter;
   readonly registry: VictimRegistry;
   readonly members: () => ReadonlySet<NodeId>;
+  /** Set on a follower. */
+  readonly readers: Readers | undefined;
+  /** Called when this node has recorded its result for a phase of a job. */
+  readonly onPhaseDone: () => void;
   /** Returns the IDs of the jobs that sessions of this node wait for. */
   readonly awaited: () => readonly string[];
   /** Called after each poll with the unfinished jobs, and with the ended jobs that sessions still wait for. */
@@ -58,11 +63,17 @@ export class JobQueue {
   #client: Promise<ControlClient> | undefined;
   #work: Work | undefined;
   #tableLock: { readonly job: string; readonly lock: JobTableLock } | undefined;
-  #retryAt = 0;
+  /** The phase whose last attempt has failed, and the time of the next. */
+  #retry: (Pick<Job, 'id' | 'goal'> & { readonly at: number }) | undefined;
   #failedAt = -Infinity;
 
   constructor(options: JobQueueOptions) {
     this.#options = options;
+  }
+
+  /** Whether the last attempt at the current phase has failed, and must be repeated. */
+  get isFailing(): boolean {
+    return this.#retry !== undefined;
   }
 
   /** Makes the queue read its jobs again. Called when a commit may have changed them. */
@@ -115,10 +126,13 @@ export class JobQueue {
       await this.#work.done.catch(() => undefined); // the job's state is read again in any case
       this.#work = undefined;
     }
+    if (this.#retry?.id !== job?.id || this.#retry?.goal !== job?.goal) this.#retry = undefined;
     if (job === undefined) {
       await table.deleteOld();
       return [undefined, false];
     }
+    // The first of two phases only lets the members agree, and they may yet refuse the job.
+    if (this.#options.readers !== undefined && job.goal === 'do' && job.command.finishes) return [job, false];
     if (!this.#hasReached(job)) {
       this.#begin(job, table);
       return [job, false];
@@ -160,12 +174,14 @@ export class JobQueue {
   }
 
   #begin(job: Job, table: JobTable): void {
-    if (this.#work !== undefined || performance.now() < this.#retryAt) return;
-    const { connect, registry, server, log, notice, self } = this.#options;
+    if (this.#work !== undefined || performance.now() < (this.#retry?.at ?? 0)) return;
+    const { connect, registry, server, readers, log, notice, members, self } = this.#options;
     log.info({ job: job.number, statement: job.command.statement, goal: job.goal }, 'starting a job');
-    const work = new Work(job, {
+    // A node that is no member cannot fail the job, so a timeout would only make it start again for ever.
+    const work = new Work(members().has(self) ? job : withoutTimeouts(job), {
       registry,
       server,
+      readers,
       table,
       log,
       connect: () => connect('job', job),
@@ -178,26 +194,34 @@ export class JobQueue {
   }
 
   async #finish(job: Job, work: Work): Promise<void> {
-    const { members, self, log, server, database } = this.#options;
+    const { members, self, log, server, database, readers, onPhaseDone } = this.#options;
     try {
       const result = await work.done;
       if (job.command.job.shared === undefined) await server.schemaChanged(database);
       if (result === undefined) return;
       const { failure } = result;
       if (failure !== undefined && !members().has(self)) {
-        log.warn({ job: job.number, failure }, 'a job failed and will be retried: this node is not up to date');
-        this.#retryAt = performance.now() + RETRY_DELAY;
+        // On a follower, the job has usually failed on the members too.
+        const level = readers?.areOverdue() === false ? 'info' : 'warn';
+        log[level]({ job: job.number, failure }, 'a job failed and will be retried: this node is not up to date');
+        this.#retryLater(job);
       } else {
         this.#failedAt = performance.now();
         await this.#recordResult(job, failure);
+        this.#retry = undefined;
+        onPhaseDone();
       }
     } catch (error) {
       log.warn({ err: error, job: job.number }, 'a job was interrupted and will be resumed');
-      this.#retryAt = performance.now() + RETRY_DELAY;
+      this.#retryLater(job);
     } finally {
       if (this.#work === work) this.#work = undefined;
       this.poll();
     }
+  }
+
+  #retryLater({ id, goal }: Job): void {
+    this.#retry = { id, goal, at: performance.now() + RETRY_DELAY };
   }
 
   /**

@@ -51,6 +51,12 @@ export function listIn(note: JobNote, key: string): readonly string[] {
   return typeof value === 'object' && value !== null ? value : [];
 }
 
+/** Returns the job without its client's timeouts. */
+export function withoutTimeouts(job: Job): Job {
+  const settings = { ...job.command.settings, lock_timeout: '0', statement_timeout: '0' };
+  return { ...job, command: { ...job.command, settings } };
+}
+
 /** Whether the error comes from a cancel request or a timeout. */
 export const isInterruption = ({ sqlstate }: Pick<JobFailure, 'sqlstate'>): boolean =>
   sqlstate === '57014' || sqlstate === '55P03';

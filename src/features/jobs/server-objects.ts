@@ -19,7 +19,7 @@ export interface ServerObjects {
    * because its contents then no longer matter.
    */
   isIncomplete(template: string, key: string): Promise<boolean>;
-  /** Returns the absent data nodes, if the database's history has a change of roles that they may lack. */
+  /** Returns the absent data nodes, or else the followers, that may lack a change of roles in a database's history. */
   nodesMissingRoles(name: string): Promise<readonly number[]>;
   /**
    * Rejects if the server's settings leave no room for this new database. A node that is catching up never rejects,

@@ -7,6 +7,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { ConflictVictim, VictimRegistry } from '../../ports/conflicts.ts';
 import type { JobCommand } from './job.ts';
+import type { Readers } from './readers.ts';
 import type { ServerObjects } from './server-objects.ts';
 
 export interface WorkSessionOptions {
@@ -14,6 +15,8 @@ export interface WorkSessionOptions {
   readonly registry: VictimRegistry;
   readonly command: JobCommand;
   readonly server: ServerObjects;
+  /** Set on a follower. */
+  readonly readers?: Readers | undefined;
   /** Receives the notices that PostgreSQL sends during a statement under the client's role. */
   readonly notice: (notice: PgError) => void;
 }
@@ -101,6 +104,10 @@ export class WorkSession implements ConflictVictim {
 
   get server(): ServerObjects {
     return this.#options.server;
+  }
+
+  get readers(): Readers | undefined {
+    return this.#options.readers;
   }
 
   get role(): string {

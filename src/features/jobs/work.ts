@@ -9,6 +9,7 @@ import type { InvalidIndex, JobFailure, JobGoal } from './core/next-step.ts';
 import { invalidate, ensureInvalidIndex } from './invalid-indexes.ts';
 import { isInterruption, toFailure, type Job, type JobNote } from './job.ts';
 import type { JobTable } from './job-table.ts';
+import { abortOverdueReaders, type Readers } from './readers.ts';
 import type { ServerObjects } from './server-objects.ts';
 import { WorkSession } from './work-session.ts';
 
@@ -16,6 +17,7 @@ export interface WorkOptions {
   readonly connect: () => ControlClient;
   readonly registry: VictimRegistry;
   readonly server: ServerObjects;
+  readonly readers: Readers | undefined;
   readonly table: JobTable;
   readonly notice: (notice: PgError) => void;
   readonly log: Logger;
@@ -59,6 +61,7 @@ export class Work {
     this.goal = job.goal;
     this.#note = job.state.note;
     this.done = this.#run(job);
+    if (options.readers !== undefined) void abortOverdueReaders(options.readers, this, options.log);
   }
 
   /** The process ID of the backend, while an attempt runs. */
@@ -98,12 +101,12 @@ export class Work {
   }
 
   async #attempt(job: Job, isRetry: boolean): Promise<PgError | undefined> {
-    const { connect, registry, server, notice } = this.#options;
+    const { connect, registry, server, readers, notice } = this.#options;
     const { command } = job;
     this.#invalidIndexes = [];
     let session: WorkSession;
     try {
-      session = await WorkSession.open({ connect, registry, server, command, notice });
+      session = await WorkSession.open({ connect, registry, server, readers, command, notice });
     } catch (error) {
       return asPgError(error);
     }

@@ -25,7 +25,7 @@ interface Row extends Record<'name' | 'key' | 'unit' | 'cache' | 'first' | 'last
   readonly reserved: string | null;
 }
 
-function* inChunks<Item>(items: readonly Item[]): Generator<Item[]> {
+export function* inChunks<Item>(items: readonly Item[]): Generator<Item[]> {
   for (let at = 0; at < items.length; at += PER_QUERY) yield items.slice(at, at + PER_QUERY);
 }
 

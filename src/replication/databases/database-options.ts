@@ -33,6 +33,7 @@ export interface DatabaseReplicaOptions {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly secrets: SignatureSecrets;
   readonly stride: number;
+  readonly isFollower?: boolean;
   readonly apply: { readonly sessions: number; readonly statementCache: number };
   /** The number of parallel committers if the commit order is "relaxed". */
   readonly committers: number;

@@ -50,6 +50,8 @@ describe('new values of a sequence', () => {
       isDroppedElsewhere: unused,
       isMember: () => true,
       absentNodes: () => [],
+      followersBehind: unused,
+      setTemplateLost: unused,
     });
     const [keeper, tried] = keeperOf(objects);
     objects.blockClients(['shop']);

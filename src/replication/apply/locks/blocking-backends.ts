@@ -2,7 +2,9 @@ import type { ErrorReport } from '../../../commit/core/types.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import type { Logger } from '../../../runtime/log.ts';
 import type { ConflictVictim } from '../../../ports/conflicts.ts';
+import { PREPARED_PID } from '../../../ports/migrations.ts';
 import type { DatabaseReplica } from '../../database-replica.ts';
+import { isBackground } from './process-kinds.ts';
 
 export interface BlockingBackendsOptions {
   readonly databases: () => Iterable<DatabaseReplica>;
@@ -13,7 +15,7 @@ export interface BlockingBackendsOptions {
   readonly log: Logger;
 }
 
-/** Aborts local transactions that block a replay or the creation of a replication slot. */
+/** Aborts local transactions that block a replay, a follower's job, or the creation of a replication slot. */
 export class BlockingBackends {
   readonly #options: BlockingBackendsOptions;
 
@@ -31,6 +33,17 @@ export class BlockingBackends {
     return victim === undefined
       ? this.#terminate(pid, error)
       : victim.abort(new PgError(sqlstate, message, { detail, hint }));
+  }
+
+  /** Aborts the clients for whose locks or snapshots a backend is waiting. */
+  async abortClientsBefore(waiter: number, error: ErrorReport): Promise<void> {
+    const { databases, victim } = this.#options;
+    const queries = Array.from(databases()).at(0)?.lockQueries;
+    if (queries === undefined) return;
+    const pids = ((await queries.allWaits()).get(waiter) ?? []).filter((pid) => pid !== PREPARED_PID);
+    const kinds = await queries.processKinds(pids);
+    const clients = pids.filter((pid) => !isBackground(victim(pid), kinds.get(pid)));
+    await Promise.all(clients.map((pid) => this.abort(pid, error)));
   }
 
   /** Terminates a process that serves no session of the proxy. There is no other way to make it release its locks. */

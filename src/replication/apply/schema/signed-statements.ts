@@ -15,13 +15,16 @@ export class SignedStatements {
   readonly #secrets: SignatureSecrets;
   readonly #onOwn: (gid: Gid, statement: string) => void;
   readonly #onAllocation: ((gid: Gid, sequences: readonly string[]) => void) | undefined;
+  readonly #isFollower: boolean;
 
   /** `onOwn` is called for DDL that a proxy issued itself, and `onAllocation` for each message about sequences. */
   constructor(
     secrets: SignatureSecrets,
     onOwn: (gid: Gid, statement: string) => void,
     onAllocation?: (gid: Gid, sequences: readonly string[]) => void,
+    isFollower = false,
   ) {
+    this.#isFollower = isFollower;
     this.#onAllocation = onAllocation;
     this.#secrets = secrets;
     this.#onOwn = onOwn;
@@ -65,7 +68,7 @@ export class SignedStatements {
     const replay = withAnySecret(secrets, (secret) => new SequenceMessages(secret).replay(content, gid, !isDecided));
     if (replay !== undefined) {
       this.#onAllocation?.(gid, replay.sequences);
-      return replay.statements;
+      return this.#isFollower ? [...replay.statements, ...replay.moves] : replay.statements;
     }
     throw new PgError('42501', 'a sequence claim was not sent by a proxy of this cluster', {
       detail: `Transaction "${gid}" contains a message without a valid signature.`,
