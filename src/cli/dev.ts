@@ -239,16 +239,20 @@ async function down(io: DevIo, options: DirOption): Promise<void> {
   io.print(`stopped the processes of a killed playground: ${leftovers.map(({ name }) => name).join(', ')}`);
 }
 
+const roleNote = (isFollower: boolean): string => (isFollower ? '   (follower)' : '');
+
 function welcome({ nodes, router }: PlaygroundStatus, dir: string | undefined): string {
   const where = dir === undefined ? '' : ` --dir ${dir}`;
   const count = nodes.filter(({ uri }) => uri !== null).length;
+  const hasFollower = nodes.some(({ isFollower }) => isFollower);
   return [
     '',
-    `${count === 1 ? 'One node is' : `${count} nodes are`} up; what is committed on one is on all.`,
-    ...nodes.map(({ id, uri, metrics }) =>
+    `${count === 1 ? 'One node is' : `${count} nodes are`} up; what is committed on one is on all.` +
+      (hasFollower ? ' A follower only serves reads, and gets each commit a little later.' : ''),
+    ...nodes.map(({ id, uri, metrics, isFollower }) =>
       uri === null
         ? `  node ${id}   a witness   metrics ${metrics}`
-        : `  node ${id}   psql ${uri}   metrics ${metrics}`,
+        : `  node ${id}   psql ${uri}   metrics ${metrics}${roleNote(isFollower)}`,
     ),
     ...(router === undefined ? [] : [`  router   psql ${router.uri}   metrics ${router.metrics}`]),
     '',
@@ -264,10 +268,11 @@ function describe({ phase, dir, partition, nodes, router }: PlaygroundStatus): s
         (partition.reset ? ' (reset)' : '');
   return [
     `playground ${dir}: ${phase}, partition: ${cut}`,
-    ...nodes.map(({ id, proxy, postgres, uri, metrics }) =>
+    ...nodes.map(({ id, proxy, postgres, uri, metrics, isFollower }) =>
       postgres === null
         ? `  node ${id}   witness ${proxy.padEnd(8)} ${metrics}`
-        : `  node ${id}   proxy ${proxy.padEnd(8)} PostgreSQL ${postgres.padEnd(8)} ${uri ?? ''}   ${metrics}`,
+        : `  node ${id}   proxy ${proxy.padEnd(8)} PostgreSQL ${postgres.padEnd(8)} ${uri ?? ''}   ${metrics}` +
+          roleNote(isFollower),
     ),
     ...(router === undefined ? [] : [`  router   ${router.pid === null ? 'stopped' : 'running'}   ${router.uri}`]),
   ].join('\n');

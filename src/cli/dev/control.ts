@@ -40,6 +40,7 @@ export interface NodeStatus {
   /** The connection URI for clients. Null for a witness, which has neither clients nor a PostgreSQL server. */
   readonly uri: string | null;
   readonly metrics: string;
+  readonly isFollower: boolean;
   readonly postgresPort: number | null;
   readonly proxy: ServiceState;
   readonly postgres: ServiceState | null;

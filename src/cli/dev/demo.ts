@@ -18,8 +18,9 @@ export async function demonstrate(
   signal: AbortSignal,
 ): Promise<void> {
   const { status } = await ask(directory, { command: 'status' });
-  const nodes = status.nodes.filter(({ uri }) => uri !== null);
-  if (nodes.length < 3) throw new DevError(`--demo needs three nodes with data, but there are ${nodes.length}`);
+  const nodes = status.nodes.filter(({ uri, isFollower }) => uri !== null && !isFollower);
+  if (nodes.length < 3)
+    throw new DevError(`--demo needs three nodes that accept writes, but there are ${nodes.length}`);
   const [first, second, third] = nodes;
   const run = async (node: NodeStatus, sql: string): Promise<void> => {
     print(`node ${node.id}> ${sql}`);

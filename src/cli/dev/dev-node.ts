@@ -39,7 +39,7 @@ export class DevNode {
     this.addresses = addresses;
   }
 
-  status(): NodeStatus {
+  status(): Omit<NodeStatus, 'isFollower'> {
     const { id, addresses, postgres, proxy } = this;
     const server = { postgresPort: postgres?.port ?? null, postgres: postgres?.state ?? null };
     return { id, ...addresses, ...server, proxy: proxy.state };

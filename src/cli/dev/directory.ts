@@ -1,7 +1,9 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { chmodSync, existsSync, lstatSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
+import { isMap, isSeq, parseDocument } from 'yaml';
 import * as z from 'zod';
+import { commandText } from '../../runtime/command-text.ts';
 import { DevError, reason } from './dev-error.ts';
 import { canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
@@ -14,6 +16,7 @@ const settingsSchema = z.object({
   nodes: z.number().int(),
   /** Whether the playground has a witness in addition to the data nodes. */
   witness: z.boolean().default(false),
+  /** The number of further nodes, which began as followers. */
   followers: z.number().int().default(0),
   /** The URL of the Redis server that provides the third vote. */
   referee: z.string().optional(),
@@ -97,6 +100,19 @@ export class PlaygroundDirectory {
     }
   }
 
+  /** Returns the IDs of the followers. A node's own file has its role, which `pgmm nodes` may have changed. */
+  followerIds(settings: PlaygroundSettings): number[] {
+    const ids = nodeIds(settings);
+    return ids.filter((id) => this.#isFollowerInFile(id) ?? id > ids.length - settings.followers);
+  }
+
+  #isFollowerInFile(id: number): boolean | undefined {
+    const { config } = this.node(id);
+    const entries = existsSync(config) ? parseDocument(readFileSync(config, 'utf8')).get('nodes') : undefined;
+    const own = isSeq(entries) ? entries.items.find((item) => isMap(item) && item.get('id') === id) : undefined;
+    return isMap(own) ? own.get('follower') === true : undefined;
+  }
+
   /** Returns the settings to use. The order of precedence is: command line, saved settings, defaults. */
   decideSettings(asked: RequestedSettings): PlaygroundSettings {
     const before = this.settings();
@@ -114,6 +130,13 @@ export class PlaygroundDirectory {
     const followers = asked.followers ?? before?.followers ?? 0;
     if (before !== undefined && before.followers > 0 && witness !== before.witness)
       throw new DevError(`${this.path} has followers, whose IDs a witness would change: omit --witness`);
+    const kept = nodeIds({ nodes, witness, followers });
+    const voter = before && nodeIds(before).find((id) => !kept.includes(id) && !this.followerIds(before).includes(id));
+    if (voter !== undefined)
+      throw new DevError(
+        `--followers ${followers} would drop node ${voter}, which has become a member: start without that option, ` +
+          `and run "${commandText('nodes demote', this.node(voter).config)}" first`,
+      );
     return {
       nodes,
       witness,

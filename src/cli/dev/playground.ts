@@ -112,12 +112,13 @@ export class Playground {
   }
 
   get status(): PlaygroundStatus {
+    const followers = this.#followers;
     return {
       phase: this.#phase,
       pid: process.pid,
       dir: this.#options.directory.path,
       partition: this.#mesh.partition ?? null,
-      nodes: this.#nodes.map((node) => node.status()),
+      nodes: this.#nodes.map((node) => ({ ...node.status(), isFollower: followers.includes(node.id) })),
       ...(this.#router && { router: this.#describeRouter(this.#router) }),
     };
   }
@@ -209,7 +210,7 @@ export class Playground {
   }
 
   get #followers(): readonly number[] {
-    return this.#ports.ids.slice(this.#ports.nodes - this.#settings.followers);
+    return this.#options.directory.followerIds(this.#settings);
   }
 
   #node(id: number, binaries: PostgresBinaries): DevNode {

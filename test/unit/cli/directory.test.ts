@@ -39,6 +39,20 @@ describe("a playground's directory", () => {
     expect(nodeIds({ nodes: 2, witness: true, followers: 1 })).toEqual([1, 2, 3, 4]);
   });
 
+  it("keeps the role in each node's own file, and drops only followers", () => {
+    const directory = new PlaygroundDirectory(temp);
+    const decide = (followers: number) => directory.decideSettings({ nodes: 2, port: undefined, followers });
+    const write = (id: number, follower: boolean): void =>
+      writeFileSync(directory.node(id).config, JSON.stringify({ nodes: [{ id: 2 }, { id, follower }] }));
+    directory.saveSettings(decide(2));
+    directory.create([1, 2, 3, 4], undefined);
+    expect(directory.followerIds(decide(2))).toEqual([3, 4]);
+    write(1, true);
+    write(3, false);
+    expect([decide(1), decide(3)].map((settings) => directory.followerIds(settings))).toEqual([[1], [1, 4, 5]]);
+    expect(() => decide(0)).toThrow('--followers 0 would drop node 3, which has become a member');
+  });
+
   it('says which file is damaged', () => {
     const directory = new PlaygroundDirectory(temp);
     writeFileSync(directory.settingsFile, '{');
