@@ -1,11 +1,11 @@
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { Command } from 'commander';
+import { Command, Option } from 'commander';
 import { hasAdoptedData } from '../cluster/early-writes.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { LOGICAL_COPY_FILE } from '../features/reclone/logical-target.ts';
 import { REQUEST_FILE } from '../features/reclone/recloner.ts';
-import { isWitness, type Config } from '../config/schema.ts';
+import { allNodes, isFollower, isWitness, type Config } from '../config/schema.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { isUntouched } from '../replication/postgres-identity.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
@@ -14,7 +14,8 @@ import { nodeEntry } from './init/config-text.ts';
 import { addMachineOptions, postgresOf } from './init/options.ts';
 import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
 import { fetchJoinInfo, entryInFile, joiningConfig, type JoinInfo, type JoinOptions } from './join/config.ts';
-import { introduce, NodeListChanged, Unavailable } from './join/members.ts';
+import { introduce, introduceToFollowers, NodeListChanged, Unavailable } from './join/members.ts';
+import { nextSteps, stepOnFollower, stepOnVoters } from './join/steps.ts';
 import { startProxy, watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 import { commandText } from '../runtime/command-text.ts';
@@ -38,6 +39,7 @@ export function joinCommand(print: Print = console.log): Command {
     .description('add a machine with an empty PostgreSQL server, or a standby of a node, to a running cluster')
     .option('--node <number>', 'id of the new node (default: the highest id plus one)')
     .option('--witness', 'add a witness, which votes but needs no PostgreSQL')
+    .addOption(new Option('--follower', 'add a follower, which serves reads and has no vote').conflicts('witness'))
     .option('--prepare <limit...>', 'only raise the limits of a standby, as "pgmm init" prints them', parseLimit);
   return withOptions(command).action((options: JoinOptions) =>
     options.prepare === undefined ? joinCluster(options, false, print) : onlyPrepare(options.prepare, options, print),
@@ -101,23 +103,28 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
   }
   const isFirstCall = !existsSync(file);
   const asWitness = options.witness ?? (former !== undefined && isWitness(former));
+  const asFollower = options.follower ?? (!asWitness && former !== undefined && isFollower(former));
   const server = isFirstCall ? { postgres: postgresOf(options) } : former!;
   const receiver = asWitness || replaces ? undefined : await readReceiver(server);
   const isStandby = receiver?.isStandby === true;
   if (isStandby && welcome !== undefined) refuseForeignStandby(receiver, welcome);
   if (!asWitness) await checkMajorVersion(options);
   const config = await writeConfig({ file, dryRun, print }, async () => {
-    const written = joiningConfig({ ...options, ...(asWitness && { witness: true }) }, welcome!, replaces);
+    const role = asWitness ? ({ witness: true } as const) : asFollower && ({ follower: true } as const);
+    const written = joiningConfig({ ...options, ...role }, welcome!, replaces);
     if (asWitness) return witnessText(written);
     const permission = { alters: alterSystem && !dryRun, editsRules: start && !dryRun, print };
     await alignServer(postgresOf(options), welcome!, permission);
     return withCopiedSettings(await fitToServer(written, options), welcome!.proxySettings ?? {}, print);
   });
   if (asWitness !== isWitness(config)) throw new Error(`${file} belongs to a node with data, not to a witness`);
+  if (asFollower && !isFollower(config))
+    throw new Error(`${file} belongs to a member: "${commandText('nodes demote', file)}" makes it a follower`);
   if (welcome !== undefined && !asWitness) warnOfDifferences(config, welcome, file, print);
   if (node !== undefined && Number(node) !== config.node)
     throw new Error(`${file} belongs to node ${config.node}, not to node ${node}`);
-  if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);
+  if (config.nodes.every(({ id }) => id === config.node))
+    throw new Error(`${file} names no other node whose data could be copied`);
   const register = (): Promise<string[]> =>
     registerWithOthers(config, file, replaces, print).catch((error: unknown) => {
       throw error instanceof NodeListChanged ? abandonJoin(error, config, file, isFirstCall) : error;
@@ -145,11 +152,11 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
   if (replaces && !needsCopy)
     print(`this PostgreSQL contains data of a cluster, which only "${commandText('reclone', file)}" replaces`);
-  if (replaces && needsCopy) await refuseToAbandonQuorum(config, options);
+  if (replaces && needsCopy && !isFollower(config)) await refuseToAbandonQuorum(config, options);
   if (needsCopy && !isCopying(config)) await confirmDroppedSlots(config, options, print);
   if (replaces && needsCopy && isFirstCall) print("replication slots on the node's former server are not carried over");
   if (dryRun) {
-    const others = config.nodes.filter(({ id }) => id !== config.node).map(({ id }) => id);
+    const others = allNodes(config).flatMap(({ id }) => (id === config.node ? [] : [id]));
     if (isNewNode)
       print(`node ${config.node} would have to be added to the configuration of node ${others.join(', ')}`);
     print(`node ${config.node} would ${needsCopy ? "take a copy of another node's data" : 'keep its data'}`);
@@ -171,7 +178,7 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
       (needsCopy ? ', which copies the data' : ''),
     `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
-  for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);
+  print(nextSteps(steps));
 }
 
 function warnOfDifferences(config: Config, { invitation, proxySettings }: JoinInfo, file: string, print: Print): void {
@@ -213,15 +220,16 @@ const isCopying = ({ dataDir }: Config): boolean =>
 /**
  * Asks the other nodes to add this node to their configuration. Returns instructions for the operator if some nodes
  * must be configured manually. With `pgmm replace` that is always so, because only the operator may change the
- * addresses of an existing node.
+ * addresses of an existing node. The instructions for followers are only printed, because the join does not need them.
  */
 async function registerWithOthers(config: Config, file: string, replaces: boolean, print: Print): Promise<string[]> {
-  const { node, nodes, admin } = config;
-  const entry = entryInFile(nodes.find(({ id }) => id === node)!);
-  const others =
-    replaces || admin.join === 'manual'
-      ? nodes.map(({ id }) => id).filter((id) => id !== node)
-      : await introduce(config, entry, print);
+  const { node, nodes, followers, admin } = config;
+  const entry = entryInFile(allNodes(config).find(({ id }) => id === node)!);
+  const isManual = replaces || admin.join === 'manual';
+  const othersIn = (list: Config['nodes']): number[] => list.map(({ id }) => id).filter((id) => id !== node);
+  const voters = isManual ? othersIn(nodes) : await introduce(config, entry, print);
+  const uninformed = isManual ? othersIn(followers) : await introduceToFollowers(config, entry, print);
   const command = `${commandText(replaces ? 'nodes add --replace' : 'nodes add', file)} '${nodeEntry(entry)}'`;
-  return others.length === 0 ? [] : [`on node ${others.join(', then on node ')}:\n     ${command}`];
+  for (const id of uninformed) print(stepOnFollower(id, command));
+  return voters.length === 0 ? [] : [stepOnVoters(voters, command)];
 }

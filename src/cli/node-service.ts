@@ -3,7 +3,7 @@ import { dialService } from '../cluster/links/command-links.ts';
 import { LinkSecrets } from '../cluster/links/link-secrets.ts';
 import { LinkTls } from '../cluster/links/link-tls.ts';
 import { commandSecrets } from '../cluster/secrets/keyring.ts';
-import type { Config } from '../config/schema.ts';
+import { allNodes, type Config } from '../config/schema.ts';
 import { linkTls } from '../proxy/parts.ts';
 
 /** Opens a service on any node, through the proxy that `config` belongs to. The caller must close it. */
@@ -15,7 +15,7 @@ export function openNodeService(config: Config, node: number, service: string): 
 
 /** Opens a service directly on another node, for a node whose own proxy has not started yet. */
 export async function openPeerService(config: Config, node: number, service: string): Promise<CommandService> {
-  const other = config.nodes.find(({ id }) => id === node);
+  const other = allNodes(config).find(({ id }) => id === node);
   if (other === undefined) throw new Error(`node ${node} is not listed under "nodes"`);
   return await open(config, { node: other.id, ...other.peer }, node, service);
 }

@@ -21,6 +21,9 @@ function duration(text: string): number {
   return milliseconds;
 }
 
+export const timeoutOption = (description: string): Option =>
+  new Option('--timeout <time>', description).argParser(duration).default(300_000, '5min');
+
 export function restartCommand(print: Print = console.log): Command {
   return new Command('restart')
     .description('drain and restart PostgreSQL and the proxy on one node after another')
@@ -28,11 +31,7 @@ export function restartCommand(print: Print = console.log): Command {
     .addOption(configOption())
     .option('--proxy-only', 'leave PostgreSQL running')
     .addOption(new Option('--resume', 'restart only what the last restart has left').conflicts('proxyOnly'))
-    .addOption(
-      new Option('--timeout <time>', 'how long to wait for each drain, and for each node to return')
-        .argParser(duration)
-        .default(300_000, '5min'),
-    )
+    .addOption(timeoutOption('how long to wait for each drain, and for each node to return'))
     .option('--dry-run', 'show what would be done, but change nothing')
     .addOption(forceOption())
     .action(async (named: string[], options: Options) => {

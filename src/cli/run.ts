@@ -35,6 +35,8 @@ import { refuseUnfinishedPromotion } from './standby/promotion-file.ts';
  */
 export const STOP_LIMIT = 9000;
 
+const NOT_STARTED = 'the proxy has not started yet';
+
 /**
  * `pgmm run` runs a proxy or a witness until SIGTERM or SIGINT. Only SIGTERM waits for `session.drain_timeout`. SIGHUP
  * reloads the configuration.
@@ -94,6 +96,8 @@ async function run(config: Config, file: string, log: Logger): Promise<'stop' | 
   };
   warnAboutSetup(config, log);
   try {
+    const objectionToNewFollower = (): string | undefined =>
+      proxy === undefined ? NOT_STARTED : proxy.nodes.objectionToNewFollower;
     const reloader = new Reloader({
       file,
       config,
@@ -101,12 +105,13 @@ async function run(config: Config, file: string, log: Logger): Promise<'stop' | 
       reloaded: () => proxy?.reloaded(),
       secrets: () => proxy?.secrets,
       objection: (node, leaves, isCommand) =>
-        proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves, isCommand),
+        proxy === undefined ? NOT_STARTED : proxy.nodes.objection(node, leaves, isCommand),
+      objectionToNewFollower,
     });
     const readSetup = isWitness(config)
       ? undefined
       : async () => ({ ...(await readServerSetup(config)), proxySettings: copiedSettings(config) });
-    const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup);
+    const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup, objectionToNewFollower);
     const reload = (): void => void reloader.onSignal();
     process.on('SIGHUP', reload);
     const unlock = lockDirectory(config.dataDir, { reloads: true });
@@ -126,7 +131,7 @@ async function run(config: Config, file: string, log: Logger): Promise<'stop' | 
         log.error({ err: error }, `could not install the copy of the data yet: ${(error as Error).message}`);
       });
       const end = new Promise<string>((done) => (program.stopProxy = done));
-      const supervisor = { failed, restart: program.stopProxy, invitations, program };
+      const supervisor = { failed, restart: program.stopProxy, invitations, program, nodesFile: reloader };
       proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, supervisor);
       await proxy.start();
       const reason = await end;

@@ -45,8 +45,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'What other machines can read without the output of `pgmm token`: with `token`, only health checks; with ' +
     '`metrics`, also `/metrics`; with `open`, everything.',
   'admin.join':
-    'With `automatic`, `pgmm join` on a new machine can add its entry to this file. With `manual`, use ' +
-    '`pgmm nodes add`.',
+    'With `automatic`, `pgmm join` and `pgmm nodes` on other machines can change `nodes` in this file. With ' +
+    '`manual`, they print the command to run here.',
   'admin.tls.cert_file': 'The certificate chain. Other machines must then use HTTPS, except for health checks.',
   'admin.tls.key_file': 'The private key.',
 

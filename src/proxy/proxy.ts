@@ -47,6 +47,7 @@ import { Maintenance } from './operations/maintenance.ts';
 import { absentNodes, createNode, createObserver, createReporter, type NodeParts } from './node-parts.ts';
 import { createCloneServer, createEarlyWrites, createRecloner, serveStandbys } from './reclone-parts.ts';
 import { RecordedSettings } from './recorded-settings.ts';
+import { serveNodeChanges } from './node-list-parts.ts';
 import { serveRepairs } from './repair-parts.ts';
 import { ResourceChecks } from './resource-checks.ts';
 import { adminSettings } from './admin-settings.ts';
@@ -206,6 +207,8 @@ export class Proxy {
     this.#status = this.#createStatusSource();
     this.#admin = this.#createAdminServer(supervisor);
     this.#serveRestarts(supervisor);
+    const own = { node: this.#node, commits: this.#commits, maintenance: this.#maintenance };
+    serveNodeChanges(config, supervisor, this.#voter, own);
     this.#declareServices();
   }
 
@@ -558,9 +561,8 @@ export class Proxy {
     this.#voter.reloaded();
   }
 
-  /** Returns why the given node cannot be added or removed while the proxy runs; undefined if it can. */
-  objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
-    return this.#voter.nodes.objection(node, leaves, isCommand);
+  get nodes(): Voter['nodes'] {
+    return this.#voter.nodes;
   }
 
   #persistIdentity(): Promise<void> {

@@ -1,4 +1,5 @@
 import type { Invitations } from '../features/join/invitation.ts';
+import type { NodesFile } from '../features/join/nodes-service.ts';
 import type { Restartable } from '../features/restart/service.ts';
 
 /**
@@ -11,5 +12,6 @@ export interface Supervisor {
   /** Asks the process to stop this instance, and to start a new instance from the state on disk. */
   readonly restart: (reason: string) => void;
   readonly invitations: Invitations;
+  readonly nodesFile: NodesFile;
   readonly program: Restartable;
 }

@@ -28,6 +28,7 @@ import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { BUILD } from '../cluster/build.ts';
 import { nodeStatus } from './status/node-status.ts';
+import { serveNodeChanges } from './node-list-parts.ts';
 import { Voter } from './voter.ts';
 
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
@@ -80,7 +81,7 @@ export class Witness {
   private constructor(
     config: Config,
     log: Logger,
-    { failed, restart, invitations, program }: Supervisor,
+    { failed, restart, invitations, program, nodesFile }: Supervisor,
     disk: { identity: IdentityFile; memory: VoterState } & Pick<
       Awaited<ReturnType<typeof LogStore.open>>,
       'store' | 'restored'
@@ -129,6 +130,7 @@ export class Witness {
       },
     });
     serveRestarts(this.#voter.links.commands, { config, program, status: () => this.#status() });
+    serveNodeChanges(config, { nodesFile }, this.#voter);
     this.#declareServices();
   }
 
@@ -194,9 +196,8 @@ export class Witness {
     this.#voter.reloaded();
   }
 
-  /** Returns why the given node cannot be added or removed while the witness runs; undefined if it can. */
-  objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
-    return this.#voter.nodes.objection(node, leaves, isCommand);
+  get nodes(): Voter['nodes'] {
+    return this.#voter.nodes;
   }
 
   async #housekeeping(): Promise<void> {

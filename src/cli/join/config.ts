@@ -1,4 +1,4 @@
-import type { Invitation } from '../../features/join/invitation.ts';
+import { entriesIn, type Invitation } from '../../features/join/invitation.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import { readValue, secretIn } from '../../config/file-text.ts';
 import type { NodeConfig } from '../../config/schema.ts';
@@ -6,7 +6,7 @@ import { nodeId } from '../../runtime/ids.ts';
 import { addressesOf, ownAddress } from '../init/addresses.ts';
 import type { WrittenConfig } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
-import { fetchWelcome, fetchInvitation } from './members.ts';
+import { fetchWelcome, fetchInvitation, whyNoFollower } from './members.ts';
 import { joinToken, type Welcome } from '../../features/join/welcome.ts';
 import type { Limits } from '../../features/standby/limits.ts';
 
@@ -18,6 +18,7 @@ export interface JoinOptions extends MachineOptions {
   readonly node?: string;
   readonly dropSlots?: true;
   readonly witness?: true;
+  readonly follower?: true;
   readonly prepare?: Limits;
 }
 
@@ -48,8 +49,12 @@ export function joiningConfig(
   replaces: boolean,
 ): WrittenConfig {
   const { certificateName } = options;
-  const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = DEFAULTS.admin.access, guard } = invitation;
+  const { cluster, databases, advisoryLocks, stride, adminAccess = DEFAULTS.admin.access, guard } = invitation;
   const id = nodeId(replaces ? formerId(invitation, options) : newId(invitation, options));
+  const nodes = entriesIn(invitation);
+  const follower = replaces ? nodes.some((one) => one.id === id && one.follower) : options.follower === true;
+  const objection = follower ? whyNoFollower(invitation) : undefined;
+  if (objection !== undefined) throw new Error(`cannot add a follower: ${objection}`);
   const peerTls = peerTlsOf(options, invitation.peerTls ?? 'prefer');
   if (peerTls === undefined && invitation.peerTls === 'require')
     throw new Error(
@@ -64,7 +69,7 @@ export function joiningConfig(
     peer: own.peer,
     ...(!witness && { postgres: { host, port }, client: own.client }),
     witness,
-    follower: false,
+    follower,
     certificateName,
   };
   return {
@@ -98,15 +103,18 @@ export const entryInFile = ({ witness, follower, certificateName, ...one }: Node
   ...(certificateName !== undefined && { certificate_name: certificateName }),
 });
 
-function newId({ nodes, cluster }: Invitation, { node }: JoinOptions): number {
+function newId(invitation: Invitation, { node }: JoinOptions): number {
+  const nodes = entriesIn(invitation);
   const id = node === undefined ? Math.max(...nodes.map((one) => one.id)) + 1 : Number(node);
-  if (nodes.some((one) => one.id === id)) throw new Error(`node ${id} already exists in cluster "${cluster}"`);
+  if (nodes.some((one) => one.id === id))
+    throw new Error(`node ${id} already exists in cluster "${invitation.cluster}"`);
   return id;
 }
 
-function formerId({ nodes, hasReferee }: Invitation, { node, config }: JoinOptions): number {
-  const ids: number[] = nodes.filter(({ witness }) => !witness).map(({ id }) => id);
+function formerId({ nodes, followers = [], hasReferee }: Invitation, { node, config }: JoinOptions): number {
+  const ids: number[] = [...nodes, ...followers].filter(({ witness }) => !witness).map(({ id }) => id);
   if (!ids.includes(Number(node))) throw new Error(`--node: expected the node to replace, one of ${ids.join(', ')}`);
+  if (followers.some(({ id }) => id === Number(node))) return Number(node);
   if (hasReferee)
     throw new Error(`the referee settings are not sent to new nodes: write ${config} based on the other node's file`);
   if (nodes.length < 3)

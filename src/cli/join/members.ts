@@ -4,11 +4,12 @@ import {
   acceptInvitation,
   invitationQuery,
   addNodeQuery,
+  entriesIn,
   type Invitation,
   type SignedInvitation,
 } from '../../features/join/invitation.ts';
-import { formatNodeIds } from '../../cluster/core/node-list.ts';
-import type { Config, NodeConfig } from '../../config/schema.ts';
+import { formatNodeIds, NOT_UPGRADED } from '../../cluster/core/node-list.ts';
+import { allNodes, isFollower, type Config, type NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import { httpRequest, requestFailure, type HttpAnswer } from '../http-request.ts';
@@ -68,30 +69,48 @@ export async function fetchInvitation(member: string, secret: string): Promise<I
   return acceptInvitation(secret, nonce, JSON.parse(response.body) as SignedInvitation);
 }
 
+export const whyNoFollower = ({ followers, objectionToFollower }: Invitation): string | undefined =>
+  followers === undefined ? NOT_UPGRADED : objectionToFollower;
+
 /**
- * Asks each other node to add this node to its `nodes` setting. Returns the IDs of the nodes that the operator must
+ * Asks each other voter to add this node to its `nodes` setting. Returns the IDs of the nodes that the operator must
  * still configure manually.
  *
  * The nodes are asked in order of ID, and the first failure ends the loop. If two machines join at once, they therefore
  * ask the same node first, and only one of them gets further.
  */
 export async function introduce(config: Config, entry: object, print: Print): Promise<NodeId[]> {
-  const left = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
-  for (const other of [...left]) {
+  const others = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
+  const left = [...others];
+  for (const other of others) {
     const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
     const answer = await poll(`node ${other.id} admits this node`, isAdded, POLL_OPTIONS);
     if (answer instanceof NodeListChanged)
       // A NodeListChanged makes the caller delete this machine's new configuration file. If some node has already added
       // this machine, the file is still needed, so throw a plain Error in that case.
-      throw left.length === config.nodes.length - 1 ? answer : new Error(answer.message);
-    print(
-      answer === true ? `node ${other.id} knows this node` : `node ${other.id} must be configured manually: ${answer}`,
-    );
+      throw other === others[0] ? answer : new Error(answer.message);
+    print(describeAnswer(other.id, answer));
     if (answer !== true) break;
     left.shift();
   }
   return left.map(({ id }) => id);
 }
+
+/** Like `introduce`, for the other followers. None of them can stop the join. */
+export async function introduceToFollowers(config: Config, entry: object, print: Print): Promise<NodeId[]> {
+  const ask = async (other: NodeConfig): Promise<NodeId[]> => {
+    const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
+    const answer = await poll(`node ${other.id} admits this node`, isAdded, POLL_OPTIONS).catch(
+      (error: unknown) => error as Error,
+    );
+    print(describeAnswer(other.id, answer instanceof Error ? answer.message : answer));
+    return answer === true ? [] : [other.id];
+  };
+  return (await Promise.all(config.followers.filter(({ id }) => id !== config.node).map(ask))).flat();
+}
+
+const describeAnswer = (id: NodeId, answer: true | string): string =>
+  answer === true ? `node ${id} knows this node` : `node ${id} must be configured manually: ${answer}`;
 
 /**
  * Asks the node `other` to add this node to its configuration. Throws on a temporary refusal, so the caller retries.
@@ -103,7 +122,7 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   const invitation = await fetchInvitation(admin, cluster.secret).catch((error: unknown) => (error as Error).message);
   if (typeof invitation === 'string') return invitation;
   if (invitation.node !== id) return `${admin} belongs to another node`;
-  const [known, own] = [invitation, config].map(({ nodes }) => nodes.find((one) => one.id === node)?.peer);
+  const [known, own] = [entriesIn(invitation), allNodes(config)].map((all) => all.find((one) => one.id === node)?.peer);
   if (isDeepStrictEqual(known, own)) return true;
   if (known !== undefined)
     return new NodeListChanged(`${known.host}:${known.port} has become node ${node} at node ${id}`);
@@ -112,7 +131,9 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   );
   // This node and `other` must agree on which nodes already exist. Otherwise this node would never become a voter, and
   // its unfinished join would block all further changes to the node list.
-  if (theirs !== ours) return new NodeListChanged(`node ${id} now has nodes ${theirs}, not ${ours}`);
+  if (theirs !== ours && !other.follower) return new NodeListChanged(`node ${id} now has nodes ${theirs}, not ${ours}`);
+  const objection = isFollower(config) ? whyNoFollower(invitation) : undefined;
+  if (objection !== undefined) throw new Error(objection);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${addNodeQuery(cluster.secret, invitation.challenge, entry)}`;
   const response = await httpRequest(new URL(url), { method: 'POST', signal: AbortSignal.timeout(TIMEOUT) });

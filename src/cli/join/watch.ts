@@ -3,9 +3,10 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { StatusAnswer } from '../../admin/status.ts';
 import { REQUEST_FILE } from '../../features/reclone/recloner.ts';
-import type { Config } from '../../config/schema.ts';
+import { isFollower, type Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
-import { tryAskOwnStatus } from '../status/ask.ts';
+import { httpRequest } from '../http-request.ts';
+import { adminAddress, tryAskOwnStatus } from '../status/ask.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import { findServerWithUnit } from '../../runtime/server-unit.ts';
 import { poll } from '../dev/poll.ts';
@@ -13,6 +14,7 @@ import { controlService, startPostgres } from '../service.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
 const POLL_INTERVAL_MS = 1000;
+const ANSWER_TIMEOUT_MS = 3000;
 /**
  * The minimum time between two status messages. It hides the brief states of a normal start, which would look like
  * faults. A problem with copying the data is printed at once.
@@ -22,7 +24,7 @@ const MIN_MESSAGE_INTERVAL_MS = 20_000;
 /** Returns the last message to print if the node cannot become a member without the operator. */
 type Obstacle = (status: StatusAnswer | undefined) => string | undefined;
 
-/** Starts the proxy's systemd service, and waits until the node accepts writes. */
+/** Starts the proxy's systemd service, and waits until the node accepts writes, or as a follower reads. */
 export async function startProxy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const isRunning = (): boolean => lockHolder(config.dataDir) !== undefined;
   if (!isRunning()) await controlService({ action: 'start' });
@@ -31,8 +33,8 @@ export async function startProxy(config: Config, print: Print, obstacle?: Obstac
 }
 
 /**
- * Prints progress until the node is a member, and has installed any requested copy of a donor's data. Unanswered status
- * requests are expected, because the proxy does not answer while it installs the copy.
+ * Prints progress until the node serves clients, and has installed any requested copy of a donor's data. Unanswered
+ * status requests are expected, because the proxy does not answer while it installs the copy.
  */
 export async function watchCopy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
@@ -41,7 +43,7 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
   let wasRequested = false;
   for (;;) {
     const isRequested = existsSync(join(config.dataDir, REQUEST_FILE));
-    const status = await tryAskOwnStatus(config);
+    const status = await askProgress(config);
     wasRequested ||= isRequested;
     const last = isRequested ? undefined : obstacle?.(status);
     if (last !== undefined) {
@@ -51,13 +53,10 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
     if (!isRequested && status?.reclone === null) {
       if (wasRequested) await startAfterCopy(config);
       wasRequested = false;
-      const { node, writable, maintenance, reasons } = status;
-      if (writable) {
-        print(`node ${node} is a member, and accepts writes`);
-        return;
-      }
-      if (typeof maintenance === 'string' && reasons.length === 1) {
-        print(`node ${node} is a member, and accepts writes after "${commandText('maintenance off')}"`);
+      const { maintenance, reasons } = status;
+      const isInMaintenance = typeof maintenance === 'string';
+      if (reasons.length === Number(isInMaintenance)) {
+        print(describeRole(config) + (isInMaintenance ? ` after "${commandText('maintenance off')}"` : ''));
         return;
       }
     }
@@ -73,6 +72,23 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
     }
     await sleep(POLL_INTERVAL_MS);
   }
+}
+
+const describeRole = (config: Config): string =>
+  `node ${config.node} is ${isFollower(config) ? 'a follower, and serves reads' : 'a member, and accepts writes'}`;
+
+/** Returns the proxy's status. For a follower, `reasons` says why it serves no reads. */
+async function askProgress(config: Config): Promise<StatusAnswer | undefined> {
+  const status = await tryAskOwnStatus(config);
+  if (status === undefined || !isFollower(config)) return status;
+  const reasons = await httpRequest(new URL('/follower', adminAddress(config)), {
+    signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS),
+  }).then(
+    ({ body }) => (JSON.parse(body) as Pick<StatusAnswer, 'reasons'>).reasons,
+    // The next status request fails if the proxy has ended for good.
+    () => undefined,
+  );
+  return reasons && { ...status, reasons };
 }
 
 /** Starts PostgreSQL if the proxy, which may not start its unit, has stopped it after a physical copy. */

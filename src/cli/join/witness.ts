@@ -6,6 +6,7 @@ import type { WrittenConfig } from '../init/config-text.ts';
 import type { Print } from '../progress.ts';
 import { controlService } from '../service.ts';
 import { tryAskOwnStatus } from '../status/ask.ts';
+import { nextSteps } from './steps.ts';
 
 /** Returns the text of a witness's configuration file. */
 export function witnessText(written: WrittenConfig): string {
@@ -31,7 +32,7 @@ export function witnessText(written: WrittenConfig): string {
 export async function startWitness(config: Config, steps: string[], start: boolean, print: Print): Promise<void> {
   if (!start || steps.length > 0) {
     const all = [...steps, `here: start the witness (systemctl enable --now pgmm, or ${commandText('run')})`];
-    print(['\nNext:', ...all.map((step, index) => `${index + 1}. ${step}`)].join('\n'));
+    print(nextSteps(all));
     return;
   }
   await controlService({ action: 'start' });

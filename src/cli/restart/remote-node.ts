@@ -7,21 +7,23 @@ import { openNodeService, openPeerService } from '../node-service.ts';
 /** A proxy keeps its link alive even while its PostgreSQL hangs. */
 const REPLY_TIMEOUT_MS = 30_000;
 
-/** A node's restart service. The link is not relayed, so that it outlasts the restart of the local proxy. */
+/** A service of a node. The link is not relayed, so that it outlasts the restart of the local proxy. */
 export class RemoteNode {
   readonly id: number;
   readonly #config: Config;
+  readonly #name: string;
   #service: CommandService | undefined;
 
-  constructor(config: Config, id: number) {
+  constructor(config: Config, id: number, service = RESTART_SERVICE) {
     this.#config = config;
+    this.#name = service;
     this.id = id;
   }
 
   /** Runs an operation. After a lost link, the next call connects again. */
   async call(operation: string, input: unknown = null): Promise<unknown> {
     const open = this.id === this.#config.node ? openNodeService : openPeerService;
-    this.#service ??= await open(this.#config, this.id, RESTART_SERVICE);
+    this.#service ??= await open(this.#config, this.id, this.#name);
     try {
       const message = new CommandError(UNREACHABLE, `no reply within ${REPLY_TIMEOUT_MS / 1000} s`);
       return await pTimeout(this.#service.call(operation, input), { milliseconds: REPLY_TIMEOUT_MS, message });

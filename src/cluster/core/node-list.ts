@@ -12,6 +12,9 @@ const sorted = (nodes: readonly NodeId[]): NodeId[] => nodes.toSorted((a, b) => 
 /** What a node's heartbeats say about its configuration. */
 export type NodeListReport = Pick<Heartbeat, 'nodes' | 'voters' | 'removes' | 'hasReferee'>;
 
+export const NOT_UPGRADED =
+  'the cluster has not reached the protocol version of this release, which all nodes must run first';
+
 export interface NodeListOptions {
   readonly self: NodeId;
   /** A follower only takes note of the changes. */
@@ -40,6 +43,8 @@ export interface NodeListOptions {
  *   Until then the cluster cannot rely on it for a majority, because it must restart to install its copy of the data.
  * - A voter is removed when a reload takes it out of any voter's configuration, or makes it a follower there. A start
  *   never asks for that.
+ * - A running voter can _resign_: once it is excluded, it asks for its own removal, and votes until that is decided.
+ *   So even one of two voters leaves without a pause. It is then a newcomer, which the next admission makes a voter.
  * - The referee is a voter from when both nodes' configurations have it, until neither has.
  */
 export class NodeList {
@@ -47,6 +52,8 @@ export class NodeList {
   #configured: readonly NodeId[];
   /** The node that the last reload took out of the configuration, until the log has committed its removal. */
   #leaving: NodeId | undefined;
+  /** Whether this node is to resign. The caller must keep it out of the membership, and out of the leadership. */
+  isResigning = false;
 
   constructor(options: NodeListOptions) {
     this.#options = options;
@@ -60,7 +67,9 @@ export class NodeList {
 
   get report(): NodeListReport {
     const [nodes, voters] = [this.#configured, this.voters].map(formatNodeIds);
-    return { nodes, voters, removes: this.#leaving, hasReferee: this.#options.hasReferee };
+    const { self, hasReferee, logState } = this.#options;
+    const resigns = this.isResigning && !logState().members.has(self) && this.objectionToResigning === undefined;
+    return { nodes, voters, removes: resigns ? self : this.#leaving, hasReferee };
   }
 
   /** Why this node must stop, if entries that it has received since its start name a voter that it does not know. */
@@ -79,14 +88,42 @@ export class NodeList {
    * change is allowed, or if a removal is complete. `isCommand` is false if only a reloaded file asks for the change.
    */
   objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
-    const { isFollower, hasReferee, raft, logState } = this.#options;
+    const { self, isFollower, lastHeartbeatOf, isUp } = this.#options;
     if (isFollower) return undefined;
+    if (!leaves) return this.#objectionToAnyChange ?? this.#objectionToJoining(node);
+    if (!this.#configured.includes(node) && node !== this.#leaving && !this.isInLog(node)) return undefined;
+    const isRunning = node === self || (isUp(node) && lastHeartbeatOf(node)?.isFollower !== true);
+    return (
+      this.#objectionToAnyChange ??
+      (isRunning
+        ? `the proxy of node ${node} is still running, and must be stopped first`
+        : this.#objectionToLeaving(node, isCommand))
+    );
+  }
+
+  /** A follower changes no majority, so it needs neither a leader nor any other node. */
+  get objectionToNewFollower(): string | undefined {
+    const { isFollower, raft, logState } = this.#options;
+    // Without a leader, a restarted node has not applied its log. Only this release appends a list of voters.
+    return isFollower || logState().version >= SINCE_0_11 || raft.voterLists.length > 0 ? undefined : NOT_UPGRADED;
+  }
+
+  get objectionToResigning(): string | undefined {
+    return this.#objectionToAnyChange ?? this.#objectionToLeaving(this.#options.self, true);
+  }
+
+  /** Whether `node` is a member, or any node may count it as a voter. */
+  isInLog(node: NodeId): boolean {
+    const { raft, logState } = this.#options;
+    return [raft.voters, ...raft.voterLists].flat().includes(node) || logState().members.has(node);
+  }
+
+  get #objectionToAnyChange(): string | undefined {
+    const { hasReferee, raft, logState } = this.#options;
     if (hasReferee || raft.voters.includes(REFEREE)) return 'the cluster has a referee, which supports only two nodes';
-    if (logState().version < SINCE_0_11)
-      return 'the cluster has not reached the protocol version of this release, which all nodes must run first';
+    if (logState().version < SINCE_0_11) return NOT_UPGRADED;
     if (logState().voters === undefined) return 'the decision log does not list the voters yet';
-    if (this.#leaving !== undefined) return `the decision log has not removed node ${this.#leaving} yet`;
-    return leaves ? this.#objectionToLeaving(node, isCommand) : this.#objectionToJoining(node);
+    return this.#leaving === undefined ? undefined : `the decision log has not removed node ${this.#leaving} yet`;
   }
 
   #objectionToJoining(node: NodeId): string | undefined {
@@ -102,11 +139,9 @@ export class NodeList {
   }
 
   #objectionToLeaving(node: NodeId, isCommand: boolean): string | undefined {
-    const { self, lastHeartbeatOf, isUp, isWitness, logState, raft } = this.#options;
+    const { self, lastHeartbeatOf, isUp, isWitness, logState } = this.#options;
     const { members } = logState();
-    if (node === self || (isUp(node) && lastHeartbeatOf(node)?.isFollower !== true))
-      return `the proxy of node ${node} is still running, and must be stopped first`;
-    if (!raft.voterLists.flat().includes(node) && !members.has(node)) return undefined;
+    if (!this.isInLog(node)) return undefined;
     if (!this.#options.hasVotingRight()) return `the vote of node ${self} does not count yet`;
     const newcomer = this.#newcomer ?? node;
     if (newcomer !== node) return `node ${newcomer} is not a voter yet, and only one node can change at a time`;
@@ -152,8 +187,12 @@ export class NodeList {
     return this.#others().every((one) => hasEntry(this.#reportOf(one), node) ?? this.voters.includes(node));
   }
 
-  /** Whether a node may become a member. One that a peer does not know would block that peer's writes. */
+  /**
+   * Whether a node may become a member. One that a peer does not know would block that peer's writes. One that is a
+   * follower here has a link, and asks if its own file is outdated.
+   */
   mayAdmit(node: NodeId): boolean {
+    if (!this.#configured.includes(node)) return false;
     return this.#others().every((one) => hasEntry(this.#reportOf(one), node) !== false);
   }
 

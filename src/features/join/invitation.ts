@@ -5,12 +5,23 @@ import { verifyWelcomeQuery, seal, type Welcome, type SealedWelcome } from './we
 /** The settings that move connection pools to other nodes, in milliseconds. */
 export type PoolTimes = Partial<Pick<Config['session'], 'drainDelay' | 'drainTimeout' | 'readmissionTimeout'>>;
 
+/** An entry of `nodes` as written in the file. Only the loader validates it. */
+export interface NewEntry {
+  readonly id: number;
+  readonly follower?: unknown;
+}
+
 /**
  * The description of the cluster that a new node receives: the settings that all nodes share, and the nodes' addresses.
  */
 export interface Invitation {
   readonly cluster: string;
-  readonly nodes: readonly NodeConfig[];
+  /** The voters. Programs before SINCE_0_11 would copy `follower` into a file, and then refuse that. */
+  readonly nodes: readonly Omit<NodeConfig, 'follower'>[];
+  /** Proxies before SINCE_0_11 omit this field. */
+  readonly followers?: readonly NodeConfig[];
+  /** Why no follower can join. */
+  readonly objectionToFollower?: string | undefined;
   readonly databases: readonly string[];
   readonly advisoryLocks: Config['advisoryLocks'];
   readonly stride: number;
@@ -32,6 +43,12 @@ export interface Invitation {
    */
   readonly challenge?: string | undefined;
 }
+
+/** Returns all entries of the sender's `nodes`. */
+export const entriesIn = ({ nodes, followers = [] }: Invitation): NodeConfig[] => [
+  ...nodes.map((entry) => ({ ...entry, follower: false })),
+  ...followers,
+];
 
 /** The response to `/invitation`. The invitation stays a JSON string, because `proof` signs exactly that text. */
 export interface SignedInvitation {
@@ -64,15 +81,22 @@ type ReadSetup = () => Promise<Omit<Welcome, 'secret'>>;
 /** Handles the requests that `pgmm join` sends to a running node. */
 export class Invitations {
   readonly #config: Config;
-  readonly #add: (entry: { readonly id: number }) => Promise<void>;
+  readonly #add: (entry: NewEntry) => Promise<void>;
   readonly #readSetup: ReadSetup | undefined;
+  readonly #objectionToFollower: (() => string | undefined) | undefined;
   /** The value that the next `POST /nodes` must sign. It is replaced after each use, to prevent replay attacks. */
   #challenge = newChallenge();
 
-  constructor(config: Config, add: (entry: { readonly id: number }) => Promise<void>, readSetup?: ReadSetup) {
+  constructor(
+    config: Config,
+    add: (entry: NewEntry) => Promise<void>,
+    readSetup?: ReadSetup,
+    objectionToFollower?: () => string | undefined,
+  ) {
     this.#config = config;
     this.#readSetup = readSetup;
     this.#add = add;
+    this.#objectionToFollower = objectionToFollower;
   }
 
   /**
@@ -89,7 +113,9 @@ export class Invitations {
     const content: Invitation = {
       node,
       cluster: cluster.name,
-      nodes,
+      nodes: nodes.map(({ follower: _, ...entry }) => entry),
+      followers: this.#config.followers,
+      objectionToFollower: this.#objectionToFollower?.(),
       databases,
       advisoryLocks,
       stride: sequences.stride,
@@ -130,7 +156,7 @@ export class Invitations {
     const proof = proofOf(cluster.secret, 'introduction', this.#challenge, entry);
     if (admin.join !== 'automatic' || !isSame(parameters.get('proof') ?? '', proof)) return false;
     this.#challenge = newChallenge();
-    await this.#add(JSON.parse(entry) as { readonly id: number });
+    await this.#add(JSON.parse(entry) as NewEntry);
     return true;
   }
 }

@@ -45,7 +45,7 @@ export interface RestartNode {
 export function serveRestarts(links: CommandLinks, node: RestartNode): void {
   let isOpen = false;
   links.register(RESTART_SERVICE, () => {
-    if (isOpen) throw new Error('another "pgmm restart" is in progress');
+    if (isOpen) throw new Error('another "pgmm restart" is in progress, or a node is being promoted or demoted');
     isOpen = true;
     return new RestartService(node, () => (isOpen = false));
   });

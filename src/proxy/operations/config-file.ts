@@ -1,7 +1,7 @@
 import { accessSync, constants, realpathSync } from 'node:fs';
 import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
+import { isMap, parseDocument, type Document, type YAMLMap, type YAMLSeq } from 'yaml';
 import { sync } from '../../runtime/durable-file.ts';
 import { readText } from '../../config/file-text.ts';
 import { parseConfig } from '../../config/load.ts';
@@ -32,11 +32,25 @@ export function editedConfig(file: string, edit: (document: Document) => void): 
  */
 export const withNode = (file: string, id: number, entry: object | undefined): string =>
   editedConfig(file, (document) => {
-    const { items } = document.get('nodes') as YAMLSeq;
-    const at = items.findIndex((item) => isMap(item) && item.get('id') === id);
+    const { items, at } = findEntry(document, id);
     const entries = entry === undefined ? [] : [document.createNode(entry, { flow: true })];
     items.splice(at === -1 ? items.length : at, 1, ...entries);
   });
+
+/** Returns the text of the configuration file in which node `id` is a follower, or is none. */
+export const withRole = (file: string, id: number, isFollower: boolean): string =>
+  editedConfig(file, (document) => {
+    const { items, at } = findEntry(document, id);
+    if (at === -1) throw new Error(`node ${id} is not listed under "nodes" in ${file}`);
+    const entry = items[at] as YAMLMap;
+    if (isFollower) entry.set('follower', true);
+    else entry.delete('follower');
+  });
+
+function findEntry(document: Document, id: number): { items: unknown[]; at: number } {
+  const { items } = document.get('nodes') as YAMLSeq;
+  return { items, at: items.findIndex((item) => isMap(item) && item.get('id') === id) };
+}
 
 /**
  * Replaces the configuration file atomically. The owner and mode are preserved, because root may be editing the file of

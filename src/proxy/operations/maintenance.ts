@@ -49,6 +49,8 @@ export class Maintenance {
   #restartSince: string | null = null;
   #drain: Drain | undefined;
   #isKeptOut = false;
+  /** Set by `keepOutUntilRestart`. */
+  #onRestartAbandoned: (() => void) | undefined;
   #shutdown: { readonly since: string; readonly proceed: () => void } | undefined;
 
   constructor(options: MaintenanceOptions) {
@@ -105,7 +107,18 @@ export class Maintenance {
 
   /** Begins or abandons a drain like that of maintenance, which does not outlast this proxy. */
   drainForRestart(isWanted: boolean): void {
+    if (!isWanted) {
+      this.#onRestartAbandoned?.();
+      this.#onRestartAbandoned = undefined;
+    }
     this.#follow(this.#since, isWanted ? (this.#restartSince ?? new Date().toISOString()) : null);
+  }
+
+  /** Keeps this node out of the membership for as long as the drain for a restart lasts. */
+  keepOutUntilRestart(onAbandoned: () => void): void {
+    if (this.#restartSince === null) throw new Error('its drain has ended, because the connection to it was lost');
+    this.#onRestartAbandoned = onAbandoned;
+    this.#followExclusion();
   }
 
   /** Resolves when the pools have left or their time is over. A drain that maintenance has begun is continued. */
@@ -150,7 +163,9 @@ export class Maintenance {
 
   #followExclusion(): void {
     const { config, listener, keepOut } = this.#options;
-    const isWanted = this.#since !== null && existsSync(join(config.dataDir, EXCLUSION_FILE));
+    const isWanted =
+      this.#onRestartAbandoned !== undefined ||
+      (this.#since !== null && existsSync(join(config.dataDir, EXCLUSION_FILE)));
     if (isWanted === this.#isKeptOut) return;
     if (isWanted && (this.#drain?.phase === 'announcing' || listener().sessions > 0)) return;
     this.#isKeptOut = isWanted;

@@ -7,12 +7,15 @@ import { changesBetween, type Change } from '../../config/changes.ts';
 import { readText } from '../../config/file-text.ts';
 import { loadConfig } from '../../config/load.ts';
 import { PASSWORDS } from '../../config/own-passwords.ts';
-import { allNodes, type Config } from '../../config/schema.ts';
+import { allNodes, isFollower, isWitness, type Config } from '../../config/schema.ts';
+import type { NewEntry } from '../../features/join/invitation.ts';
+import type { NodesFile } from '../../features/join/nodes-service.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { nodeId, type NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { secureContext } from '../../session/frontend/client-tls.ts';
-import { rewriteConfig, withNode } from './config-file.ts';
+import { whyNoRoomForReaders } from '../database-capacity.ts';
+import { rewriteConfig, withNode, withRole } from './config-file.ts';
 import { readTls } from '../listener-settings.ts';
 
 /**
@@ -20,6 +23,13 @@ import { readTls } from '../listener-settings.ts';
  */
 export const RELOAD_REQUEST = 'reload-request';
 export const RELOAD_ANSWER = 'reload-answer';
+
+/** A voter that is added or removed, or a follower that is added. */
+export interface NodeChange {
+  readonly node: NodeId;
+  readonly leaves: boolean;
+  readonly isNewFollower?: boolean;
+}
 
 export interface ReloadRequest {
   /** The request's ID. The answer repeats it, so that the command can ignore answers to other requests. */
@@ -30,7 +40,7 @@ export interface ReloadRequest {
    * If set, the proxy only reports whether the given node could be added or removed now, and does not read the
    * configuration file.
    */
-  readonly about?: { readonly node: NodeId; readonly leaves: boolean };
+  readonly about?: NodeChange;
   /** Set by `pgmm nodes`. A file alone cannot make one of two nodes continue without the other. */
   readonly isCommand?: true;
   /** If set, the proxy only reports or finishes a change of the cluster's secret, and does not read the file. */
@@ -60,6 +70,7 @@ export interface ReloaderOptions {
   readonly log: Logger;
   /** Returns why the given node cannot be added to the running cluster, or removed from it; undefined if it can. */
   readonly objection: (node: NodeId, leaves: boolean, isCommand: boolean) => string | undefined;
+  readonly objectionToNewFollower: () => string | undefined;
   /** Returns undefined until the proxy has started. */
   readonly secrets: () => SecretChange | undefined;
   /** Called after a reload has been applied. */
@@ -67,9 +78,9 @@ export interface ReloaderOptions {
 }
 
 /** Reloads the configuration file of a running proxy. */
-export class Reloader {
+export class Reloader implements NodesFile {
   readonly #options: ReloaderOptions;
-  #isAdding = false;
+  #isEditing = false;
 
   constructor(options: ReloaderOptions) {
     this.#options = options;
@@ -80,7 +91,7 @@ export class Reloader {
     const { config, log } = this.#options;
     try {
       const request = this.#takeRequest();
-      const answer = request?.secret === undefined ? this.#reload(request) : this.#answerAboutSecret(request);
+      const answer = request?.secret === undefined ? await this.#reload(request) : this.#answerAboutSecret(request);
       await config.postgres[PASSWORDS]?.flushed();
       if (request !== undefined) await replaceDurably(join(config.dataDir, RELOAD_ANSWER), JSON.stringify(answer));
     } catch (error) {
@@ -88,40 +99,79 @@ export class Reloader {
     }
   }
 
-  /**
-   * Adds a node to the configuration file and reloads it. On failure, rejects with the reason and leaves the file
-   * unchanged.
-   */
-  async addNode(entry: { readonly id: number }): Promise<void> {
-    const { file, config, objection, log } = this.#options;
-    if (allNodes(config).some(({ id }) => id === entry.id)) throw new Error(`node ${entry.id} already exists`);
-    const reason = this.#isAdding ? 'another node is being added' : objection(nodeId(entry.id), false, true);
-    if (reason !== undefined) throw new Error(reason);
-    this.#isAdding = true;
+  async addNode(entry: NewEntry): Promise<void> {
+    const { file, config } = this.#options;
+    const { id, follower: isNewFollower } = entry;
+    if (allNodes(config).some((one) => one.id === id)) throw new Error(`node ${id} already exists`);
+    const about = { node: nodeId(id), leaves: false, isNewFollower: isNewFollower === true };
+    await this.#edit(`add node ${id}`, about, () => withNode(file, id, entry));
+  }
+
+  async setRole(node: NodeId, follows: boolean): Promise<void> {
+    const { file } = this.#options;
+    const what = `make node ${node} a ${follows ? 'follower' : 'member'}`;
+    await this.#edit(what, { node, leaves: follows }, () => withRole(file, node, follows));
+  }
+
+  async removeNode(node: NodeId): Promise<void> {
+    await this.#edit(`remove node ${node}`, { node, leaves: true }, () =>
+      withNode(this.#options.file, node, undefined),
+    );
+  }
+
+  /** Changes the file for another node, and reloads it. On failure, rejects and leaves the file unchanged. */
+  async #edit(what: string, about: NodeChange, edited: () => string): Promise<void> {
+    const { file, log } = this.#options;
+    if (this.#isEditing) throw new Error('another node is being added or changed');
+    this.#isEditing = true;
     try {
+      // A proxy that ends before the file is restored must be able to start with it.
+      const reason = await this.#objection(about);
+      if (reason !== undefined) throw new Error(reason);
       const before = readText(file);
-      await this.#writeNode(entry);
-      const { problems } = this.#reload();
+      await this.#write(what, edited);
+      const { problems } = await this.#reload({ id: '', dryRun: false, isCommand: true });
       if (problems.length > 0) {
         await rewriteConfig(file, before);
         throw new Error(problems.join('; '));
       }
-      log.info({ entry }, `"pgmm join" has added node ${entry.id} to ${file}`);
+      log.info(`another node has changed ${file} to ${what}`);
     } finally {
-      this.#isAdding = false;
+      this.#isEditing = false;
     }
   }
 
-  async #writeNode(entry: { readonly id: number }): Promise<void> {
+  async #write(what: string, edited: () => string): Promise<void> {
     const { file, log } = this.#options;
     try {
-      await rewriteConfig(file, withNode(file, entry.id, entry));
+      await rewriteConfig(file, edited());
     } catch (error) {
       const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
       if (code === undefined) throw error;
-      log.warn({ err: error }, `"pgmm join" could not add node ${entry.id} to ${file}`);
+      log.warn({ err: error }, `could not change ${file} to ${what}`);
       throw new NeedsOperator(`its proxy cannot write ${file} (${code})`, { cause: error });
     }
+  }
+
+  async #objection({ node, leaves, isNewFollower }: NodeChange): Promise<string | undefined> {
+    return isNewFollower === true ? await this.#objectionToFollowers(1) : this.#options.objection(node, leaves, true);
+  }
+
+  /** Returns why `count` followers cannot be added. Each would read this node's history all the time. */
+  async #objectionToFollowers(count: number): Promise<string | undefined> {
+    const { config, objectionToNewFollower } = this.#options;
+    const reason = objectionToNewFollower();
+    if (reason !== undefined || isWitness(config) || isFollower(config)) return reason;
+    return await whyNoRoomForReaders(config, count).catch(
+      (error: unknown) => `could not read the limits of the server of node ${config.node}: ${(error as Error).message}`,
+    );
+  }
+
+  async #checkNewFollowers({ followers }: Config): Promise<void> {
+    const { config, file } = this.#options;
+    const added = followers.filter(({ id }) => !allNodes(config).some((one) => one.id === id));
+    const reason = added.length === 0 ? undefined : await this.#objectionToFollowers(added.length);
+    if (reason !== undefined) throw new Error(`${file}: nodes[${added[0].id}]: cannot be added now: ${reason}`);
   }
 
   get #secrets(): SecretChange {
@@ -164,15 +214,17 @@ export class Reloader {
     }
   }
 
-  #reload({ id, dryRun, about, isCommand }: ReloadRequest = { id: '', dryRun: false }): ReloadAnswer {
+  async #reload({ id, dryRun, about, isCommand }: ReloadRequest = { id: '', dryRun: false }): Promise<ReloadAnswer> {
     const { config, log, file } = this.#options;
     if (about !== undefined) {
-      const objection = this.#options.objection(about.node, about.leaves, true) ?? null;
+      const objection = (await this.#objection(about)) ?? null;
       return { id, applied: [], afterRestart: [], problems: [], objection };
     }
     let changes: Change[];
     try {
-      changes = this.#withNodeChange(readChanges(config, file), isCommand === true);
+      const next = readConfig(file);
+      await this.#checkNewFollowers(next);
+      changes = this.#withNodeChange(changesBetween(config, next), isCommand === true);
       this.#beginSecretChange(changes, dryRun);
     } catch (error) {
       const problems = (error as Error).message.split('\n');
@@ -198,12 +250,12 @@ export class Reloader {
    * restart would not help.
    */
   #withNodeChange(changes: Change[], isCommand: boolean): Change[] {
-    const { file, objection } = this.#options;
+    const { file, config, objection } = this.#options;
     const ofNodes = changes.filter(({ adds, removes }) => (adds ?? removes) !== undefined);
     for (const { setting, adds, removes } of ofNodes) {
       const leaves = adds === undefined;
       const reason =
-        ofNodes.length > 1
+        ofNodes.length > 1 && !isFollower(config)
           ? 'only one node can be added or removed at a time'
           : objection((adds ?? removes)!, leaves, isCommand);
       if (reason !== undefined)
@@ -215,16 +267,13 @@ export class Reloader {
 
 const listed = (settings: readonly string[]): string => settings.join(', ');
 
-/**
- * Loads the file and returns its differences from `config`, without applying them. Throws with all problems if the file
- * is invalid.
- */
-function readChanges(config: Config, file: string): Change[] {
+/** Throws with all problems if the file is invalid. */
+function readConfig(file: string): Config {
   const next = loadConfig(file);
   try {
     secureContext(readTls(next));
   } catch (error) {
     throw new Error(`${file}: listen.tls: expected a certificate and its key: ${(error as Error).message}`);
   }
-  return changesBetween(config, next);
+  return next;
 }

@@ -125,6 +125,48 @@ describe('the list of nodes', () => {
     expect(leader.voters).toEqual([one]);
   });
 
+  it('lets a node ask for its own removal only while it is excluded, and the others are members', () => {
+    const leader = new Leader([one, two, three]);
+    leader.list.isResigning = true;
+    expect([leader.list.objectionToResigning, leader.list.report.removes]).toEqual([undefined, undefined]);
+    leader.members.delete(one);
+    expect(leader.list.report.removes).toBe(one);
+    expect(leader.poll()).toEqual([one, two, three]);
+    leader.members.delete(two);
+    expect(leader.list.objectionToResigning).toContain('node 2 is not a member');
+    expect(leader.list.report.removes).toBeUndefined();
+  });
+
+  it('removes one of two that resigns, and makes it a voter again only as a member', () => {
+    const leader = new Leader([one, two]);
+    leader.members.delete(two);
+    leader.hear(two, '1 2', { removes: two });
+    expect(leader.poll()).toEqual([one]);
+    leader.hear(two, '1 2');
+    expect(leader.poll()).toEqual([one]);
+    leader.members.add(two);
+    expect(leader.poll()).toEqual([one, two]);
+  });
+
+  it("does not admit a node that is a follower in the only voter's file", () => {
+    const leader = new Leader([one]);
+    leader.hear(two, '1 2');
+    expect(leader.list.mayAdmit(two)).toBe(false);
+  });
+
+  it('adds and removes a follower despite a referee and an absent voter, but not before the upgrade', () => {
+    const leader = Object.assign(new Leader([one, two], true), { isRecorded: false, version: SINCE_0_11 - 1 });
+    leader.peers.clear();
+    expect(leader.list.objectionToNewFollower).toContain('has not reached the protocol version');
+    leader.isRecorded = true;
+    expect([leader.list.objectionToNewFollower, leader.list.objection(three, true, true)]).toEqual([
+      undefined,
+      undefined,
+    ]);
+    expect(leader.list.objectionToResigning).toContain('has a referee');
+    expect(leader.list.objection(three, false, true)).toContain('has a referee');
+  });
+
   it('allows the removal of a new node that never connected', () => {
     const leader = new Leader([one, two]);
     leader.reload(one, two, three);
