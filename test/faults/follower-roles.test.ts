@@ -80,11 +80,11 @@ describe.skipIf(installedBin === undefined)('followers that join, change their r
     one.configure([one], { session: { drain_delay: '0s', max_connections: 20 } });
     await startAll([one]);
     await one.values('CREATE TABLE t (id serial PRIMARY KEY)');
-    await expectVoters(one, 1);
   });
   afterAll(() => Promise.all(all.map((machine) => machine.remove())));
 
   it('refuses to demote the only member', async () => {
+    await expectVoters(one, 1);
     await expect(one.pgmm('nodes', 'demote')).rejects.toThrow('node 1 is the only member\nnothing was changed');
   });
 

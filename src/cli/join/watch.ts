@@ -3,10 +3,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { StatusAnswer } from '../../admin/status.ts';
 import { REQUEST_FILE } from '../../features/reclone/recloner.ts';
-import { isFollower, type Config } from '../../config/schema.ts';
+import type { Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
-import { httpRequest } from '../http-request.ts';
-import { adminAddress, tryAskOwnStatus } from '../status/ask.ts';
+import { tryAskOwnStatus } from '../status/ask.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import { findServerWithUnit } from '../../runtime/server-unit.ts';
 import { poll } from '../dev/poll.ts';
@@ -14,7 +13,6 @@ import { controlService, startPostgres } from '../service.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
 const POLL_INTERVAL_MS = 1000;
-const ANSWER_TIMEOUT_MS = 3000;
 /**
  * The minimum time between two status messages. It hides the brief states of a normal start, which would look like
  * faults. A problem with copying the data is printed at once.
@@ -24,7 +22,7 @@ const MIN_MESSAGE_INTERVAL_MS = 20_000;
 /** Returns the last message to print if the node cannot become a member without the operator. */
 type Obstacle = (status: StatusAnswer | undefined) => string | undefined;
 
-/** Starts the proxy's systemd service, and waits until the node accepts writes, or as a follower reads. */
+/** Starts the proxy's systemd service, and waits until the node serves clients. */
 export async function startProxy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const isRunning = (): boolean => lockHolder(config.dataDir) !== undefined;
   if (!isRunning()) await controlService({ action: 'start' });
@@ -43,7 +41,7 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
   let wasRequested = false;
   for (;;) {
     const isRequested = existsSync(join(config.dataDir, REQUEST_FILE));
-    const status = await askProgress(config);
+    const status = await tryAskOwnStatus(config);
     wasRequested ||= isRequested;
     const last = isRequested ? undefined : obstacle?.(status);
     if (last !== undefined) {
@@ -53,10 +51,11 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
     if (!isRequested && status?.reclone === null) {
       if (wasRequested) await startAfterCopy(config);
       wasRequested = false;
-      const { maintenance, reasons } = status;
+      const { node, maintenance, notFollowing, reasons } = status;
       const isInMaintenance = typeof maintenance === 'string';
-      if (reasons.length === Number(isInMaintenance)) {
-        print(describeRole(config) + (isInMaintenance ? ` after "${commandText('maintenance off')}"` : ''));
+      if ((notFollowing ?? reasons).length === Number(isInMaintenance)) {
+        const role = notFollowing === undefined ? 'a member, and accepts writes' : 'a follower, and serves reads';
+        print(`node ${node} is ${role}${isInMaintenance ? ` after "${commandText('maintenance off')}"` : ''}`);
         return;
       }
     }
@@ -74,32 +73,15 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
   }
 }
 
-const describeRole = (config: Config): string =>
-  `node ${config.node} is ${isFollower(config) ? 'a follower, and serves reads' : 'a member, and accepts writes'}`;
-
-/** Returns the proxy's status. For a follower, `reasons` says why it serves no reads. */
-async function askProgress(config: Config): Promise<StatusAnswer | undefined> {
-  const status = await tryAskOwnStatus(config);
-  if (status === undefined || !isFollower(config)) return status;
-  const reasons = await httpRequest(new URL('/follower', adminAddress(config)), {
-    signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS),
-  }).then(
-    ({ body }) => (JSON.parse(body) as Pick<StatusAnswer, 'reasons'>).reasons,
-    // The next status request fails if the proxy has ended for good.
-    () => undefined,
-  );
-  return reasons && { ...status, reasons };
-}
-
 /** Starts PostgreSQL if the proxy, which may not start its unit, has stopped it after a physical copy. */
 async function startAfterCopy({ reclone: { dataDirectory } }: Config): Promise<void> {
   const server = dataDirectory === undefined ? undefined : await findServerWithUnit(dataDirectory);
   if (server?.isRunning === false) await startPostgres(server);
 }
 
-function describe({ reasons, reclone, catchUp }: StatusAnswer): string {
+function describe({ notFollowing, reasons, reclone, catchUp }: StatusAnswer): string {
   if (reclone !== null)
     return `copy of the data: ${reclone.state}${reclone.problem === null ? '' : `: ${reclone.problem}`}`;
-  if (catchUp === null) return reasons.join('; ') || 'the copy has not started yet';
+  if (catchUp === null) return (notFollowing ?? reasons).join('; ') || 'the copy has not started yet';
   return `catching up: ${catchUp.remaining} log entries remaining${timeLeft(catchUp.secondsLeft)}`;
 }
