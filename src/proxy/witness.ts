@@ -27,6 +27,7 @@ import { RecordedSettings } from './recorded-settings.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { BUILD } from '../cluster/build.ts';
+import { serveNodeChanges } from './node-list-parts.ts';
 import { followerStatus, nodeStatus } from './status/node-status.ts';
 import { Voter } from './voter.ts';
 
@@ -80,7 +81,7 @@ export class Witness {
   private constructor(
     config: Config,
     log: Logger,
-    { failed, restart, invitations, program }: Supervisor,
+    { failed, restart, invitations, program, nodesFile }: Supervisor,
     disk: { identity: IdentityFile; memory: VoterState } & Pick<
       Awaited<ReturnType<typeof LogStore.open>>,
       'store' | 'restored'
@@ -133,6 +134,7 @@ export class Witness {
       },
     });
     serveRestarts(this.#voter.links.commands, { config, program, status: () => this.#status() });
+    serveNodeChanges(config, { nodesFile }, this.#voter);
     this.#declareServices();
   }
 
@@ -198,9 +200,8 @@ export class Witness {
     this.#voter.reloaded();
   }
 
-  /** Returns why the given node cannot be added or removed while the witness runs; undefined if it can. */
-  objection(node: NodeId, leaves: boolean, isCommand: boolean): string | undefined {
-    return this.#voter.nodes.objection(node, leaves, isCommand);
+  get nodes(): Voter['nodes'] {
+    return this.#voter.nodes;
   }
 
   async #housekeeping(): Promise<void> {

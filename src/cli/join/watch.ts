@@ -22,7 +22,7 @@ const MIN_MESSAGE_INTERVAL_MS = 20_000;
 /** Returns the last message to print if the node cannot become a member without the operator. */
 type Obstacle = (status: StatusAnswer | undefined) => string | undefined;
 
-/** Starts the proxy's systemd service, and waits until the node accepts writes. */
+/** Starts the proxy's systemd service, and waits until the node serves clients. */
 export async function startProxy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const isRunning = (): boolean => lockHolder(config.dataDir) !== undefined;
   if (!isRunning()) await controlService({ action: 'start' });
@@ -31,8 +31,8 @@ export async function startProxy(config: Config, print: Print, obstacle?: Obstac
 }
 
 /**
- * Prints progress until the node is a member, and has installed any requested copy of a donor's data. Unanswered status
- * requests are expected, because the proxy does not answer while it installs the copy.
+ * Prints progress until the node serves clients, and has installed any requested copy of a donor's data. Unanswered
+ * status requests are expected, because the proxy does not answer while it installs the copy.
  */
 export async function watchCopy(config: Config, print: Print, obstacle?: Obstacle): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
@@ -51,13 +51,11 @@ export async function watchCopy(config: Config, print: Print, obstacle?: Obstacl
     if (!isRequested && status?.reclone === null) {
       if (wasRequested) await startAfterCopy(config);
       wasRequested = false;
-      const { node, writable, maintenance, reasons } = status;
-      if (writable) {
-        print(`node ${node} is a member, and accepts writes`);
-        return;
-      }
-      if (typeof maintenance === 'string' && reasons.length === 1) {
-        print(`node ${node} is a member, and accepts writes after "${commandText('maintenance off')}"`);
+      const { node, maintenance, notFollowing, reasons } = status;
+      const isInMaintenance = typeof maintenance === 'string';
+      if ((notFollowing ?? reasons).length === Number(isInMaintenance)) {
+        const role = notFollowing === undefined ? 'a member, and accepts writes' : 'a follower, and serves reads';
+        print(`node ${node} is ${role}${isInMaintenance ? ` after "${commandText('maintenance off')}"` : ''}`);
         return;
       }
     }
@@ -81,9 +79,9 @@ async function startAfterCopy({ reclone: { dataDirectory } }: Config): Promise<v
   if (server?.isRunning === false) await startPostgres(server);
 }
 
-function describe({ reasons, reclone, catchUp }: StatusAnswer): string {
+function describe({ notFollowing, reasons, reclone, catchUp }: StatusAnswer): string {
   if (reclone !== null)
     return `copy of the data: ${reclone.state}${reclone.problem === null ? '' : `: ${reclone.problem}`}`;
-  if (catchUp === null) return reasons.join('; ') || 'the copy has not started yet';
+  if (catchUp === null) return (notFollowing ?? reasons).join('; ') || 'the copy has not started yet';
   return `catching up: ${catchUp.remaining} log entries remaining${timeLeft(catchUp.secondsLeft)}`;
 }
