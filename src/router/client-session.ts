@@ -116,15 +116,14 @@ export class ClientSession {
 
   /**
    * Whether to give up the node. An excluded node has lost the session's locks, and gets no commits or notifications.
-   * Silence alone must last longer if the client would notice the move.
+   * Silence alone must last longer if the session would end. An idle session leaves by a planned move instead.
    */
   #isLost(): boolean {
     const { members, timeout } = this.#shared;
     if (members.isExcluded(this.endpoint)) return true;
     if (!members.isSilent(this.endpoint)) return false;
-    const { plan, commitInDoubt, isIdle } = this.#conversation;
-    const isUnnoticed = plan.type === 'repeat' || (plan.type === 'fail' && commitInDoubt !== undefined);
-    return this.endpoint.silence > timeout || (!isIdle && isUnnoticed && members.ready.length > 0);
+    const { plan, isIdle } = this.#conversation;
+    return this.endpoint.silence > timeout || (!isIdle && plan.type !== 'end' && members.ready.length > 0);
   }
 
   #listen(): void {

@@ -25,6 +25,8 @@ const { values } = parseArgs({
     'lived-in': { type: 'boolean', default: false },
     /** Sends the programs through a router, and moves or cuts its sessions. */
     router: { type: 'boolean', default: false },
+    /** Gives that router the option of this name. */
+    'repeat-writes': { type: 'boolean', default: false },
     /** Runs schedules of concurrent sessions instead of programs. */
     concurrent: { type: 'boolean', default: false },
     /** Runs pairs of overlapping transactions with schema statements instead of programs. */
@@ -41,6 +43,8 @@ if (values.interleaved ? values.concurrent || values['lived-in'] : values.witnes
 
 if (values.router && (values.interleaved || values.concurrent || values['lived-in']))
   throw new Error('--router cannot be used with --interleaved, --concurrent or --lived-in');
+
+if (values['repeat-writes'] && !values.router) throw new Error('--repeat-writes requires --router');
 
 const [workers, databases] = [Number(values.workers), Number(values.databases)];
 let end: number | undefined;
@@ -61,7 +65,7 @@ async function runPairs(): Promise<SearchResult> {
 }
 
 async function searchRouted(cluster: RunningCluster, [plain, direct]: readonly Target[]): Promise<SearchResult> {
-  const routed = await throughRouter(cluster, direct);
+  const routed = await throughRouter(cluster, direct, values['repeat-writes'] ? 'writes' : 'unlocked');
   try {
     return await search([plain, routed], wanted);
   } finally {

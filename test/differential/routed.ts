@@ -1,6 +1,7 @@
 // Sends the programs through a router, whose sessions move or lose their node at random points.
 import { crc32 } from 'node:zlib';
 import { Prng } from '../../src/consensus/core/random.ts';
+import type { Repetition } from '../../src/router/core/plan.ts';
 import { addressOf, startRouter } from '../support/router/router.ts';
 import { Tap } from '../support/router/tap.ts';
 import type { RunningCluster } from '../support/running-cluster.ts';
@@ -27,10 +28,14 @@ export interface RoutedTarget extends Target {
   stop(): Promise<void>;
 }
 
-export async function throughRouter(cluster: RunningCluster, direct: Target): Promise<RoutedTarget> {
+export async function throughRouter(
+  cluster: RunningCluster,
+  direct: Target,
+  repeats: Repetition,
+): Promise<RoutedTarget> {
   const taps = SESSIONS.map((node) => new Tap(addressOf(cluster, node).port));
   const seeds = await Promise.all(taps.map((tap) => tap.listen()));
-  const router = await startRouter(cluster, { seeds, repeats: 'writes' });
+  const router = await startRouter(cluster, { seeds, repeats });
 
   async function restore(): Promise<void> {
     await Promise.all(taps.map((tap) => tap.restore()));

@@ -8,6 +8,7 @@ import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { maintenanceCommand } from '../../src/cli/maintenance.ts';
 import type { RouterOptions } from '../../src/router/router.ts';
 import { ClientTls } from '../../src/session/frontend/client-tls.ts';
+import { NODE_LOST } from '../../src/wire/router-messages.ts';
 import { runWorkloads } from '../consistency/run.ts';
 import { listAppend } from '../consistency/workloads/list-append.ts';
 import { monotonic } from '../consistency/workloads/monotonic.ts';
@@ -87,27 +88,47 @@ const FAULTS: [string, () => Promise<unknown>, () => Promise<unknown>][] = [
 
 describe('a router', { timeout: 600_000 }, () => {
   it.each(FAULTS)('keeps its sessions and their writes when their node %s', async (fault, begin, end) => {
-    // A drain interrupts no block, so it needs no repetition.
-    const router = await start(fault === 'drains' ? {} : { repeats: 'writes' });
-    await router.hasNodes(3);
-    const clients = await Promise.all([0, 1, 2, 3].map(() => router.connect()));
+    const routers = await Promise.all([start(), start({ repeats: 'writes' })]);
+    const [usual, repeating] = routers;
+    await Promise.all(routers.map((router) => router.hasNodes(3)));
+    const roles = [
+      { router: usual, isBlock: false },
+      { router: usual, isBlock: false },
+      { router: usual, isBlock: true },
+      { router: usual, isBlock: true },
+      { router: repeating, isBlock: true },
+    ];
+    const clients = await Promise.all(roles.map(({ router }) => router.connect()));
     for (const [me, client] of clients.entries()) await client.query(`SET a.tenant = ${me}`);
-    await router.allCanMove();
+    await Promise.all(routers.map((router) => router.allCanMove()));
     const [first, written, ports, errors] = [
       serial,
       [] as { n: number; tenant: string }[],
-      [0, 0, 0, 0],
+      roles.map(() => 0),
       [] as unknown[],
     ];
     const state = { isOver: false };
     const write = async (client: (typeof clients)[0], me: number) => {
+      const { router, isBlock } = roles[me];
+      // By default, the loss of a node fails one block that has written. A drain interrupts none.
+      let mayFail = router === usual && fault !== 'drains';
+      const commit = () =>
+        client.query('COMMIT').then(
+          () => true,
+          (error: unknown) => {
+            if (!mayFail) throw error;
+            expect(error).toMatchObject({ code: '40001', message: NODE_LOST.message });
+            return (mayFail = false);
+          },
+        );
       while (!state.isOver) {
-        await sleep(10);
         const n = ++serial;
-        const insert = `INSERT INTO ledger VALUES (${n})`;
-        for (const sql of me % 2 === 0 ? [insert] : ['BEGIN', insert, 'COMMIT']) await client.query(sql);
-        written.push({ n, tenant: String(me) });
-        expect(await client.value(`SELECT count(*) FROM ledger WHERE n = ${n}`)).toBe('1');
+        if (isBlock) await client.query('BEGIN');
+        await client.query(`INSERT INTO ledger VALUES (${n})`);
+        await sleep(10);
+        const isCommitted = !isBlock || (await commit());
+        if (isCommitted) written.push({ n, tenant: String(me) });
+        expect(await client.value(`SELECT count(*)::int FROM ledger WHERE n = ${n}`)).toBe(Number(isCommitted));
         ports[me] = Number(await client.value('SHOW port'));
       }
     };

@@ -58,7 +58,7 @@ class Node {
     // The client sends only Query messages. The others ask whether the block has a snapshot or locks.
     const type = this.input.at(0)?.[0] ?? 0x51;
     if (this.#commit === undefined && type !== 0x51) {
-      this.#isAskedForLocks ||= this.input[0].includes('pg_lock_status') && fault !== 'hides the locks of a write';
+      this.#isAskedForLocks ||= this.input[0].includes('virtualxid') && fault !== 'hides the locks of a write';
       this.input.shift();
       const mustFail = this.#isAskedForLocks && this.block?.length !== 0;
       return void this.output.push(...(type !== 0x53 ? [] : mustFail ? MUST_FAIL : MAY_CONTINUE));

@@ -72,10 +72,15 @@ const KEEPS_SNAPSHOT = `SELECT WHERE pg_catalog.current_setting('transaction_iso
     OPERATOR(pg_catalog.<>) ALL ('{read committed,read uncommitted}')
   OR EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE name OPERATOR(pg_catalog.<>) ALL ('{"",${OWN_NAME}}'))`;
 
-/** Any code that writes or locks a row first locks its table in a stronger mode than a reader's. */
-const HOLDS_LOCKS = `EXISTS (SELECT FROM pg_catalog.pg_lock_status()
-  WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND locktype OPERATOR(pg_catalog.<>) 'virtualxid'
+const holdsLock = (condition: string): string => `EXISTS (SELECT FROM pg_catalog.pg_lock_status()
+  WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND ${condition}
     AND mode OPERATOR(pg_catalog.<>) 'AccessShareLock')`;
+
+/** Any code that writes or locks a row first locks its table in a stronger mode than a reader's. */
+const HOLDS_LOCKS = holdsLock(`locktype OPERATOR(pg_catalog.<>) 'virtualxid'`);
+
+/** The descriptor of a large object keeps a snapshot. No view lists it, but its first read takes RowExclusiveLock. */
+const USES_LARGE_OBJECT = holdsLock(`relation OPERATOR(pg_catalog.=) 'pg_catalog.pg_largeobject'::pg_catalog.regclass`);
 
 /**
  * Asks whether a repeated block must fail: if its later statements may read with an earlier snapshot, or if it has
@@ -83,7 +88,7 @@ const HOLDS_LOCKS = `EXISTS (SELECT FROM pg_catalog.pg_lock_status()
  */
 export function* checkBlock(repeats: Repetition, done: (mustFail: boolean) => void): Exchange {
   const writer = new FrontendWriter(256);
-  const query = repeats === 'writes' ? KEEPS_SNAPSHOT : `${KEEPS_SNAPSHOT} OR ${HOLDS_LOCKS}`;
+  const query = `${KEEPS_SNAPSHOT} OR ${repeats === 'writes' ? USES_LARGE_OBJECT : HOLDS_LOCKS}`;
   const replies = yield [
     ...[CLOSE_OWN, parseStatement(OWN_NAME, query), writer.bindPortal(OWN_NAME, OWN_NAME).take()],
     ...[writer.execute(OWN_NAME).take(), writer.closePortal(OWN_NAME).take(), CLOSE_OWN, writer.sync().take()],

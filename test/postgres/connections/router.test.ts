@@ -3,11 +3,12 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { asUser, runUser } from '../../../src/cli/dev/run-user.ts';
+import { formatAddress } from '../../../src/router/core/members.ts';
 import type { RouterOptions } from '../../../src/router/router.ts';
 import { cancelOnServer } from '../../../src/session/backend/cancel.ts';
-import { startCluster, type TestCluster } from '../../support/cluster.ts';
+import { program, startCluster, type TestCluster } from '../../support/cluster.ts';
 import { freePort } from '../../support/free-ports.ts';
 import { has } from '../../support/programs.ts';
 import { queryOnce } from '../../support/query-once.ts';
@@ -21,8 +22,16 @@ import { describe as transcript, RawClient, send } from '../session/session-raw.
 let cluster: TestCluster;
 let taps: Tap[];
 let seeds: RouterOptions['seeds'];
+/** The router with the default options, unless the test has assigned `routers.writes`. */
 let router: TestRouter;
+let routers: Record<(typeof REPETITIONS)[number], TestRouter>;
 let serial = 0;
+
+const [LO_CREATE, LO_OPEN, LOREAD] = [715, 952, 954];
+const REPETITIONS = ['unlocked', 'writes'] as const;
+
+/** Opens the large object of SCHEMA for reading, as descriptor 0. */
+const OPEN_OBJECT = send.functionCall(LO_OPEN, '4242', String(0x40000));
 
 const SCHEMA = `
 CREATE TABLE t (id serial, n int); CREATE TABLE one (n int); INSERT INTO one VALUES (1);
@@ -57,7 +66,7 @@ CREATE EXTENSION dblink; SET password_encryption = md5; CREATE ROLE md5 LOGIN PA
 CREATE SEQUENCE ticket; CREATE VIEW resetting AS SELECT setval('ticket', 100);
 CREATE FUNCTION reset_ticket() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN setval('ticket', 100); END $$;
 CREATE TABLE reset_by_default (n bigint DEFAULT setval('ticket', 100));
-CREATE TYPE mood AS ENUM ('good')`;
+CREATE TYPE mood AS ENUM ('good'); SELECT lo_from_bytea(4242, 'content')`;
 
 const direct = (sql: string) => queryOnce(cluster.node(1).uri, sql);
 const idsOf = async (n: number) => (await direct(`SELECT id FROM t WHERE n = ${n}`)).map(({ id }) => String(id));
@@ -74,7 +83,8 @@ beforeAll(async () => {
   await direct(SCHEMA);
   taps = [1, 2, 3].map((node) => new Tap(addressOf(cluster, node).port));
   seeds = await Promise.all(taps.map((tap) => tap.listen()));
-  router = await startRouter(cluster, { seeds, repeats: 'writes' });
+  router = await startRouter(cluster, { seeds });
+  routers = { unlocked: router, writes: await startRouter(cluster, { seeds, repeats: 'writes' }) };
 });
 
 const restore = () => Promise.all(taps.map((tap) => tap.restore()));
@@ -82,20 +92,23 @@ const restore = () => Promise.all(taps.map((tap) => tap.restore()));
 afterEach(async () => {
   await restore();
   await router.closeClients();
+  router = routers.unlocked;
 });
 
 afterAll(async () => {
-  await router.stop();
+  await Promise.all(Object.values(routers).map((one) => one.stop()));
   for (const tap of taps) tap.close();
   await cluster.stop();
 });
 
-async function loseNode(): Promise<void> {
+async function usedTap(): Promise<Tap> {
   await restore();
   const used = () => taps.filter(({ sessions }) => sessions > 0);
   await waitFor('one node has the sessions', () => used().length === 1);
-  used()[0].lose();
+  return used()[0];
 }
+
+const loseNode = async (): Promise<void> => (await usedTap()).lose();
 
 async function move(): Promise<void> {
   await router.allCanMove();
@@ -104,10 +117,7 @@ async function move(): Promise<void> {
 
 /** Makes the sessions leave their node between two transactions. */
 async function drain(): Promise<void> {
-  await restore();
-  const used = () => taps.filter(({ sessions }) => sessions > 0);
-  await waitFor('one node has the sessions', () => used().length === 1);
-  const [tap] = used();
+  const tap = await usedTap();
   tap.isDraining = true;
   await waitFor('the sessions have left', () => tap.sessions === 0);
 }
@@ -552,8 +562,14 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
     ],
   ];
 
-  it.each(cases)('happens once with its true reply, whichever message of %s is lost', async (_, build, expected) => {
+  it.each([
+    ...cases.map((one) => ['unlocked', ...one] as const),
+    ...cases.filter(([, build]) => build(0).before !== undefined).map((one) => ['writes', ...one] as const),
+  ])('has its true reply if %s repeat, whichever message of %s is lost', async (repeats, _, build, expected) => {
+    router = routers[repeats];
     const client = await raw();
+    const mayFail = repeats === 'unlocked' && build(0).before !== undefined;
+    const counts = { failed: 0, committed: 0 };
     let position = 0;
     for (let wasCut = true; wasCut; position++) {
       const n = ++serial;
@@ -567,6 +583,13 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
       wasCut = cut.isDone;
       await restore();
       const ids = await idsOf(n);
+      if (mayFail && wasCut && ids.length === 0) {
+        expect({ position, reply: reply.slice(-2) }).toEqual({ position, reply: ['E ERROR 40001', 'Z I'] });
+        expect(await client.query('SHOW a.b')).not.toContain(`D |${n}`);
+        counts.failed++;
+        continue;
+      }
+      counts.committed += Number(wasCut);
       expect({ position, reply: reply.join(), rows: ids.length }).toEqual({
         position,
         reply: expected.replace('ID', ids[0]),
@@ -575,6 +598,7 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
       if (before?.includes('SET') === true) expect(await client.query('SHOW a.b')).toContain(`D |${n}`);
     }
     expect(position).toBeGreaterThan(5);
+    expect([counts.failed > 0, counts.committed > 0]).toEqual([mayFail, true]);
   });
 
   it.each(['INSERT', 'acknowledge'])('happens once if the old node gets the %s after the repetition', async (text) => {
@@ -649,23 +673,23 @@ describe('a commit in flight', { timeout: 300_000 }, () => {
   });
 });
 
-describe('an open transaction', () => {
+describe.each(REPETITIONS)('an open transaction, if %s repeat,', (repeats) => {
+  /** A statement that does not itself keep its block from running again. */
+  const work = (n: number) => (repeats === 'writes' ? `INSERT INTO t (n) VALUES (${n})` : `SELECT ${n} FROM one`);
+
+  beforeEach(() => {
+    router = routers[repeats];
+  });
+
   it('runs again with its savepoints, errors and statements', async () => {
     const [client, n] = [await raw(), ++serial];
-    for (const sql of [
-      'BEGIN',
-      `INSERT INTO t (n) VALUES (${n})`,
-      'TABLE one',
-      'SAVEPOINT s',
-      'SELECT 1/0',
-      'ROLLBACK TO s',
-    ])
+    for (const sql of ['BEGIN', work(n), 'TABLE one', 'SAVEPOINT s', 'SELECT 1/0', 'ROLLBACK TO s'])
       await client.query(sql);
     await client.ask(send.parse('VALUES (2)', 's'), send.bind([], 's'), send.execute(), send.sync());
     await move();
     expect(await client.ask(send.bind([], 's'), send.execute(), send.sync())).toContain('D |2');
     expect(await client.query('COMMIT')).toEqual(['C COMMIT', 'Z I']);
-    expect(await idsOf(n)).toHaveLength(1);
+    expect(await idsOf(n)).toHaveLength(Number(repeats === 'writes'));
   });
 
   it.each([
@@ -678,7 +702,7 @@ describe('an open transaction', () => {
   ])('gets 40001 and keeps its session after: %s', async (sql, next, status) => {
     const [client, n] = [await raw(), ++serial];
     await client.query('SET a.b = before');
-    await client.query(`BEGIN; SET a.b = during; INSERT INTO t (n) VALUES (${n})`);
+    await client.query(`BEGIN; SET a.b = during; ${work(n)}`);
     await client.ask(send.parse('SHOW a.b', 's'), send.sync());
     await client.query(sql);
     await move();
@@ -700,6 +724,17 @@ describe('an open transaction', () => {
       [[send.query('BEGIN')], [send.parse('VALUES (1), (2)'), send.bind(), send.execute('', 1), send.sync()]],
       'E ERROR 40001',
     ],
+    [
+      'a snapshot of a FunctionCall',
+      [[send.query('BEGIN ISOLATION LEVEL REPEATABLE READ')], [OPEN_OBJECT]],
+      'E ERROR 40001',
+    ],
+    [
+      'a large object with further bytes',
+      [[send.query('BEGIN')], [OPEN_OBJECT], [send.functionCall(LOREAD, '0', '3')]],
+      'E ERROR 40001',
+    ],
+    ['a large object that it has yet to read', [[send.query('BEGIN')], [OPEN_OBJECT]], 'D |1'],
     ['no snapshot yet', [[send.query('BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL a.b = c')]], 'D |1'],
   ])('does not get other rows under its old snapshot: %s', async (_, requests, expected) => {
     const client = await raw();
@@ -708,6 +743,33 @@ describe('an open transaction', () => {
     expect(await client.query('TABLE one')).toContain(expected);
   });
 
+  type Act = (client: Awaited<ReturnType<typeof raw>>) => Promise<unknown>;
+  it.each<[string, Act]>([
+    ['a cancelled statement', (client) => cancel(client)],
+    ['a failed COPY', (client) => client.ask(send.query('COPY t (n) FROM STDIN'), send.copyData('x\n'))],
+    ['an external effect of a statement with a quoted name', (client) => client.query('EXECUTE "Reload"')],
+    ...[
+      `SELECT setval('ticket', 100)`,
+      `SELECT pg_catalog."setval"('ticket', 100, false)`,
+      `DO $$ BEGIN PERFORM setval('ticket', 100); END $$`,
+      'SELECT reset_ticket()',
+      'TABLE resetting',
+      'INSERT INTO reset_by_default DEFAULT VALUES',
+    ].map((sql): [string, Act] => [sql, (client) => client.query(sql)]),
+  ])('does not run again after %s', async (_, act) => {
+    const client = await raw();
+    await client.query('PREPARE "Reload" AS SELECT pg_reload_conf()');
+    await client.query('BEGIN; SAVEPOINT s');
+    await act(client);
+    const failed = async () => (await router.metrics('moves_total{result="failed"}'))[0];
+    const before = await failed();
+    await move();
+    await waitFor('the session has moved', async () => (await failed()) > before);
+    expect(await client.query('ROLLBACK TO s')).toEqual(['E ERROR 40001', 'Z E']);
+  });
+});
+
+describe('an open transaction', () => {
   it('keeps its session if it has closed a statement by DEALLOCATE', async () => {
     const client = await raw();
     await client.ask(send.parse('SELECT', 'pdo_stmt_1'), send.sync());
@@ -771,31 +833,6 @@ describe('an open transaction', () => {
     expect(await client.value('SELECT 1')).toBe(1);
   });
 
-  type Act = (client: Awaited<ReturnType<typeof raw>>) => Promise<unknown>;
-  it.each<[string, Act]>([
-    ['a cancelled statement', (client) => cancel(client)],
-    ['a failed COPY', (client) => client.ask(send.query('COPY t (n) FROM STDIN'), send.copyData('x\n'))],
-    ['an external effect of a statement with a quoted name', (client) => client.query('EXECUTE "Reload"')],
-    ...[
-      `SELECT setval('ticket', 100)`,
-      `SELECT pg_catalog."setval"('ticket', 100, false)`,
-      `DO $$ BEGIN PERFORM setval('ticket', 100); END $$`,
-      'SELECT reset_ticket()',
-      'TABLE resetting',
-      'INSERT INTO reset_by_default DEFAULT VALUES',
-    ].map((sql): [string, Act] => [sql, (client) => client.query(sql)]),
-  ])('does not run again after %s', async (_, act) => {
-    const client = await raw();
-    await client.query('PREPARE "Reload" AS SELECT pg_reload_conf()');
-    await client.query('BEGIN; SAVEPOINT s');
-    await act(client);
-    const failed = async () => (await router.metrics('moves_total{result="failed"}'))[0];
-    const before = await failed();
-    await move();
-    await waitFor('the session has moved', async () => (await failed()) > before);
-    expect(await client.query('ROLLBACK TO s')).toEqual(['E ERROR 40001', 'Z E']);
-  });
-
   it('does not report a rollback of a write to a foreign table', async () => {
     await direct(`CREATE EXTENSION postgres_fdw; CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw
       OPTIONS (host '127.0.0.1', port '${cluster.node(1).postgresPort}', dbname 'template1');
@@ -836,23 +873,15 @@ describe('an open transaction', () => {
   });
 });
 
-describe('without --repeat-writes', () => {
-  let repeating: TestRouter;
-
+describe('a transaction that has written', () => {
   beforeAll(async () => {
-    repeating = router;
-    router = await startRouter(cluster, { seeds });
     await direct(`CREATE SCHEMA mutex; CREATE TABLE mutex.row AS SELECT 0 AS n; CREATE TABLE mutex.key (n int UNIQUE);
       CREATE FUNCTION mutex.write() RETURNS void LANGUAGE sql AS 'UPDATE mutex.row SET n = n';
       CREATE FUNCTION mutex.call(name text) RETURNS void LANGUAGE plpgsql AS
         $$ BEGIN EXECUTE format('SELECT mutex.%I()', name); END $$;
       CREATE FUNCTION mutex.lock_row() RETURNS void LANGUAGE sql AS 'SELECT FROM mutex.row FOR UPDATE';
       CREATE FUNCTION mutex.lock_table() RETURNS void LANGUAGE sql AS 'LOCK mutex.row IN SHARE MODE'`);
-    return async () => {
-      await router.stop();
-      router = repeating;
-      await direct('DROP SCHEMA mutex CASCADE');
-    };
+    return () => direct('DROP SCHEMA mutex CASCADE');
   });
 
   it('two transactions that have held one row lock at the same time do not both commit', async () => {
@@ -884,6 +913,28 @@ describe('without --repeat-writes', () => {
     expect(await client.query('SELECT 1')).toContain('D |1');
   });
 
+  it('a block gets 40001 after a FunctionCall that has written', async () => {
+    const client = await raw();
+    await client.query('BEGIN');
+    expect(await client.ask(send.functionCall(LO_CREATE, '424242'))).toEqual([expect.stringMatching(/^V/), 'Z T']);
+    await move();
+    expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
+  });
+
+  it('a block runs again in the program with --repeat-writes', async () => {
+    const [port, n] = [await freePort(), ++serial];
+    const words = ['router', '--repeat-writes', '--sslmode=disable', `--listen=${port}`, ...seeds.map(formatAddress)];
+    const child = spawn(process.execPath, [...program(false), ...words], { stdio: 'ignore' });
+    onTestFinished(async () => {
+      if (child.kill('SIGKILL')) await once(child, 'exit');
+    });
+    const client = await waitFor('the router listens', () => raw(port));
+    await client.query(`BEGIN; INSERT INTO t (n) VALUES (${n})`);
+    const cut = cutAt((message, to) => to === 'node' && message.includes('COMMIT'));
+    expect([await client.query('COMMIT'), cut.isDone]).toEqual([['C COMMIT', 'Z I'], true]);
+    expect(await idsOf(n)).toHaveLength(1);
+  });
+
   it('a batch gets 40001 if the client has seen its write before the Sync', async () => {
     const client = await raw();
     client.send(send.run('UPDATE mutex.row SET n = 3'), send.flush());
@@ -913,6 +964,44 @@ describe('without --repeat-writes', () => {
       await client.query(end);
     }
     expect(await idsOf(n)).toHaveLength(2);
+  });
+});
+
+describe('a silent link to a node that stays a member', () => {
+  beforeAll(async () => {
+    // No test lasts as long as this `timeout`.
+    const own = await startRouter(cluster, { seeds, nodeTimeout: 3000, timeout: 3_600_000 });
+    const usual = routers.unlocked;
+    router = routers.unlocked = own;
+    return () => {
+      router = routers.unlocked = usual;
+      return own.stop();
+    };
+  });
+
+  it.each([
+    ['BEGIN; TABLE one', 'COMMIT', ['C COMMIT', 'Z I']],
+    ['SELECT', 'INSERT INTO t DEFAULT VALUES', ['C INSERT 0 1', 'Z I']],
+    ['BEGIN; INSERT INTO t (n) VALUES (-1)', 'COMMIT', ['E ERROR 40001', 'Z I']],
+    ['BEGIN; INSERT INTO t (n) VALUES (-1)', 'SELECT', ['E ERROR 40001', 'Z E']],
+    ['BEGIN; SELECT FROM one FOR KEY SHARE', 'COMMIT', ['E ERROR 40001', 'Z I']],
+  ])('is given up after --node-timeout: %s, and then %s', async (before, sql, reply) => {
+    const client = await raw();
+    await client.query(before);
+    (await usedTap()).silence();
+    expect(await client.query(sql)).toEqual(reply);
+    await restore();
+    expect(await idsOf(-1)).toEqual([]);
+  });
+
+  it('is kept for longer by a session that would end', async () => {
+    const [held, other] = [await raw(), await raw()];
+    await held.query('LISTEN x');
+    (await usedTap()).silence();
+    held.send(send.query('SELECT 1'));
+    expect(await other.query('SELECT 1')).toContain('D |1');
+    await restore();
+    expect(await held.replies()).toContain('D |1');
   });
 });
 
@@ -964,6 +1053,7 @@ describe('a transaction whose code has taken an advisory lock', () => {
   const cutCommit = () => cutAt((message, to) => to === 'node' && message.includes('COMMIT'));
 
   it('gets 40001 for a request in progress, and the next transaction can run again', async () => {
+    router = routers.writes;
     const client = await begin(relayed('brief'));
     cutCommit();
     expect(await client.query('COMMIT')).toEqual(['E ERROR 40001', 'Z I']);
@@ -987,6 +1077,7 @@ describe('a transaction whose code has taken an advisory lock', () => {
   });
 
   it('runs again if the node is lost before it reports the lock, as the client then has no reply', async () => {
+    router = routers.writes;
     const client = await raw();
     await client.query('BEGIN');
     const cut = cutReply('"hazard":"lock"');
@@ -998,6 +1089,7 @@ describe('a transaction whose code has taken an advisory lock', () => {
   });
 
   it('gets 40001 if only its repetition takes the lock', async () => {
+    router = routers.writes;
     const client = await begin(relayed('sometimes'));
     await direct('INSERT INTO code.switch DEFAULT VALUES');
     await move();

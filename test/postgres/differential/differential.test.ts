@@ -96,13 +96,19 @@ it(
       await Promise.all([plain.stop(), cluster.stop()]);
     });
     const [expected, direct] = await prepareTargets(plain, await cluster.ready());
-    const routed = await throughRouter(cluster, direct);
-    onTestFinished(() => routed.stop());
-    const findings: string[] = [];
-    const report = (one: string): number => findings.push(one);
-    await search([expected, routed], { firstSeed: RUN_SEED, continues: (done) => done < PROGRAMS, shown: 1, report });
-    const [planned, idle, repeated] = await routed.moves();
-    expect(findings).toEqual([]);
-    expect(Math.min(planned, idle, repeated)).toBeGreaterThan(0);
+    for (const repeats of ['unlocked', 'writes'] as const) {
+      const routed = await throughRouter(cluster, direct, repeats);
+      try {
+        const findings: string[] = [];
+        const report = (one: string): number => findings.push(one);
+        const continues = (done: number): boolean => done < PROGRAMS;
+        await search([expected, routed], { firstSeed: RUN_SEED, continues, shown: 1, report });
+        const [planned, idle, repeated] = await routed.moves();
+        expect({ repeats, findings }).toEqual({ repeats, findings: [] });
+        expect(Math.min(planned, idle, repeated)).toBeGreaterThan(0);
+      } finally {
+        await routed.stop();
+      }
+    }
   },
 );

@@ -14,6 +14,7 @@ export class Tap {
   isDraining = false;
   statuses = 0;
   #isDown = false;
+  #isSilent = false;
   readonly #sockets = new Set<Socket>();
   readonly #late: (() => Promise<unknown>)[] = [];
   readonly #server;
@@ -36,8 +37,15 @@ export class Tap {
     for (const socket of this.#sockets) socket.destroy();
   }
 
+  /** Holds back all bytes until `restore`, and keeps the connections open. */
+  silence(): void {
+    this.#isSilent = true;
+    for (const socket of this.#sockets) socket.cork();
+  }
+
   async restore(): Promise<void> {
-    this.#isDown = this.isDraining = false;
+    if (this.#isSilent) for (const socket of this.#sockets) socket.uncork();
+    this.#isDown = this.#isSilent = this.isDraining = false;
     this.cut = undefined;
     await Promise.all(this.#late.splice(0).map((deliver) => deliver()));
   }
@@ -49,6 +57,7 @@ export class Tap {
 
   #track(socket: Socket): Socket {
     this.#sockets.add(socket);
+    if (this.#isSilent) socket.cork();
     return socket.on('error', () => socket.destroy()).once('close', () => this.#sockets.delete(socket));
   }
 
