@@ -23,6 +23,7 @@ interface Flags {
   readonly socketDirectory?: string;
   readonly metrics?: Address;
   readonly policy: Policy;
+  readonly readOnly?: true;
   readonly repeat: boolean;
   readonly repeatWrites?: true;
   readonly repeatBuffer: number;
@@ -46,6 +47,7 @@ export function routerCommand(): Command {
     .option('--socket-directory <dir>', 'also listen on a Unix-domain socket in this directory')
     .option('--metrics <address>', 'PORT or HOST:PORT for /metrics, /sessions, /healthz and /readyz', ownAddress)
     .addOption(new Option('--policy <policy>', 'where sessions run').choices(POLICIES).default('one'))
+    .option('--read-only', 'make sessions read-only, and run them on followers while one is ready')
     .option('--no-repeat', 'fail an interrupted transaction with 40001 instead of running it again')
     .addOption(
       new Option('--repeat-writes', 'also run a block again that loses the locks of its writes').conflicts('repeat'),
@@ -81,9 +83,12 @@ async function run(seeds: readonly Address[], flags: Flags): Promise<void> {
 
 function optionsOf(seeds: readonly Address[], flags: Flags, log: Logger): RouterOptions {
   const { listen, socketDirectory, policy, timeout, nodeTimeout } = flags;
+  const isReadOnly = flags.readOnly === true;
+  if (isReadOnly && policy === 'writer') throw new Error('--read-only cannot be used with --policy writer');
   return {
     seeds,
     policy,
+    isReadOnly,
     timeout,
     nodeTimeout,
     log,

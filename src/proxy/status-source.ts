@@ -121,13 +121,19 @@ export class NodeStatusSource implements StatusSource {
   routing(): RoutingStatus {
     const { config, commits, node } = this.#parts;
     const isSlow = node.core.health.impairments.some((one) => one.node === config.node && one.slowness !== undefined);
+    const { writable, notFollowing } = this.readiness();
     return {
       cluster: config.cluster.name,
       node: config.node,
-      isReady: this.readiness().writable && !isSlow,
+      isReady: writable && !isSlow,
       isWritable: commits.isWritable,
       holdsLease: commits.lease.isHeld,
       nodes: dataNodes(config).map(({ id, client }) => ({ id, client, isMember: node.core.logState.members.has(id) })),
+      followers: config.followers.map(({ id, client }) => ({ id, client })),
+      following: notFollowing && {
+        isReady: notFollowing.length === 0,
+        lag: node.core.following?.lagAt(performance.now()),
+      },
     };
   }
 

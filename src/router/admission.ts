@@ -10,7 +10,7 @@ import type { Description } from '../wire/router-messages.ts';
 import type { StartupPacket } from '../wire/startup-packet.ts';
 import { findNode, type NoNode } from './attempts.ts';
 import type { Endpoint, Members } from './core/members.ts';
-import { acceptsWrites, Authentication, describe, isLocalAddress, isTransient } from './login.ts';
+import { Authentication, describe, isLocalAddress, isTransient, whyUnfit } from './login.ts';
 import type { Credentials, Upstream } from './login.ts';
 import { PROTOCOL_3_0, type NodeTls } from './node-connection.ts';
 
@@ -33,7 +33,12 @@ export function int32(value: number): Buffer {
 
 /** Logs a client in on a node. Throws the PgError with which it must be refused. The socket stays paused. */
 export async function admit(
-  router: { readonly members: Members; readonly tls: NodeTls | undefined; readonly timeout: number },
+  router: {
+    readonly members: Members;
+    readonly tls: NodeTls | undefined;
+    readonly timeout: number;
+    readonly isReadOnly: boolean;
+  },
   client: { readonly socket: Socket; readonly address: string | undefined; readonly signal: AbortSignal },
   packet: Extract<StartupPacket, { type: 'startup' }>,
 ): Promise<Admitted> {
@@ -42,13 +47,16 @@ export async function admit(
   if (!isLocal && !(socket instanceof TLSSocket))
     throw fatal('28000', 'the router requires TLS from a client on another machine', { hint: 'Set sslmode=require.' });
   const parameters = negotiate(socket, packet);
+  // On a member too, so that a write fails in the same way wherever the session is.
+  if (router.isReadOnly) parameters.set('default_transaction_read_only', 'on');
   let password: Promise<Buffer> | undefined;
   const credentials = { parameters, isLocal, password: () => (password ??= askPassword(socket, router.timeout)) };
-  const readOnly = new Set<Endpoint>();
+  const passedOver = new Set<Endpoint>();
   const prepare = async (upstream: Upstream): Promise<Admitted> => {
-    if (!acceptsWrites(upstream) && !readOnly.has(upstream.endpoint)) {
-      readOnly.add(upstream.endpoint);
-      throw new Error('it does not accept writes');
+    const reason = whyUnfit(upstream);
+    if (reason !== undefined && !passedOver.has(upstream.endpoint)) {
+      passedOver.add(upstream.endpoint);
+      throw new Error(reason);
     }
     const description = await describe(upstream.connection);
     const kept = (): Promise<Buffer> => password ?? Promise.reject(fatal('28P01', 'it now requires a password'));
@@ -56,7 +64,7 @@ export async function admit(
   };
   const { members } = router;
   // A node that is not ready may still serve the session, at least its reads.
-  const answering = (): Endpoint[] => [...members.endpoints.values()].filter(({ problem }) => problem === undefined);
+  const answering = (): Endpoint[] => [...members.endpoints.values()].filter(({ isUsable }) => isUsable);
   const isRefusal = (error: unknown): error is PgError =>
     error instanceof PgError && (!isTransient(error) || error.sqlstate === '53300' || error.sqlstate === '08P01');
   try {

@@ -48,8 +48,11 @@ export const isLocalAddress = (address: string | undefined): boolean =>
 export const isTransient = (error: unknown): boolean =>
   !(error instanceof PgError) || /^(?:08|53|57P0[123]|40001)/.test(error.sqlstate);
 
-export const acceptsWrites = ({ connection }: Upstream): boolean =>
-  connection.parameters.get('in_hot_standby') !== 'on';
+/** Returns why a node that has accepted a login should not have the session. A follower always looks like a standby. */
+export function whyUnfit({ endpoint, connection }: Upstream): string | undefined {
+  if (endpoint.isFollower) return endpoint.isReady ? undefined : 'it is a follower that is not ready';
+  return connection.parameters.get('in_hot_standby') === 'on' ? 'it does not accept writes' : undefined;
+}
 
 /** Logs in as the client. `signal` closes the connection whenever it is aborted. */
 export async function logIn(

@@ -21,6 +21,11 @@ const STATUS = z.object({
     isWritable: z.boolean(),
     holdsLease: z.boolean(),
     nodes: z.array(z.object({ id: z.int(), isMember: z.boolean(), client })).max(256),
+    followers: z
+      .array(z.object({ id: z.int(), client }))
+      .max(256)
+      .optional(),
+    following: z.object({ isReady: z.boolean(), lag: z.number().optional() }).optional(),
   }),
 });
 
@@ -28,7 +33,8 @@ const STATUS = z.object({
 export const reasonOf = (error: unknown): string =>
   error instanceof AggregateError ? reasonOf(error.errors[0]) : (error as Error).message;
 
-export const conditionOf = ({ problem, isReady }: Endpoint): string => problem ?? (isReady ? 'ready' : 'not ready');
+export const conditionOf = ({ problem, isUsable, isReady }: Endpoint): string =>
+  problem ?? (isReady ? 'ready' : isUsable ? 'not ready' : 'it is a follower, and the router lacks --read-only');
 
 /** Keeps a status connection to each endpoint, and records in it what the node reports. */
 export class Monitor {

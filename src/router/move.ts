@@ -9,7 +9,7 @@ import type { Connection, Conversation } from './core/conversation.ts';
 import type { Interruption } from './core/failures.ts';
 import type { Endpoint, Members } from './core/members.ts';
 import type { Plan, Repetition } from './core/plan.ts';
-import { acceptsWrites, describe, isTransient, type Upstream } from './login.ts';
+import { describe, isTransient, whyUnfit, type Upstream } from './login.ts';
 import { formerDefaults } from './login-settings.ts';
 import type { RouterMetrics } from './metrics.ts';
 import type { NodeTls } from './node-connection.ts';
@@ -26,6 +26,7 @@ export interface Shared {
   readonly tls: NodeTls | undefined;
   /** The milliseconds for which a session waits for a node. */
   readonly timeout: number;
+  readonly isReadOnly: boolean;
   readonly repeats: Repetition;
   readonly repeatBytes: number;
   readonly metrics: RouterMetrics;
@@ -77,7 +78,7 @@ export class Mover {
 
   /** Prepares a better node for an idle session that still has its connection. Throws NoNode. */
   leave(from: Endpoint, plan: Destination['plan']): Promise<Destination> {
-    const candidates = this.#candidates();
+    const candidates = this.#candidates(from);
     const { sequenceValues } = this.#conversation.departure;
     return findNode(this.#shared, {
       ...this.#login,
@@ -109,7 +110,7 @@ export class Mover {
     const first = nextPlan();
     if (Buffer.isBuffer(first) && conversation.commitInDoubt === undefined) return first;
     try {
-      const candidates = (): Endpoint[] => this.#candidates();
+      const candidates = (): Endpoint[] => this.#candidates(from);
       return await findNode(this.#shared, { ...this.#login, candidates, deadline, prepare, persists: () => true });
     } catch (error) {
       if (!(error instanceof NoNode)) throw error;
@@ -118,16 +119,18 @@ export class Mover {
     }
   }
 
-  #candidates(): Endpoint[] {
-    const isUsable = ({ status }: Endpoint): boolean =>
-      status !== undefined && status.cluster === (this.#cluster ?? status.cluster);
-    return this.#shared.members.choose().filter(isUsable);
+  /** A session whose commit is in doubt has overridden --read-only. Only a member can decide that commit. */
+  #candidates(from: Endpoint): Endpoint[] {
+    const needsMember = this.#conversation.commitInDoubt !== undefined;
+    const isSuitable = ({ status, isFollower }: Endpoint): boolean =>
+      status !== undefined && status.cluster === (this.#cluster ?? status.cluster) && !(needsMember && isFollower);
+    return this.#shared.members.chooseAfter(from).filter(isSuitable);
   }
 
   /**
    * Returns the node's error if it must end the session. A shutdown and pg_terminate_backend() give the same error, so
    * the session continues only if a login then shows that PostgreSQL is down. After the proxy's own error, it is enough
-   * that the node takes no session that writes.
+   * that the node is unfit for the session.
    */
   async #finalError(interruption: Interruption, endpoint: Endpoint, deadline: number): Promise<Buffer | undefined> {
     if (!('error' in interruption)) return undefined;
@@ -135,7 +138,7 @@ export class Mover {
     if (type === 'ended') return error;
     const prepare = (upstream: Upstream): Promise<boolean> => {
       upstream.connection.close();
-      return Promise.resolve(type === 'closed' && !acceptsWrites(upstream));
+      return Promise.resolve(type === 'closed' && whyUnfit(upstream) !== undefined);
     };
     const search = { ...this.#login, candidates: () => [endpoint], deadline, prepare, persists: () => false };
     const isDown = await findNode(this.#shared, search).catch((failure: unknown) => {
@@ -158,7 +161,8 @@ export class Mover {
 
   async #restore(upstream: Upstream, plan: Destination['plan'], sequenceValues?: string): Promise<Destination> {
     const { connection } = upstream;
-    if (!acceptsWrites(upstream)) throw new Error('it does not accept writes');
+    const reason = whyUnfit(upstream);
+    if (reason !== undefined) throw new Error(reason);
     await catchUp(connection);
     const found = await describe(connection);
     this.#requireSameLogin(found);

@@ -31,6 +31,12 @@ export const ROUTER_MESSAGE = 0x6d;
 /** The milliseconds between two messages of a status stream. */
 export const STATUS_INTERVAL = 250;
 
+interface ListedNode {
+  readonly id: number;
+  readonly client?: { readonly host: string; readonly port: number } | undefined;
+}
+
+/** Followers have fields of their own, so that a router of release 0.10 neither finds them nor counts them as ready. */
 export interface RoutingStatus {
   readonly cluster: string;
   readonly node: number;
@@ -38,11 +44,10 @@ export interface RoutingStatus {
   readonly isReady: boolean;
   readonly isWritable: boolean;
   readonly holdsLease: boolean;
-  readonly nodes: readonly {
-    readonly id: number;
-    readonly isMember: boolean;
-    readonly client?: { readonly host: string; readonly port: number } | undefined;
-  }[];
+  readonly nodes: readonly (ListedNode & { readonly isMember: boolean })[];
+  readonly followers?: readonly ListedNode[] | undefined;
+  /** Set on a follower: whether it is ready for readers, and its lag in milliseconds, if that is known. */
+  readonly following?: { readonly isReady: boolean; readonly lag?: number | undefined } | undefined;
 }
 
 export interface MovableState {

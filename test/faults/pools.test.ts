@@ -1,6 +1,3 @@
-import { spawn, type ChildProcess } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -8,8 +5,7 @@ import { maintenanceCommand } from '../../src/cli/maintenance.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { RawClient, describe as transcript, send } from '../postgres/session/session-raw.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
-import { freePort } from '../support/free-ports.ts';
-import { blocksOf } from '../unit/docs/pages.ts';
+import { startHaproxy } from '../support/haproxy.ts';
 import { has } from '../support/programs.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { isReady } from '../support/ready.ts';
@@ -64,27 +60,13 @@ async function restartProxy(node: number, signal: NodeJS.Signals): Promise<void>
 }
 
 describe.runIf(has('haproxy'))("the manual's HAProxy configuration", () => {
-  let haproxy: ChildProcess;
-  /** The URIs of the sections `postgres` and `writer`. */
   let uris: string[];
 
   beforeAll(async () => {
-    const ports = [await freePort(), await freePort()];
-    const text = blocksOf('docs/tools/haproxy.md', 'conf')
-      .filter((block) => block.startsWith('listen'))
-      .join('\n')
-      .replaceAll(/\*:500(\d)/g, (_, at: string) => `127.0.0.1:${ports[Number(at)]}`)
-      .replaceAll(/10\.0\.0\.(\d):6432/g, (_, id: string) => {
-        const { uri, metrics } = cluster.node(Number(id));
-        return `${new URL(uri).host} port ${new URL(metrics).port}`;
-      });
-    const file = join(cluster.dir, 'haproxy.cfg');
-    writeFileSync(file, text);
-    haproxy = spawn('/usr/sbin/haproxy', ['-db', '-n', '200', '-f', file], { stdio: 'ignore' });
-    uris = ports.map((port) => `postgresql://${cluster.role}@127.0.0.1:${port}/postgres`);
-    await waitFor('HAProxy listens', () => queryOnce(uris[0], 'SELECT 1').then(() => true), PATIENCE);
+    const haproxy = await startHaproxy(cluster, ['postgres', 'writer'], { 1: 1, 2: 2, 3: 3 });
+    uris = haproxy.uris;
+    return haproxy.stop;
   });
-  afterAll(() => void haproxy.kill());
 
   it('gives pools no error while every proxy restarts', LONG, async () => {
     const load = { isOver: false, commits: 0, errors: [] as unknown[] };

@@ -12,6 +12,8 @@ export const formatAddress = ({ host, port }: Address): string => `${host.includ
 
 /** The milliseconds for which a node must hold the lease before the sessions follow it. */
 const WRITER_DELAY = 2000;
+/** The milliseconds of lag beyond which a follower is behind. A session that moves there must wait about as long. */
+const MOVING_LAG = 1000;
 
 /** An address of a node, and what the router knows about it. */
 export class Endpoint {
@@ -26,20 +28,36 @@ export class Endpoint {
   /** The milliseconds since the node's machine last answered. Ticks are counted, so a stall of the router is not. */
   silence = 0;
   sessions = 0;
+  readonly #isForReaders: boolean;
 
-  constructor(address: Address, rank: number) {
+  constructor(address: Address, rank: number, isForReaders: boolean) {
+    this.#isForReaders = isForReaders;
     this.address = address;
     this.name = formatAddress(address);
     this.rank = rank;
   }
 
+  get isFollower(): boolean {
+    return this.status?.following !== undefined;
+  }
+
+  /** Whether the node answers, and is of a kind that may get this router's sessions. */
+  get isUsable(): boolean {
+    return this.problem === undefined && (this.#isForReaders || !this.isFollower);
+  }
+
   get isReady(): boolean {
-    return this.problem === undefined && this.status?.isReady !== false;
+    return this.isUsable && (this.status?.following ?? this.status)?.isReady !== false;
+  }
+
+  get isBehind(): boolean {
+    return this.isFollower && (this.status?.following?.lag ?? Infinity) > MOVING_LAG;
   }
 
   /** Whether this is the address that the node itself gives, and not an alias that may lead to any node. */
   get isOwnAddress(): boolean {
-    const own = this.status?.nodes.find(({ id }) => id === this.status?.node)?.client;
+    const { node, nodes = [], followers = [] } = this.status ?? {};
+    const own = [...nodes, ...followers].find(({ id }) => id === node)?.client;
     return own !== undefined && formatAddress(own) === this.name;
   }
 }
@@ -47,6 +65,8 @@ export class Endpoint {
 export interface MembersOptions {
   readonly seeds: readonly Address[];
   readonly policy: Policy;
+  /** Whether the sessions only read, and therefore belong on followers. */
+  readonly isReadOnly: boolean;
   /** The milliseconds of silence after which a node counts as lost. */
   readonly nodeTimeout: number;
   readonly random: () => number;
@@ -90,18 +110,27 @@ export class Members {
   choose(): Endpoint[] {
     const { policy } = this.#options;
     const ready = this.ready.sort((a, b) => a.rank - b.rank);
-    if (policy === 'spread') return ready.sort((a, b) => a.sessions - b.sessions);
-    const preference = (one: Endpoint): number =>
-      one === this.#current ? 2 : Number(policy === 'writer' && one.status?.holdsLease === true);
-    this.#current = ready.sort((a, b) => preference(b) - preference(a)).at(0);
+    const preference = (one: Endpoint): number => {
+      if (policy === 'spread') return -one.sessions;
+      return one === this.#current ? 2 : Number(policy === 'writer' && one.status?.holdsLease === true);
+    };
+    ready.sort((a, b) => Number(b.isFollower) - Number(a.isFollower) || preference(b) - preference(a));
+    this.#current = ready.at(0);
     return ready;
+  }
+
+  /** Like `choose`, for a session that comes from a node. Other followers that are behind come last. */
+  chooseAfter(from: Endpoint): Endpoint[] {
+    const delays = (one: Endpoint): number => Number(one !== from && one.isBehind);
+    return this.choose().sort((a, b) => delays(a) - delays(b));
   }
 
   /** Returns the number of sessions that should leave a node between their transactions. */
   surplusOf(endpoint: Endpoint): number {
-    const best = this.choose().at(0);
+    const best = this.chooseAfter(endpoint).at(0);
     if (best === undefined || best === endpoint) return 0;
-    if (this.#options.policy !== 'spread' || !this.ready.includes(endpoint)) return Infinity;
+    const isSpread = this.#options.policy === 'spread' && best.isFollower === endpoint.isFollower;
+    if (!isSpread || !this.ready.includes(endpoint)) return Infinity;
     return endpoint.sessions > best.sessions + 1 ? 1 : 0;
   }
 
@@ -109,24 +138,28 @@ export class Members {
     return endpoint.silence > this.#options.nodeTimeout;
   }
 
-  /** Whether the cluster continues without a node. */
+  /** Whether the cluster continues without a node. A follower is never a member, and may not know the latest ones. */
   isExcluded(endpoint: Endpoint): boolean {
     const { status } = endpoint;
-    if (status === undefined || (status.isWritable && endpoint.problem === undefined)) return false;
-    return this.ready.some((other) => other.status?.nodes.every(({ id, isMember }) => id !== status.node || !isMember));
+    if (status === undefined || endpoint.isFollower || (status.isWritable && endpoint.problem === undefined))
+      return false;
+    return this.ready.some(
+      (other) => !other.isFollower && other.status?.nodes.every(({ id, isMember }) => id !== status.node || !isMember),
+    );
   }
 
   #discover(): void {
+    const { seeds, isReadOnly, random } = this.#options;
     const known = [...this.endpoints.values()];
     const statuses = known.flatMap(({ status, problem }) => (problem === undefined ? (status ?? []) : []));
-    const listed = statuses.flatMap(({ node, nodes }) =>
-      nodes.flatMap(({ id, client }) =>
+    const listed = statuses.flatMap(({ node, nodes, followers = [] }) =>
+      [...nodes, ...(isReadOnly ? followers : [])].flatMap(({ id, client }) =>
         id === node || !statuses.some((one) => one.node === id) ? (client ?? []) : [],
       ),
     );
-    const wanted = new Map([...this.#options.seeds, ...listed].map((address) => [formatAddress(address), address]));
+    const wanted = new Map([...seeds, ...listed].map((address) => [formatAddress(address), address]));
     for (const [name, address] of wanted)
-      if (!this.endpoints.has(name)) this.endpoints.set(name, new Endpoint(address, this.#options.random()));
+      if (!this.endpoints.has(name)) this.endpoints.set(name, new Endpoint(address, random(), isReadOnly));
     if (!statuses.some(({ isWritable }) => isWritable)) return;
     for (const { name, sessions, problem } of known)
       if (!wanted.has(name) && sessions === 0 && problem !== undefined) this.endpoints.delete(name);

@@ -15,10 +15,11 @@ export async function startRouter(cluster: RunningCluster, options: Partial<Rout
   const metricsAddress = { host: '127.0.0.1', port: await freePort() };
   let rank = 0;
   const router = new Router({
-    seeds: [1, 2, 3].map((node) => addressOf(cluster, node)),
+    seeds: options.seeds ?? [1, 2, 3].map((node) => addressOf(cluster, node)),
     listen: { host: '127.0.0.1', port: 0 },
     metricsAddress,
     policy: 'one',
+    isReadOnly: false,
     repeats: 'unlocked',
     repeatBytes: 1024 * 1024,
     timeout: 90_000,

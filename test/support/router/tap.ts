@@ -105,6 +105,11 @@ export class Tap {
     const { status } = JSON.parse(message.toString('utf8', 5)) as { status: RoutingStatus };
     const nodes = status.nodes.map(({ id, isMember }) => ({ id, isMember }));
     this.statuses++;
-    return routerMessage({ t: 'status', status: { ...status, nodes, isReady: status.isReady && !this.isDraining } });
+    const isReady = status.isReady && !this.isDraining;
+    const following = status.following && {
+      ...status.following,
+      isReady: status.following.isReady && !this.isDraining,
+    };
+    return routerMessage({ t: 'status', status: { ...status, nodes, followers: [], isReady, following } });
   }
 }

@@ -24,7 +24,7 @@ async function logInTo(isLocal: boolean, ...requests: [number, string?][]) {
     server.close();
     abort.abort();
   });
-  const endpoint = new Endpoint({ host: '127.0.0.1', port: (server.address() as AddressInfo).port }, 0);
+  const endpoint = new Endpoint({ host: '127.0.0.1', port: (server.address() as AddressInfo).port }, 0, false);
   return await logIn(
     endpoint,
     { parameters, isLocal, password: () => Promise.resolve(Buffer.from('p')) },
@@ -34,10 +34,14 @@ async function logInTo(isLocal: boolean, ...requests: [number, string?][]) {
 }
 
 it('refuses a client of another machine without TLS', async () => {
-  const members = new Members({ seeds: [], policy: 'one', nodeTimeout: 0, random: () => 0 });
+  const members = new Members({ seeds: [], policy: 'one', isReadOnly: false, nodeTimeout: 0, random: () => 0 });
   const client = { socket: new Socket(), address: '192.0.2.1', signal: new AbortController().signal };
   await expect(
-    admit({ members, tls: undefined, timeout: 0 }, client, { type: 'startup', version: 3 << 16, parameters }),
+    admit({ members, tls: undefined, timeout: 0, isReadOnly: false }, client, {
+      type: 'startup',
+      version: 3 << 16,
+      parameters,
+    }),
   ).rejects.toThrow('requires TLS');
 });
 
