@@ -2,7 +2,7 @@
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
-import { MOVING_PARAMETER, type Description } from '../wire/router-messages.ts';
+import { MOVING_PARAMETER, type Description, type MovableState } from '../wire/router-messages.ts';
 import type { Admitted } from './admission.ts';
 import { findNode, NoNode, type Search } from './attempts.ts';
 import type { Connection, Conversation } from './core/conversation.ts';
@@ -55,6 +55,9 @@ const showsServerDown = (error: unknown): boolean =>
 const isAtLimit = (error: unknown): boolean =>
   error instanceof PgError && error.sqlstate === '53300' && error.message.startsWith('too many connections for');
 
+const mayWrite = ({ settings }: MovableState): boolean =>
+  Buffer.from(settings['default_transaction_read_only'], 'hex').toString() === 'off';
+
 export class Mover {
   readonly #shared: Shared;
   readonly #conversation: Conversation;
@@ -78,11 +81,11 @@ export class Mover {
 
   /** Prepares a better node for an idle session that still has its connection. Throws NoNode. */
   leave(from: Endpoint, plan: Destination['plan']): Promise<Destination> {
-    const candidates = this.#candidates(from);
+    const candidates = this.#suitable(this.#shared.members.betterThan(from));
     const { sequenceValues } = this.#conversation.departure;
     return findNode(this.#shared, {
       ...this.#login,
-      candidates: () => (candidates.includes(from) ? candidates.slice(0, candidates.indexOf(from)) : candidates),
+      candidates: () => candidates,
       deadline: performance.now() + PLANNED_TIMEOUT,
       persists: (error) => error instanceof OtherDefaults || isAtLimit(error),
       prepare: (upstream) => this.#restore(upstream, plan, sequenceValues),
@@ -110,7 +113,7 @@ export class Mover {
     const first = nextPlan();
     if (Buffer.isBuffer(first) && conversation.commitInDoubt === undefined) return first;
     try {
-      const candidates = (): Endpoint[] => this.#candidates(from);
+      const candidates = (): Endpoint[] => this.#suitable(this.#shared.members.chooseAfter(from));
       return await findNode(this.#shared, { ...this.#login, candidates, deadline, prepare, persists: () => true });
     } catch (error) {
       if (!(error instanceof NoNode)) throw error;
@@ -119,12 +122,13 @@ export class Mover {
     }
   }
 
-  /** A session whose commit is in doubt has overridden --read-only. Only a member can decide that commit. */
-  #candidates(from: Endpoint): Endpoint[] {
-    const needsMember = this.#conversation.commitInDoubt !== undefined;
+  /** A session that has overridden --read-only stays on the members. */
+  #suitable(endpoints: readonly Endpoint[]): Endpoint[] {
+    const { plan, commitInDoubt } = this.#conversation;
+    const needsMember = commitInDoubt !== undefined || (plan.type !== 'end' && mayWrite(plan.state));
     const isSuitable = ({ status, isFollower }: Endpoint): boolean =>
       status !== undefined && status.cluster === (this.#cluster ?? status.cluster) && !(needsMember && isFollower);
-    return this.#shared.members.chooseAfter(from).filter(isSuitable);
+    return endpoints.filter(isSuitable);
   }
 
   /**

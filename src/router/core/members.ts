@@ -125,10 +125,18 @@ export class Members {
     return this.choose().sort((a, b) => delays(a) - delays(b));
   }
 
+  /** Returns the nodes for a planned move. A session that fails to reach a follower gains nothing by another member. */
+  betterThan(from: Endpoint): Endpoint[] {
+    const all = this.chooseAfter(from);
+    if (!all.includes(from)) return all;
+    const better = all.slice(0, all.indexOf(from));
+    return better.filter(({ isFollower }) => isFollower === better[0].isFollower);
+  }
+
   /** Returns the number of sessions that should leave a node between their transactions. */
   surplusOf(endpoint: Endpoint): number {
-    const best = this.chooseAfter(endpoint).at(0);
-    if (best === undefined || best === endpoint) return 0;
+    const best = this.betterThan(endpoint).at(0);
+    if (best === undefined) return 0;
     const isSpread = this.#options.policy === 'spread' && best.isFollower === endpoint.isFollower;
     if (!isSpread || !this.ready.includes(endpoint)) return Infinity;
     return endpoint.sessions > best.sessions + 1 ? 1 : 0;

@@ -158,17 +158,21 @@ describe('a router with --read-only', () => {
     expect([await count, await nodeOf(client)]).toEqual([1, FOLLOWER]);
   });
 
-  it('moves a session that has overridden the setting, which then cannot write', async () => {
-    const { router, follower } = await startTapped({ isReadOnly: true });
+  it('keeps a session on the member for as long as it has overridden the setting', async () => {
+    const { router, member, follower } = await startTapped({ isReadOnly: true });
     follower.isDraining = true;
-    const client = await router.connect();
-    await reaches(client, MEMBER);
-    await client.query('SET default_transaction_read_only = off');
-    await client.query('INSERT INTO t VALUES (2)');
+    const [writer, reader] = [await router.connect(), await router.connect()];
+    for (const client of [writer, reader]) await reaches(client, MEMBER);
+    await writer.query('SET default_transaction_read_only = off');
     await follower.restore();
-    await reaches(client, FOLLOWER);
-    expect(await client.value('SELECT count(*)::int FROM t WHERE n = 2')).toBe(1);
-    await expect(client.query('INSERT INTO t VALUES (2)')).rejects.toMatchObject({ code: '25006' });
+    await reaches(reader, FOLLOWER);
+    member.cut = (message) => message.includes('INSERT 0 1');
+    const restored = waitFor('the connection is lost', () => member.sessions === 0).then(() => member.restore());
+    await Promise.all([writer.query('INSERT INTO t VALUES (2)'), restored]);
+    expect([await router.metrics('outcomes_total{outcome="committed"}'), await nodeOf(writer)]).toEqual([[1], MEMBER]);
+    await writer.query('RESET default_transaction_read_only');
+    await reaches(writer, FOLLOWER);
+    expect(await writer.value('SELECT count(*)::int FROM t WHERE n = 2')).toBe(1);
   });
 
   it('does not bring back a session that was terminated on the follower', async () => {

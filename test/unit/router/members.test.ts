@@ -115,6 +115,12 @@ describe.each(['one', 'spread'] as const)('with --read-only and the policy %s', 
     expect([1, 8].map((id) => members.surplusOf(node(id)))).toEqual([0, 0]);
   });
 
+  it('offers a session on a ready member only followers, so that it does not alternate between members', () => {
+    const { members, node } = withFollowers();
+    node(3).sessions = 1;
+    expect(members.betterThan(node(3)).map(({ name }) => name)).toEqual(['n:8', 'n:9']);
+  });
+
   it('counts no follower as excluded, and believes no follower that a member is', () => {
     const { members, nodes, run, node } = withFollowers();
     nodes.set(8, follower(0, false)).set(9, { ...follower(0), nodes: [] });
