@@ -2,14 +2,14 @@
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
-import { MOVING_PARAMETER, type Description } from '../wire/router-messages.ts';
+import { MOVING_PARAMETER, type Description, type MovableState } from '../wire/router-messages.ts';
 import type { Admitted } from './admission.ts';
 import { findNode, NoNode, type Search } from './attempts.ts';
 import type { Connection, Conversation } from './core/conversation.ts';
 import type { Interruption } from './core/failures.ts';
 import type { Endpoint, Members } from './core/members.ts';
 import type { Plan, Repetition } from './core/plan.ts';
-import { acceptsWrites, describe, isTransient, type Upstream } from './login.ts';
+import { describe, isTransient, whyUnfit, type Upstream } from './login.ts';
 import { formerDefaults } from './login-settings.ts';
 import type { RouterMetrics } from './metrics.ts';
 import type { NodeTls } from './node-connection.ts';
@@ -26,6 +26,7 @@ export interface Shared {
   readonly tls: NodeTls | undefined;
   /** The milliseconds for which a session waits for a node. */
   readonly timeout: number;
+  readonly isReadOnly: boolean;
   readonly repeats: Repetition;
   readonly repeatBytes: number;
   readonly metrics: RouterMetrics;
@@ -54,6 +55,9 @@ const showsServerDown = (error: unknown): boolean =>
 const isAtLimit = (error: unknown): boolean =>
   error instanceof PgError && error.sqlstate === '53300' && error.message.startsWith('too many connections for');
 
+const mayWrite = ({ settings }: MovableState): boolean =>
+  Buffer.from(settings['default_transaction_read_only'], 'hex').toString() === 'off';
+
 export class Mover {
   readonly #shared: Shared;
   readonly #conversation: Conversation;
@@ -77,11 +81,11 @@ export class Mover {
 
   /** Prepares a better node for an idle session that still has its connection. Throws NoNode. */
   leave(from: Endpoint, plan: Destination['plan']): Promise<Destination> {
-    const candidates = this.#candidates();
+    const candidates = this.#suitable(this.#shared.members.betterThan(from));
     const { sequenceValues } = this.#conversation.departure;
     return findNode(this.#shared, {
       ...this.#login,
-      candidates: () => (candidates.includes(from) ? candidates.slice(0, candidates.indexOf(from)) : candidates),
+      candidates: () => candidates,
       deadline: performance.now() + PLANNED_TIMEOUT,
       persists: (error) => error instanceof OtherDefaults || isAtLimit(error),
       prepare: (upstream) => this.#restore(upstream, plan, sequenceValues),
@@ -109,7 +113,7 @@ export class Mover {
     const first = nextPlan();
     if (Buffer.isBuffer(first) && conversation.commitInDoubt === undefined) return first;
     try {
-      const candidates = (): Endpoint[] => this.#candidates();
+      const candidates = (): Endpoint[] => this.#suitable(this.#shared.members.chooseAfter(from));
       return await findNode(this.#shared, { ...this.#login, candidates, deadline, prepare, persists: () => true });
     } catch (error) {
       if (!(error instanceof NoNode)) throw error;
@@ -118,16 +122,19 @@ export class Mover {
     }
   }
 
-  #candidates(): Endpoint[] {
-    const isUsable = ({ status }: Endpoint): boolean =>
-      status !== undefined && status.cluster === (this.#cluster ?? status.cluster);
-    return this.#shared.members.choose().filter(isUsable);
+  /** A session that has overridden --read-only stays on the members. */
+  #suitable(endpoints: readonly Endpoint[]): Endpoint[] {
+    const { plan, commitInDoubt } = this.#conversation;
+    const needsMember = commitInDoubt !== undefined || (plan.type !== 'end' && mayWrite(plan.state));
+    const isSuitable = ({ status, isFollower }: Endpoint): boolean =>
+      status !== undefined && status.cluster === (this.#cluster ?? status.cluster) && !(needsMember && isFollower);
+    return endpoints.filter(isSuitable);
   }
 
   /**
    * Returns the node's error if it must end the session. A shutdown and pg_terminate_backend() give the same error, so
    * the session continues only if a login then shows that PostgreSQL is down. After the proxy's own error, it is enough
-   * that the node takes no session that writes.
+   * that the node is unfit for the session.
    */
   async #finalError(interruption: Interruption, endpoint: Endpoint, deadline: number): Promise<Buffer | undefined> {
     if (!('error' in interruption)) return undefined;
@@ -135,7 +142,7 @@ export class Mover {
     if (type === 'ended') return error;
     const prepare = (upstream: Upstream): Promise<boolean> => {
       upstream.connection.close();
-      return Promise.resolve(type === 'closed' && !acceptsWrites(upstream));
+      return Promise.resolve(type === 'closed' && whyUnfit(upstream) !== undefined);
     };
     const search = { ...this.#login, candidates: () => [endpoint], deadline, prepare, persists: () => false };
     const isDown = await findNode(this.#shared, search).catch((failure: unknown) => {
@@ -158,7 +165,8 @@ export class Mover {
 
   async #restore(upstream: Upstream, plan: Destination['plan'], sequenceValues?: string): Promise<Destination> {
     const { connection } = upstream;
-    if (!acceptsWrites(upstream)) throw new Error('it does not accept writes');
+    const reason = whyUnfit(upstream);
+    if (reason !== undefined) throw new Error(reason);
     await catchUp(connection);
     const found = await describe(connection);
     this.#requireSameLogin(found);
