@@ -30,7 +30,7 @@ const OLD_OBJECTS = [
   `CREATE RULE tell AS ON DELETE TO told DO ALSO SELECT pg_notify('old', 'rule')`,
   'CREATE SEQUENCE ticket',
   `CREATE VIEW resetting AS SELECT setval('ticket', 400)`,
-  `CREATE FUNCTION reset_ticket(n bigint) RETURNS bigint BEGIN ATOMIC SELECT setval('ticket', n, false); END`,
+  `CREATE FUNCTION reset_ticket(n bigint) RETURNS bigint BEGIN ATOMIC SELECT setval('ticket', n, true); END`,
   `CREATE TABLE resets (id int PRIMARY KEY, n bigint DEFAULT setval('ticket', 200))`,
   `CREATE RULE reset AS ON DELETE TO resets DO ALSO SELECT setval('ticket', 100)`,
 ];
@@ -113,7 +113,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
 
   it.each([
     ['TABLE resetting', '401'],
-    ['SELECT reset_ticket(300)', '300'],
+    ['SELECT reset_ticket(300)', '301'],
     ['INSERT INTO resets VALUES (1)', '201'],
     ['DELETE FROM resets', '101'],
   ])('an object from before the installation sets a sequence back on all nodes: %s', async (sql, next) => {
