@@ -1,8 +1,8 @@
-import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest';
+import { afterAll, afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import type pg from 'pg';
 import { loadModel } from '../../support/schema-model.ts';
 import { watchMainThread } from '../../support/main-thread.ts';
-import { startSessionProxy, type SessionProxy } from './session-proxy.ts';
+import { startProxyFor, startSessionProxy, type SessionProxy } from './session-proxy.ts';
 
 const ROWS = Array.from({ length: 5000 }, (_, n) => `(${n}, 'row ${n}')`).join(', ');
 const PADDING = `/* ${'padding '.repeat(50_000)}*/`;
@@ -32,6 +32,30 @@ it.each([
   const longest = watchMainThread();
   await client.query(sql);
   expect(proxy.announced.at(-1)?.statement.endsWith(sentEnd)).toBe(true);
+  expect(longest().parsed).toBeLessThan(16 * 1024);
+});
+
+it.each([
+  'ANALYZE $padding t',
+  'VACUUM (PARALLEL 1) $padding t',
+  'VACUUM FULL $padding t',
+  'CLUSTER $padding t',
+  'REINDEX TABLE CONCURRENTLY $padding t',
+  'DROP INDEX CONCURRENTLY $padding i',
+  'CREATE DATABASE $padding d',
+])('parses a long job in another thread: %s', async (sql) => {
+  const submit = vi.fn(() => ({ result: { error: undefined }, takeNotices: () => [], cancel: () => undefined }));
+  const withJobs = await startProxyFor(proxy.postgres, {
+    ddl: { announce: () => expect.unreachable(), jobs: { submit } },
+  });
+  const session = await withJobs.connect();
+  onTestFinished(async () => {
+    await session.end();
+    await withJobs.stop();
+  });
+  const longest = watchMainThread();
+  await session.query(sql.replace('$padding', PADDING));
+  expect(submit).toHaveBeenCalledOnce();
   expect(longest().parsed).toBeLessThan(16 * 1024);
 });
 

@@ -1,8 +1,9 @@
+import { PgError } from '../../../runtime/errors.ts';
 import { plainLiteral } from '../../../runtime/sql-text.ts';
 import type { JobStatement, Vacuum, VacuumTarget } from '../../../sql/jobs/jobs.ts';
-import { concernedRelations } from '../../../sql/schema/concerned-relations.ts';
 import { editError, errorResponse } from '../../../wire/backend-messages.ts';
 import type { AnnouncedDdl } from '../../../ports/schema.ts';
+import { analyzeText } from '../../analyze-text.ts';
 import { answered, CANCELLED } from '../../context.ts';
 import type { Context, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -60,9 +61,11 @@ function* describe(
   { targets }: Vacuum,
   sql: string,
 ): Coroutine<{ readonly session: Session; readonly targets: Vacuum['targets'] } | Buffer> {
+  const relations = targets === undefined ? [] : yield* analyzeText(context, 'concernedRelations', sql);
+  if (relations instanceof PgError) return errorResponse(relations);
   const queries = [context.injectFixed(style, SESSION_SQL)];
   if (targets !== undefined) {
-    const values = `ARRAY[${concernedRelations(sql).join(', ')}], ${plainLiteral(JSON.stringify(targets))}`;
+    const values = `ARRAY[${relations.join(', ')}], ${plainLiteral(JSON.stringify(targets))}`;
     queries.push(context.inject(style, `SELECT multimaster.vacuum_targets(${values})`));
   }
   yield* answered(...queries);
@@ -99,7 +102,9 @@ function* withoutWorkers(
   sql: string,
 ): Coroutine<readonly string[] | Buffer> {
   if (!vacuum.isParallel || targets === undefined) return [sql];
-  const tables = concernedRelations(sql).map((table) => `multimaster.vacuums_without_workers(${table})`);
+  const relations = yield* analyzeText(context, 'concernedRelations', sql);
+  if (relations instanceof PgError) return errorResponse(relations);
+  const tables = relations.map((table) => `multimaster.vacuums_without_workers(${table})`);
   const query = context.inject(style, `SELECT ${tables.join(', ')}`);
   yield* answered(query);
   if (query.failed !== undefined) return failureOf(context, query.failed);
