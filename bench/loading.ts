@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import pg from 'pg';
@@ -11,6 +11,7 @@ import { Interrupts } from './interrupts.ts';
 import { median } from './latency.ts';
 import { BenchError, Pgbench } from './pgbench.ts';
 import { aligned } from './report.ts';
+import { SlowNetwork } from './slow-network.ts';
 import { startPlain, startProxies } from './targets.ts';
 import type { Target } from './targets.ts';
 
@@ -22,6 +23,10 @@ export interface LoadingOptions {
   readonly rows: number;
   readonly repeats: number;
   readonly nodes: number;
+  /** The milliseconds that are added to each round trip between nodes. */
+  readonly slowNetwork?: number;
+  /** A directory with another commit of this project, installed and built. */
+  readonly versus?: string;
   readonly pgbench?: string;
   readonly postgresBin?: string;
 }
@@ -138,12 +143,16 @@ export async function loading(options: LoadingOptions): Promise<void> {
   const { nodes, postgresBin, rows, repeats } = options;
   const dir = mkdtempSync(join(tmpdir(), 'pgmm-loading-'));
   const started: Target[] = [];
+  const network = options.slowNetwork === undefined ? undefined : new SlowNetwork(options.slowNetwork);
   const interrupts = new Interrupts();
   try {
     const plain = await startPlain({ postgresBin });
     started.push(plain);
     const on = conditions(plain.version, pgbench.version);
-    started.push(await startProxies({ nodes, postgresBin }));
+    const cluster = { nodes, postgresBin, network, env: network && { LD_PRELOAD: network.library } };
+    started.push(await startProxies(cluster));
+    if (options.versus !== undefined)
+      started.push(await startProxies({ ...cluster, main: join(resolve(options.versus), 'dist/main.js') }));
     const file = join(dir, 'rows');
     await psql(plain.ports[0], [
       `\\copy (${ROW.replaceAll('\n', ' ')} FROM generate_series(1, ${rows}) i) to '${file}'`,
@@ -156,41 +165,49 @@ export async function loading(options: LoadingOptions): Promise<void> {
     console.log(
       `${on.date} UTC, commit ${on.commit}, ${nodes} nodes, PostgreSQL ${on.postgres}, load ${on.load.toFixed(1)}`,
     );
-    const table = [
-      ['', 'seconds', '', '', 'processor seconds', '', '', 'longest write beside it, s', ''],
-      [
-        'work',
-        ...['PostgreSQL', 'cluster', 'ratio'],
-        ...['PostgreSQL', 'cluster', 'ratio'],
-        ...['PostgreSQL', 'cluster'],
-      ],
-    ];
+    const table = header(options.versus !== undefined);
     for (const name of options.works) {
       const work: Work = LOADING[name]({ rows, file });
-      const pairs: [Timing, Timing][] = [];
+      const rounds: Timing[][] = [];
       for (let i = 0; i < repeats; i++) {
-        const pair: Timing[] = [];
+        const round: Timing[] = [];
         for (const target of started) {
           interrupts.check();
-          pair.push(await measure(target, work, dir));
+          round.push(await measure(target, work, dir));
         }
-        pairs.push([pair[0], pair[1]]);
-        const timings = pair.map(({ seconds, processor }) => `${seconds.toFixed(2)} s (${processor.toFixed(2)})`);
+        rounds.push(round);
+        const timings = round.map(({ seconds, processor }) => `${seconds.toFixed(2)} s (${processor.toFixed(2)})`);
         console.log(`  ${name}: ${timings.join(' and ')}`);
       }
-      const middle = (value: (pair: [Timing, Timing]) => number): string => median(pairs.map(value)).toFixed(2);
-      const beside = work.besides === true ? [middle(([a]) => a.longest), middle(([, b]) => b.longest)] : ['', ''];
-      const compared = (value: (timing: Timing) => number): string[] => [
-        ...[middle(([a]) => value(a)), middle(([, b]) => value(b)), middle(([a, b]) => value(b) / value(a))],
-      ];
-      table.push([work.what, ...compared((one) => one.seconds), ...compared((one) => one.processor), ...beside]);
+      table.push(summary(work, rounds));
     }
     console.log(aligned(table).join('\n'));
   } finally {
     interrupts.end();
     for (const target of started) await target.stop();
+    network?.remove();
     rmSync(dir, { recursive: true, force: true });
   }
+}
+
+function header(hasOther: boolean): string[][] {
+  const compared = ['PostgreSQL', 'cluster', 'ratio'];
+  return [
+    ['', 'seconds', '', '', 'processor seconds', '', '', 'longest write beside it, s', ''],
+    ['work', ...compared, ...compared, 'PostgreSQL', 'cluster'],
+  ].map((row, at) => (hasOther ? [...row, ...(at === 0 ? ['other build', ''] : ['seconds', 'ratio to it'])] : row));
+}
+
+/** Each round has the timings of the plain server, of the cluster, and of the other build's cluster if there is one. */
+function summary(work: Work, rounds: readonly (readonly Timing[])[]): string[] {
+  const middle = (value: (round: readonly Timing[]) => number): string => median(rounds.map(value)).toFixed(2);
+  const beside = work.besides === true ? [middle(([a]) => a.longest), middle(([, b]) => b.longest)] : ['', ''];
+  const compared = (value: (timing: Timing) => number): string[] => [
+    ...[middle(([a]) => value(a)), middle(([, b]) => value(b)), middle(([a, b]) => value(b) / value(a))],
+  ];
+  const other =
+    rounds[0].length > 2 ? [middle(([, , c]) => c.seconds), middle(([, b, c]) => b.seconds / c.seconds)] : [];
+  return [work.what, ...compared((one) => one.seconds), ...compared((one) => one.processor), ...beside, ...other];
 }
 
 async function measure(target: Target, work: Work, dir: string): Promise<Timing> {

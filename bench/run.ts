@@ -78,6 +78,8 @@ interface LoadingFlags {
   readonly rows: number;
   readonly repeats: number;
   readonly nodes: number;
+  readonly slowNetwork?: number;
+  readonly versus?: string;
 }
 
 interface ProfileFlags {
@@ -169,6 +171,8 @@ function loadingCommand(): Command {
     .option('--rows <n>', 'rows of the large works', integer, 1_000_000)
     .option('--repeats <n>', 'runs of each; the median counts', integer, 3)
     .option('--nodes <n>', 'size of the cluster', integer, 3)
+    .option('--slow-network <ms>', 'make every round trip between nodes so much longer (needs cc)', integer)
+    .option('--versus <checkout>', 'also on a cluster of another commit, installed and built')
     .action(async (names: string[], flags: LoadingFlags & CommonFlags) => {
       if (flags.build) build();
       const works = names.map((name) => oneOf(LOADING_NAMES, name));
