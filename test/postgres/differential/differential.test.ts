@@ -74,8 +74,7 @@ it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`,
   await search([expected, counted], {
     firstSeed: RUN_SEED,
     continues: (done) => done < PROGRAMS,
-    // A domain that calls a function stops all head starts in its database.
-    without: [...ACTIONS.map(({ feature }) => feature), 'domain'],
+    without: ACTIONS.map(({ feature }) => feature),
     also: PAUSING_ACTIONS,
     shown: 1,
     report: (one) => findings.push(one),

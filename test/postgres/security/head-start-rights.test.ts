@@ -17,6 +17,8 @@ beforeAll(() =>
     'CREATE TABLE plain (s text)',
     `CREATE FUNCTION traced(name text) RETURNS int IMMUTABLE LANGUAGE plpgsql
       AS $$ BEGIN RAISE LOG 'called % as % ;', name, current_user; RETURN 1; END $$`,
+    // This domain does not stop the head start in a table that does not use it.
+    'CREATE DOMAIN checked AS text CHECK (traced(VALUE) = 1)',
   ),
 );
 
@@ -38,6 +40,8 @@ async function withHeadStart(sql: string): Promise<pg.Client> {
 
 it.each([
   ['constraint', 'CREATE TABLE $t (s text CHECK (traced(s) = 1))'],
+  ['domain', 'CREATE TABLE $t (s checked)'],
+  ['cast', 'CREATE TABLE $t (s text CHECK (s::checked IS NOT NULL))'],
   ['generated', 'CREATE TABLE $t (s text, n int GENERATED ALWAYS AS (traced(s)) STORED)'],
   ['expression', 'CREATE TABLE $t (s text); CREATE INDEX ON $t (traced(s))'],
   ['predicate', 'CREATE TABLE $t (s text); CREATE INDEX ON $t (s) WHERE traced(s) = 1'],
@@ -59,20 +63,5 @@ it('runs code that a table gets during the head start as the owner', { timeout: 
   expect(callers('late')).toEqual([]);
   await batch.query('COMMIT');
   expect(callers('late')).toEqual([ORDINARY_ROLE]);
-  await c.expectSame();
-});
-
-// Such a domain stops the head starts of the whole database at their first row, so this test comes last.
-it('runs the code of a domain only after COMMIT, and as the owner', { timeout: 120_000 }, async () => {
-  await c.on(1, 'CREATE DOMAIN checked AS text CHECK (traced(VALUE) = 1)', 'CREATE TABLE with_domain (s checked)');
-  const [batch, origin, member] = [await c.connect(1), await c.direct(1), await c.direct(2)];
-  await batch.query(`BEGIN; INSERT INTO with_domain VALUES ('domain'); ${FILL}`);
-  await origin.query(FLUSH);
-  const stopped = `SELECT FROM pg_stat_activity
-    WHERE application_name = 'pgmm apply' AND state = 'idle in transaction' AND query !~ 'lock_timeout|^BEGIN'`;
-  await waitFor('the head start has met the table', async () => (await member.query(stopped)).rowCount === 1);
-  expect(callers('domain')).toEqual([]);
-  await batch.query('COMMIT');
-  expect(callers('domain')).toEqual([ORDINARY_ROLE]);
   await c.expectSame();
 });

@@ -17,6 +17,45 @@ BEGIN
 END
 $function$;
 
+-- Returns the types that are not built in, and whose input or constraints the replay of the tables' rows can run: those
+-- of the columns, of the referenced tables' columns and of the expressions, with all types that these contain.
+CREATE OR REPLACE FUNCTION multimaster.types_used_by(tables oid[]) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+DECLARE
+  with_parents oid[] := tables || ARRAY(SELECT k.confrelid FROM pg_constraint k WHERE k.conrelid = ANY (tables));
+BEGIN
+  RETURN ARRAY(
+    WITH RECURSIVE used (type) AS (
+      SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = ANY (with_parents) AND a.atttypid >= 16384
+      UNION
+      SELECT m[1]::oid FROM ({{row_expressions}}) e, regexp_matches(e.content, {{type_field}}, 'g') m
+      WHERE e.relation = ANY (tables) AND m[1]::oid >= 16384
+      UNION
+      SELECT part.type FROM used u, LATERAL (SELECT * FROM pg_type WHERE oid = u.type OFFSET 0) t, LATERAL (
+        VALUES (t.typbasetype), (t.typelem)
+        UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid
+        UNION ALL SELECT r.rngsubtype FROM pg_range r WHERE r.rngtypid = t.oid
+        UNION ALL SELECT r.rngtypid FROM pg_range r WHERE r.rngmultitypid = t.oid
+        UNION ALL SELECT m[1]::oid FROM pg_constraint k, regexp_matches(k.conbin::text, {{type_field}}, 'g') m
+          WHERE k.contypid = t.oid
+      ) part (type) WHERE part.type >= 16384)
+    SELECT u.type FROM used u);
+END
+$function$;
+
+-- Whether an expression of these tables or their ancestors, or of a domain that they use, may depend on the session.
+CREATE OR REPLACE FUNCTION multimaster.depends_on_session(tables oid[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  relations oid[] := tables || ARRAY(SELECT pg_partition_ancestors(t)::oid FROM unnest(tables) t);
+  types oid[] := multimaster.types_used_by(relations) || 0::oid;
+BEGIN
+  relations := relations || 0::oid;
+  RETURN (SELECT d.names IS NOT NULL
+    FROM ({{session_dependence(e.relation = ANY (relations) AND e.domain = ANY (types))}}) d);
+END
+$function$;
+
 -- Sends the session's settings, search path and role in a logical message. The other nodes use them to replay the rows
 -- written before the message.
 --
@@ -88,6 +127,10 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 -- immutable, but no setting affects their results.
 1299, 2647, 2648, 2649
 
+-- @define type_field
+-- A pattern for the fields of an expression tree that have the OID of a type.
+':(?:[a-z_]*type(?:id)?|typeId) (\d+)'
+
 -- @define text_uses_settings(tree)
 -- Whether an expression tree uses a type whose conversion to or from text depends on settings or on search_path. An
 -- array is treated as its element type. A type counts if its input or output function is not immutable, with three
@@ -98,7 +141,7 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 -- - A domain's input function does not count. It is STABLE only because of the domain's constraints, which are examined
 --   separately.
 EXISTS (
-  SELECT FROM pg_catalog.regexp_matches({{tree}}, ':(?:[a-z_]*type(?:id)?|typeId) (\d+)', 'g') m
+  SELECT FROM pg_catalog.regexp_matches({{tree}}, {{type_field}}, 'g') m
   JOIN pg_catalog.pg_type a ON a.oid = m[1]::pg_catalog.oid
   JOIN pg_catalog.pg_type t ON t.oid = CASE WHEN a.typcategory = 'A' THEN a.typelem ELSE a.oid END
   JOIN pg_catalog.pg_proc o ON o.oid = t.typoutput JOIN pg_catalog.pg_proc i ON i.oid = t.typinput
@@ -114,23 +157,24 @@ pg_catalog.hashtidextended({{row}}.ctid,
 -- @export row_expressions
 -- A query for the expressions that are evaluated when a row is written: CHECK constraints of tables and domains,
 -- generated columns, index expressions and predicates, and partition keys. Only the column `content` is costly to read.
--- `relation` is 0 for the constraint of a domain. The casts of OIDs keep the planner from choosing an index on the OID
--- instead of the index on the relation.
+-- `relation` is 0 for the constraint of a domain, and `domain` for all others. The casts of OIDs keep the planner from
+-- choosing an index on the OID instead of the index on the relation.
 SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated,
-  k.conrelid AS relation
+  k.conrelid AS relation, k.contypid AS domain
 FROM pg_catalog.pg_constraint k
   WHERE k.contype = 'c' AND k.oid::pg_catalog.int8 >= 16384
     AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
 UNION ALL
-SELECT {{catalog_row_version(d)}}, d.adbin::pg_catalog.text, true, d.adrelid FROM pg_catalog.pg_attrdef d
+SELECT {{catalog_row_version(d)}}, d.adbin::pg_catalog.text, true, d.adrelid, 0::pg_catalog.oid
+FROM pg_catalog.pg_attrdef d
   WHERE (SELECT a.attgenerated <> '' FROM pg_catalog.pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum)
 UNION ALL
 SELECT {{catalog_row_version(i)}}, pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false,
-  i.indrelid
+  i.indrelid, 0::pg_catalog.oid
 FROM pg_catalog.pg_index i
   WHERE i.indexrelid::pg_catalog.int8 >= 16384 AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
 UNION ALL
-SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false, p.partrelid
+SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false, p.partrelid, 0::pg_catalog.oid
 FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL
 
 -- @export session_dependence(only)
