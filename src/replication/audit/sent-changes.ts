@@ -20,24 +20,31 @@ const ROW_CHANGES: ReadonlyMap<number, Operation> = new Map([
 const ROW_HEAD = 5;
 
 /** Summarizes length-prefixed records, which may be split anywhere. It does not assemble the rows. */
-export async function readSentChanges(chunks: AsyncIterable<Buffer>): Promise<SentChanges> {
-  const sent: SentChanges = { tables: new Map(), truncated: new Set(), hasLargeObjects: false };
-  let rest: Buffer = Buffer.alloc(0);
-  let at = 0;
-  for await (const chunk of chunks) {
-    const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk]);
+export class SentChangesReader {
+  readonly #sent: SentChanges = { tables: new Map(), truncated: new Set(), hasLargeObjects: false };
+  /** The beginning of a record that cannot be read yet. */
+  #rest: Buffer = Buffer.alloc(0);
+  /** The bytes of a row that are still to be skipped. */
+  #skipped = 0;
+
+  push(chunk: Buffer): void {
+    const bytes = this.#rest.length === 0 ? chunk : Buffer.concat([this.#rest, chunk]);
+    let at = this.#skipped;
     while (at + 4 < bytes.length) {
       const [length, start] = [bytes.readUInt32BE(at), at + 4];
       const isReadWhole = bytes[start] === Message.relation || bytes[start] === Message.truncate;
       if (start + (isReadWhole ? length : Math.min(length, ROW_HEAD)) > bytes.length) break;
       at = start + length;
-      addRecord(sent, bytes, start, at);
+      addRecord(this.#sent, bytes, start, at);
     }
-    rest = bytes.subarray(at);
-    at = Math.max(at - bytes.length, 0);
+    this.#rest = bytes.subarray(at);
+    this.#skipped = Math.max(at - bytes.length, 0);
   }
-  assert(rest.length === 0 && at === 0, 'the audited changes end inside a record');
-  return sent;
+
+  finish(): SentChanges {
+    assert(this.#rest.length === 0 && this.#skipped === 0, 'the audited changes end inside a record');
+    return this.#sent;
+  }
 }
 
 function addRecord(sent: SentChanges, bytes: Buffer, start: number, end: number): void {

@@ -1,5 +1,6 @@
 import { mkdir, open, rm, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
+import { assert } from '../../runtime/assert.ts';
 import { isDiskFull, PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 
@@ -273,14 +274,15 @@ export class TransactionSpool {
     }
   }
 
-  /** Yields the bytes that have been appended so far, even if the transaction is not complete. */
-  async *appended(gid: Gid): AsyncIterable<Buffer> {
+  /** Yields the bytes after `from` that have been appended so far, even if the transaction is not complete. */
+  async *appended(gid: Gid, from: number): AsyncIterable<Buffer> {
     const t = this.#transactions.get(gid);
     if (t === undefined) throw new Error('its changes are no longer stored');
     const parts = [...t.parts];
     const spilled = parts.reduce((rest, { length }) => rest - length, t.length);
+    assert(from <= spilled, 'the spool is read from an offset that is not in its file');
     await this.settled(gid);
-    for (let at = 0; at < spilled;) {
+    for (let at = from; at < spilled;) {
       const bytes = Buffer.allocUnsafe(Math.min(WRITE_SIZE, spilled - at));
       const { bytesRead = 0 } = (await t.file?.read(bytes, 0, bytes.length, at)) ?? {};
       if (bytesRead === 0) throw new PgError('58030', 'the spool file is truncated');

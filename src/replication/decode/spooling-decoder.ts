@@ -5,6 +5,7 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
+import { EarlySummary } from '../audit/spool-summary.ts';
 import type { UnpreparedTransactions } from '../commit/unprepared-transactions.ts';
 import type { ReplicaEvents } from '../events.ts';
 import type { Offers } from '../head-start/offers.ts';
@@ -67,7 +68,9 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
   const onBlock = (streamed: Streamed): void => {
     offers.onBlock(streamed, key);
     const from = offers.searchFrom(streamed.name);
-    if (from !== undefined) scans.getOrInsertComputed(streamed, ({ xid }) => locks.earlyScan(xid, from)).advance();
+    if (from === undefined) return;
+    const sent = (): EarlySummary => new EarlySummary(spool, offers, () => streamed.name);
+    scans.getOrInsertComputed(streamed, ({ xid }) => locks.earlyScan(xid, from, sent())).advance();
   };
   const decoder = new Decoder({
     connection,

@@ -6,6 +6,7 @@ import type { Gid, LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { LockQueries } from '../apply/locks/lock-queries.ts';
+import type { Offer } from '../core/offer.ts';
 import { SentOffers, type OriginEffect, type OriginEvent } from '../core/sent-offers.ts';
 import type { Piece, TransactionSpool } from '../decode/spool.ts';
 import { stableLength, type Streamed, type StreamStore } from '../decode/streamed-transactions.ts';
@@ -121,6 +122,15 @@ export class Offers {
     this.#step({ type: 'confirmed', from, name });
   }
 
+  offerOf(key: Gid): Offer | undefined {
+    return this.#core.offerOf(key);
+  }
+
+  /** Whether the offer with this name has not been withdrawn. */
+  stands(name: Gid): boolean {
+    return this.#core.keyOf(name) !== undefined;
+  }
+
   /** Reads a piece of the offer with this name. Returns undefined if there is no such offer. */
   read(name: Gid, offset: number, limit: number): Promise<Piece> | undefined {
     const key = this.#core.keyOf(name);
@@ -129,7 +139,7 @@ export class Offers {
     return this.#options.spool.read(key, offset, Math.min(limit, offer.length - offset)).then(
       (piece) => {
         // After a rollback during the read, other changes may have overwritten these.
-        if (this.#core.keyOf(name) === undefined) throw new Error('they were rolled back');
+        if (!this.stands(name)) throw new Error('they were rolled back');
         return piece;
       },
       (error: unknown) => {

@@ -1,5 +1,6 @@
 import type { Lsn } from '../../runtime/ids.ts';
 import { HeapWrites } from '../audit/heap-writes.ts';
+import type { EarlySummary } from '../audit/spool-summary.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 
 /** What a scan has found in a transaction's WAL. */
@@ -10,30 +11,39 @@ export interface Findings {
   position: Lsn | undefined;
 }
 
+export interface EarlyFindings extends Findings {
+  readonly sent: EarlySummary;
+}
+
 export function noFindings(xid: number): Findings {
   const found = new TransactionLocks(xid);
   return { found, writes: new HeapWrites((one) => found.includes(one)), position: undefined };
 }
 
-/** Scans the WAL of a large transaction while it runs, so that its COMMIT has only the end left to read. */
+/** Scans a large transaction's WAL and changes while it runs, so that its COMMIT has only the end left to read. */
 export class EarlyScan {
   readonly #from: Lsn;
-  readonly #scan: (findings: Findings) => Promise<void>;
+  readonly #scan: (findings: EarlyFindings) => Promise<void>;
   readonly #onError: (error: unknown) => void;
   /** Undefined after a failure, which may have left some records counted. */
-  #findings: Findings | undefined;
+  #findings: EarlyFindings | undefined;
   #work: Promise<void> = Promise.resolve();
   #isQueued = false;
 
-  /** `from` precedes the transaction's first record. `scan` adds the WAL up to its flushed end to the findings. */
-  constructor(xid: number, from: Lsn, scan: (findings: Findings) => Promise<void>, onError: (error: unknown) => void) {
-    this.#findings = noFindings(xid);
+  /** `from` precedes the transaction's first record. `scan` adds all that can be read so far to the findings. */
+  constructor(
+    findings: EarlyFindings,
+    from: Lsn,
+    scan: (findings: EarlyFindings) => Promise<void>,
+    onError: (error: unknown) => void,
+  ) {
+    this.#findings = findings;
     this.#from = from;
     this.#scan = scan;
     this.#onError = onError;
   }
 
-  /** Reads the WAL that has been flushed since the last call. */
+  /** Reads what has been added since the last call. */
   advance(): void {
     if (this.#isQueued) return;
     this.#isQueued = true;
@@ -49,7 +59,7 @@ export class EarlyScan {
   }
 
   /** Returns the findings, unless the scan has failed or has not begun at `from`. Call this only once. */
-  async finish(from: Lsn): Promise<Findings | undefined> {
+  async finish(from: Lsn): Promise<EarlyFindings | undefined> {
     await this.#work;
     return from === this.#from ? this.#findings : undefined;
   }

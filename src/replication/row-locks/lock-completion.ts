@@ -1,20 +1,14 @@
-import {
-  checksumRecord,
-  ChecksumVerifier,
-  extendChecksum,
-  isChecksumFailure,
-  type Checksum,
-} from '../../commit/checksum.ts';
+import { checksumRecord, extendChecksum, isChecksumFailure, type Checksum } from '../../commit/checksum.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { AuditFailure } from '../audit/audit.ts';
-import { readSentChanges } from '../audit/sent-changes.ts';
+import { SpoolSummary, type EarlySummary } from '../audit/spool-summary.ts';
 import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
-import { EarlyScan } from './early-scan.ts';
+import { EarlyScan, noFindings } from './early-scan.ts';
 import { LockSurvey, type SurveyTarget } from './lock-survey.ts';
 import type { SharedWalIndex } from './wal-index.ts';
 import { UnknownWalFormat } from '../../runtime/postgres-versions.ts';
@@ -49,11 +43,14 @@ export class LockCompletion {
   }
 
   /** Returns a scan for a running transaction whose WAL begins after `from`. Pass it to `complete`. */
-  earlyScan(xid: number, from: Lsn): EarlyScan {
+  earlyScan(xid: number, from: Lsn, sent: EarlySummary): EarlyScan {
     return new EarlyScan(
-      xid,
+      { ...noFindings(xid), sent },
       from,
-      async (findings) => await (await this.#opened()).scanAhead(findings, from),
+      async (findings) => {
+        await (await this.#opened()).scanAhead(findings, from);
+        await sent.advance();
+      },
       // A rollback lets PostgreSQL remove the WAL. `complete` reports any other cause, if it lasts.
       (error) => this.#options.log.debug({ err: error, xid }, 'could not examine the WAL of a running transaction'),
     );
@@ -67,9 +64,10 @@ export class LockCompletion {
     const { spool, key, own, events, isClosed } = this.#options;
     try {
       const survey = await this.#opened();
-      const isAudited = target.isAudited === true && own.mayCommit(gid) && spool.failureOf(gid) === undefined;
-      const sent = isAudited ? await readSentChanges(verified(gid, spool.appended(gid), decoded)) : undefined;
       const early = await scan?.finish(target.from);
+      const isAudited = target.isAudited === true && own.mayCommit(gid) && spool.failureOf(gid) === undefined;
+      const summary = isAudited ? (early?.sent.summary ?? new SpoolSummary()) : undefined;
+      const sent = await summary?.finish(spool, gid, decoded);
       const records = await survey.findLocks({ ...target, early }, () => events.decoding(key), sent);
       // It is safe to stop here: after a reconnect, the transaction is decoded again and this method runs again.
       if (isClosed()) return;
@@ -128,15 +126,4 @@ function locksUnknown({ message }: Error): PgError {
   return new PgError('58030', `could not determine the locks of the transaction: ${message}`, {
     hint: 'Retry the transaction.',
   });
-}
-
-/** Verifies spooled changes as they are read, so that damage is reported as such, and not as an unsent change. */
-async function* verified(gid: Gid, pieces: AsyncIterable<Buffer>, decoded: Checksum): AsyncIterable<Buffer> {
-  const verifier = new ChecksumVerifier({ gid, members: undefined, isRequired: true });
-  for await (const piece of pieces) {
-    verifier.push(piece);
-    yield piece;
-  }
-  verifier.push(checksumRecord(gid, decoded));
-  verifier.finish();
 }

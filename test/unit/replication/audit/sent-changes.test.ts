@@ -1,6 +1,5 @@
-import { Readable } from 'node:stream';
 import { expect, it } from 'vitest';
-import { readSentChanges } from '../../../../src/replication/audit/sent-changes.ts';
+import { SentChangesReader } from '../../../../src/replication/audit/sent-changes.ts';
 
 const TABLE = '\0\0\0\x07';
 const MESSAGES = [
@@ -13,12 +12,12 @@ const MESSAGES = [
   `D${TABLE}`,
 ];
 
-it('counts the sent rows wherever their records are split', async () => {
+it('counts the sent rows wherever their records are split', () => {
   const bytes = Buffer.from(MESSAGES.map((text) => `\0\0\0${String.fromCharCode(text.length)}${text}`).join(''));
   for (let size = 1; size <= bytes.length; size++) {
-    const chunks: Buffer[] = [];
-    for (let at = 0; at < bytes.length; at += size) chunks.push(bytes.subarray(at, at + size));
-    expect(await readSentChanges(Readable.from(chunks))).toEqual({
+    const reader = new SentChangesReader();
+    for (let at = 0; at < bytes.length; at += size) reader.push(bytes.subarray(at, at + size));
+    expect(reader.finish()).toEqual({
       tables: new Map([[7, { name: 's.t', rows: { INSERT: 2, UPDATE: 0, DELETE: 1 } }]]),
       truncated: new Set([7]),
       hasLargeObjects: true,
