@@ -43,7 +43,7 @@ export interface LocalDataOptions {
   readonly self: NodeId;
   readonly node: () => LocalNode;
   readonly replica: () => Replica;
-  readonly commits: () => Pick<ClientCommits, 'mark'>;
+  readonly commits: () => Pick<ClientCommits, 'mark' | 'onProgress'>;
   /** Makes the job runner of a database check for work. */
   readonly checkJobs: (database: string) => void;
   /** Called when the sequence blocks of a database may have changed. */
@@ -281,6 +281,10 @@ export class LocalData implements ReplicaEvents {
 
   replayed(rows: number, seconds: number): void {
     this.#options.observer.replayed(rows, seconds);
+  }
+
+  headStartsChanged(): void {
+    this.#options.commits().onProgress?.();
   }
 
   headStartReplayed(rows: number): void {

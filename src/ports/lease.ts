@@ -1,6 +1,6 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
-import type { Scope } from '../sql/core/scopes.ts';
+import type { ImpatientScope, Scope } from '../sql/core/scopes.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
 import type { Migrations, SchemaWaits } from './migrations.ts';
@@ -91,6 +91,14 @@ export interface Claims {
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
 }
 
+/** This node's head starts (docs/internals/head-start.md). */
+export interface HeadStartLocks {
+  /** 0 if no transaction is offered to this node. It changes before a head start locks rows of another table. */
+  readonly edition: number;
+  /** Ends the head starts on these tables. If there are any, returns a promise for their rollback. It never rejects. */
+  makeRoom(database: string, scopes: readonly ImpatientScope[]): Promise<unknown> | undefined;
+}
+
 /**
  * The write lease (docs/internals/lease.md). One node at a time holds it, but all members write concurrently: the lease
  * holder acts as the arbiter, and grants scopes to the transactions of every node.
@@ -102,6 +110,8 @@ export interface Lease {
   /** False if this node is the only member. SERIALIZABLE transactions use the lease even then. */
   readonly isAvailable: boolean;
   readonly migrations: Migrations;
+  /** For statements that run without scopes. A grant of scopes makes room by itself. */
+  readonly headStarts: HeadStartLocks;
   /** Transactions claim scopes through this. Only SERIALIZABLE transactions also call `request`. */
   readonly claims: Claims;
   /**

@@ -64,6 +64,8 @@ export interface ReplicaEvents {
   applied(gid: Gid, error: ErrorReport | undefined): void;
   /** The size and duration of a successful replay, for metrics. */
   replayed(rows: number, seconds: number): void;
+  /** `HeadStarts.edition` may have changed. */
+  headStartsChanged(): void;
   /** A head start has replayed more rows. */
   headStartReplayed(rows: number): void;
   headStartEnded(outcome: HeadStartOutcome): void;

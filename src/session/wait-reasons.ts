@@ -61,6 +61,8 @@ export const WAIT_REASONS = {
   'lease scopes': { cancel: 'fails', timeout: 'fails', conflict: 'fails' },
   /** The arbiter has yet to answer whether another node may be deleting a key of an autocommit statement. */
   'removal check': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
+  /** Head starts have yet to roll back for a statement without scopes, which may not wait for their locks. */
+  'head starts': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
   /** Transactions on any node still use the tables that a migration will lock. */
   'table users': { cancel: 'fails', timeout: 'delegated', conflict: 'fails' },
   /** The statement's sequences are moving to this node, so that their values are in time order. */

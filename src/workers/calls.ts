@@ -19,6 +19,7 @@ import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceGrant, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { SchemaCursor } from '../sql/scopes/schema.ts';
+import type { ImpatientScope } from '../sql/core/scopes.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
 import type { JobStatement } from '../sql/jobs/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
@@ -53,6 +54,7 @@ export interface MirroredState {
   readonly hasLease: boolean;
   /** The databases with pending migrations. */
   readonly migrating: readonly string[];
+  readonly headStartEdition: number;
 }
 
 export interface Settings {
@@ -165,6 +167,7 @@ export interface CommitCalls
   stepClaim(transaction: LeaseRequest, step: ClaimStep): void;
   endClaim(gid: Gid): void;
   reportWide(scope: WideScope): void;
+  makeRoom(database: string, scopes: readonly ImpatientScope[]): Promise<void>;
   awaitTables(migration: Migration): Promise<MigrationStep>;
   awaitContest(gid: Gid): Promise<void>;
   stopMigration(gid: Gid): void;

@@ -19,6 +19,7 @@ export const idleLease = (): Lease => ({
       end: nothing,
     }),
   },
+  headStarts: { edition: 0, makeRoom: () => undefined },
   migrations: {
     databases: [],
     wait: () => Promise.resolve({ type: 'run' }),

@@ -129,7 +129,7 @@ export class ClientCommits implements Commits {
   readonly tables = new TablesInFlight(() => this.#node.core);
   readonly twoPhase: ClientTwoPhase;
   readonly advisoryLocks: NodeLocks | undefined;
-  /** Called after each step of the core. */
+  /** Called after each step of the core, and when the head starts change. */
   onProgress: (() => void) | undefined;
   readonly #options: ClientCommitsOptions;
   readonly #own = new Map<Gid, OwnCommit>();

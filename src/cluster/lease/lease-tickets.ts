@@ -6,6 +6,7 @@ import type {
   ClaimHandle,
   ClaimNotice,
   Claims,
+  HeadStartLocks,
   Lease,
   LeaseRequest,
   LeaseTicket,
@@ -13,7 +14,7 @@ import type {
 } from '../../ports/lease.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import { WHOLE_DATABASE } from '../../sql/core/scopes.ts';
+import { impatientAmong, type ImpatientScope } from '../../sql/core/scopes.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../../sql/scopes/schema.ts';
 import type { WideScope } from '../../sql/scopes/wide.ts';
 import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
@@ -59,10 +60,8 @@ interface LeaseTransaction {
   askedAt: number;
   /** The first table in the transaction's latest request for scopes. */
   table: string;
-  /** The tables of that request whose locks the statement does not wait for. */
-  impatient?: readonly string[];
-  /** Whether that request is for the whole database. Its statement may have NOWAIT or SKIP LOCKED on any table. */
-  isUnbounded?: boolean;
+  /** The scopes of that request whose locks the statement may not wait for. */
+  impatient?: readonly ImpatientScope[];
   /** While notices are delayed, resolves when the last of them has been delivered. */
   delayed?: Promise<unknown> | undefined;
   ticket?: LeaseTicket & { state: TicketState };
@@ -112,6 +111,10 @@ export class LeaseTickets implements Lease, Claims {
     return this.waits;
   }
 
+  get headStarts(): HeadStartLocks {
+    return this.#options.replica.headStarts;
+  }
+
   get claims(): Claims {
     return this;
   }
@@ -140,8 +143,7 @@ export class LeaseTickets implements Lease, Claims {
       step: (step) => {
         if (step.type === 'ask') {
           [tracked.askedAt, tracked.table] = [performance.now(), step.scopes[0].table];
-          tracked.impatient = step.scopes.filter(({ policy }) => policy !== undefined).map(({ table }) => table);
-          tracked.isUnbounded = step.scopes.some(({ mode }) => mode === 'any');
+          tracked.impatient = impatientAmong(step.scopes);
         }
         this.#node.step({ type: 'claim', transaction, step });
       },
@@ -259,19 +261,14 @@ export class LeaseTickets implements Lease, Claims {
 
   /** Delivers notices in order. The grant for NOWAIT or SKIP LOCKED waits until head starts have freed its tables. */
   #notify(tracked: LeaseTransaction, notice: ClaimNotice): void {
-    const { request } = tracked;
-    const freed = notice.type === 'granted' ? this.#freeTables(tracked) : undefined;
+    const { request, impatient = [] } = tracked;
+    const mustFree = notice.type === 'granted' && impatient.length > 0;
+    const freed = mustFree ? this.headStarts.makeRoom(request.database, impatient) : undefined;
     if (freed === undefined && tracked.delayed === undefined) return tracked.listener?.(notice);
     const delayed = (tracked.delayed = Promise.all([tracked.delayed, freed]).then(() => {
       if (tracked.delayed === delayed) tracked.delayed = undefined;
       if (this.#transactions.get(request.gid) === tracked) tracked.listener?.(notice);
     }));
-  }
-
-  #freeTables({ request, impatient = [], isUnbounded }: LeaseTransaction): Promise<unknown> | undefined {
-    const { headStarts } = this.#options.replica;
-    const reserved = impatient.length > 0 ? headStarts.reserve(request.database, impatient) : undefined;
-    return isUnbounded === true ? headStarts.free(request.database, [WHOLE_DATABASE.table]) : reserved;
   }
 
   #change(tracked: LeaseTransaction, state: TicketState): void {

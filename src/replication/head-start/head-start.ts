@@ -9,6 +9,8 @@ export interface HeadStartHooks {
   beforePiece(): Promise<void> | undefined;
   /** Whether a local statement that does not wait for locks may be using a table of this name. */
   isReserved(table: string): boolean;
+  /** Called before rows of another table are locked. */
+  usesTable(): void;
   replayed(rows: number): void;
   /** Called once, and only if the head start has had a session. */
   ended(outcome: HeadStartOutcome, reason: string | undefined): void;
@@ -77,6 +79,7 @@ export class HeadStart {
   /** Records that rows of these tables are about to be locked, or abandons the head start if they must not be. */
   use(tables: readonly string[]): void {
     for (const table of tables) this.tables.add(table);
+    this.hooks.usesTable();
     if (tables.some((table) => this.hooks.isReserved(table))) this.abandon('yielded', 'a statement does not wait');
   }
 

@@ -1,7 +1,9 @@
 import pTimeout from 'p-timeout';
+import type { HeadStartLocks } from '../../ports/lease.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { Logger } from '../../runtime/log.ts';
+import type { ImpatientScope } from '../../sql/core/scopes.ts';
 import type { Offer } from '../core/offer.ts';
 import { ReceivedOffers, type MemberEffect, type MemberEvent, type Progress } from '../core/received-offers.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
@@ -13,7 +15,13 @@ export interface HeadStartsOptions {
   readonly database: (key: string) => Pick<DatabaseReplica, 'pool' | 'lockQueries' | 'beforePiece'> | undefined;
   readonly events: Pick<
     ReplicaEvents,
-    'headStartReplayed' | 'headStartEnded' | 'headStartPeers' | 'committedIndex' | 'sendToPeer' | 'offeredChanges'
+    | 'headStartsChanged'
+    | 'headStartReplayed'
+    | 'headStartEnded'
+    | 'headStartPeers'
+    | 'committedIndex'
+    | 'sendToPeer'
+    | 'offeredChanges'
   >;
   readonly log: Logger;
 }
@@ -35,7 +43,7 @@ const ANY_TABLE = '';
  * Connects `ReceivedOffers` to the apply pools, and abandons each head start as soon as it is in the way
  * (docs/internals/head-start.md).
  */
-export class HeadStarts {
+export class HeadStarts implements HeadStartLocks {
   readonly #options: HeadStartsOptions;
   readonly #core: ReceivedOffers;
   readonly #all = new WeakMap<Progress, HeadStart>();
@@ -43,6 +51,7 @@ export class HeadStarts {
   readonly #reserved = new Map<string, number>();
   /** The databases whose server has not yet answered the last check. */
   readonly #checking = new Set<string>();
+  #edition = 1;
   readonly #lifecycle = new Lifecycle();
   readonly #poller = this.#lifecycle.timer(() => this.#poll(), { ref: false });
 
@@ -55,8 +64,13 @@ export class HeadStarts {
     });
   }
 
+  get edition(): number {
+    return this.#core.needsTicks ? this.#edition : 0;
+  }
+
   onOffer(from: NodeId, offer: Offer): void {
     this.#step({ type: 'offer', from, offer });
+    this.#options.events.headStartsChanged();
   }
 
   onWithdrawn(from: NodeId, name: Gid): void {
@@ -106,6 +120,10 @@ export class HeadStarts {
       beforePiece: () => this.#options.database(database)?.beforePiece(),
       isReserved: (table) =>
         [table, ANY_TABLE].some((name) => (this.#reserved.get(`${database} ${name}`) ?? 0) > performance.now()),
+      usesTable: () => {
+        this.#edition += 1;
+        events.headStartsChanged();
+      },
       replayed: (rows) => events.headStartReplayed(rows),
       ended: (outcome, reason) => {
         events.headStartEnded(outcome);
@@ -117,19 +135,20 @@ export class HeadStarts {
 
   /**
    * Frees tables for a statement with NOWAIT or SKIP LOCKED. Such a statement never shows as a waiter, and would fail
-   * on the locks of a transaction that has just ended without a reply, as after pg_terminate_backend(). Returns a
-   * promise, which never rejects, if the statement must wait.
+   * on the locks of a transaction that has just ended without a reply, as after pg_terminate_backend(). A statement
+   * that only may have those options reserves no table.
    */
-  reserve(database: string, tables: readonly string[]): Promise<unknown> | undefined {
+  makeRoom(database: string, scopes: readonly ImpatientScope[]): Promise<unknown> | undefined {
     const now = performance.now();
     for (const [key, until] of this.#reserved) {
       if (until > now) break;
       this.#reserved.delete(key);
     }
-    for (const key of tables.map((table) => `${database} ${table}`)) {
+    for (const key of scopes.flatMap(({ table, policy }) => (policy === undefined ? [] : `${database} ${table}`))) {
       this.#reserved.delete(key);
       this.#reserved.set(key, now + TIMES.reservation);
     }
+    const tables = scopes.map(({ table }) => table);
     return this.free(database, tables);
   }
 

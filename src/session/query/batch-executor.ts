@@ -45,6 +45,7 @@ import {
   mayTakeHiddenLocks,
   routeLease,
 } from './route.ts';
+import { awaitRoom } from '../features/lease/head-start-room.ts';
 import { awaitLease, leaseForSerializable, recordModes, takeLease } from '../features/lease/lease.ts';
 import { checkOptimistic } from '../features/lease/removed-keys.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
@@ -217,7 +218,10 @@ export class BatchExecutor {
     const inBlock = this.#block.state === 'explicit';
     const need = routeLease(context, demand, context.retries.isOptimistic && prepared.repeatable, inBlock);
     if (takeLease(context, demand, need)) return;
-    const error = yield* awaitLease(context, 'extended', demand, () => this.#sender.awaitReplies());
+    const awaitReplies = (): Coroutine<boolean> => this.#sender.awaitReplies();
+    const error = yield* need === 'room'
+      ? awaitRoom(context, demand)
+      : awaitLease(context, 'extended', demand, awaitReplies);
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 

@@ -155,7 +155,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
 
 /**
  * The part of the write lease that a statement waits for. With 'whole', the lease must first move to this node, and the
- * scopes are requested afterwards.
+ * scopes are requested afterwards. With 'room', the statement takes no scopes, but head starts may have to give way.
  *
  * The lease is the second of four things that a statement may wait for, in this order:
  * - the commits that multimaster.read_level requires on this node;
@@ -163,7 +163,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
  * - for a migration, the transactions that use its tables;
  * - the handover of its sequences.
  */
-export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
+export type LeaseNeed = 'nothing' | 'room' | 'scopes' | 'whole';
 
 /**
  * Returns what a statement needs of the write lease. `isOptimistic` is true if the session can retry the statement
@@ -186,17 +186,25 @@ export function routeLease(
     transaction.lease.ticket?.state !== 'granted' && !(transaction.lease.needsOneTerm && transaction.hasRun);
   if (mayAsk && isSerializable && !transaction.hasRun && (writes || (usesLease && locksTables(kind)))) return 'whole';
   if (takesSnapshot(kind) && awaitsSerializableSnapshot(context)) return 'whole';
-  if (!usesLease) return 'nothing';
+  if (!usesLease) return withoutScopes(context, demand);
   if (locksTables(kind)) return 'scopes';
   // A statement may skip the lease only if the proxy can retry it. A retry is impossible once the result has overflowed
   // the reply buffer. An overflow is likely if the session has had one before, or if the statement takes locks: SELECT
   // FOR UPDATE on a queue table, for example, may return many rows.
   const mayReturnMuch = demand.locks || context.client.hasOverflowed;
-  if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
+  if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch)
+    return withoutScopes(context, demand);
   if (writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind))))
     return 'scopes';
   return inBlock && mayBeOutdatedRead(context, demand) ? 'scopes' : 'nothing';
 }
+
+/** Whether a statement may want a lock that a head start holds on this node. */
+export const mayMeetHeadStart = (context: BaseContext, demand: Demand): boolean =>
+  context.commits.lease.headStarts.edition !== 0 && (mayWrite(context, demand) || locksTables(demand.kind));
+
+const withoutScopes = (context: BaseContext, demand: Demand): LeaseNeed =>
+  mayMeetHeadStart(context, demand) ? 'room' : 'nothing';
 
 /**
  * Whether a SERIALIZABLE transaction has yet to take its snapshot. That needs the lease even for a reader: an open

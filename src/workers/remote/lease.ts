@@ -1,4 +1,12 @@
-import type { ClaimNotice, Claims, Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
+import type {
+  ClaimNotice,
+  Claims,
+  HeadStartLocks,
+  Lease,
+  LeaseRequest,
+  LeaseTicket,
+  TicketState,
+} from '../../ports/lease.ts';
 import type { Migrations, SchemaWaits } from '../../ports/migrations.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
@@ -36,6 +44,7 @@ export class RemoteLease implements Lease {
   readonly #mirror: Mirror;
   readonly schemaWaits: SchemaWaits;
   readonly migrations: Migrations;
+  readonly headStarts: HeadStartLocks;
   readonly claims: Claims;
   readonly #listeners = new Map<Gid, (state: TicketState) => void>();
 
@@ -54,6 +63,12 @@ export class RemoteLease implements Lease {
       wait: (migration) => core.request('awaitTables', migration),
       contested: (gid) => core.request('awaitContest', gid),
       stop: (gid) => core.notify('stopMigration', gid),
+    };
+    this.headStarts = {
+      get edition() {
+        return mirror.state.headStartEdition;
+      },
+      makeRoom: (database, scopes) => core.request('makeRoom', database, scopes),
     };
     this.claims = remoteClaims(core);
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });

@@ -48,6 +48,9 @@ export class ServedCommits {
       },
       stepClaim: (transaction, step) => (this.#claims.get(transaction.gid) ?? this.#openClaim(transaction)).step(step),
       reportWide: (scope) => commits.lease.claims.reportWide(scope),
+      makeRoom: async (database, scopes) => {
+        await commits.lease.headStarts.makeRoom(database, scopes);
+      },
       endClaim: (gid) => {
         this.#claims.get(gid)?.end();
         this.#claims.delete(gid);

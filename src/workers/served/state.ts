@@ -48,6 +48,7 @@ export class ServedState {
       canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,
       migrating: commits.lease.migrations.databases,
+      headStartEdition: commits.lease.headStarts.edition,
     };
     this.#state = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();
@@ -72,4 +73,5 @@ const isSame = (a: MirroredState, b: MirroredState): boolean =>
   a.epoch === b.epoch &&
   a.canCommitUnprepared === b.canCommitUnprepared &&
   a.hasLease === b.hasLease &&
+  a.headStartEdition === b.headStartEdition &&
   a.migrating === b.migrating;

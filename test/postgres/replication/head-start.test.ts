@@ -10,6 +10,10 @@ import { waitFor } from '../../support/wait-for.ts';
 
 const PEERS = [2, 3];
 const LIMIT = { timeoutMs: 60_000 };
+const LEASE_MODES = [
+  ['with', 'RESET multimaster.write_lease'],
+  ['without', NO_LEASE],
+];
 
 /** Inserts 1 kB for each ID. 2,000 rows are enough for a head start. */
 const rows = (first: number, last: number, table = 't'): string =>
@@ -25,11 +29,14 @@ const SCHEMA = `
   CREATE TABLE child (id int PRIMARY KEY, s text, parent int DEFAULT 1 REFERENCES small DEFERRABLE);
   CREATE TABLE strict (parent int REFERENCES small);
   CREATE TABLE keyless (id int, s text);
+  CREATE TABLE unrelated (id int);
+  CREATE FUNCTION run(sql text, OUT result bigint) LANGUAGE plpgsql AS $$ BEGIN EXECUTE sql INTO result; END $$;
   CREATE TABLE parts (id int PRIMARY KEY, s text) PARTITION BY RANGE (id);
   CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (10000);
   CREATE TABLE high PARTITION OF parts DEFAULT;
   CREATE FUNCTION zone(int) RETURNS text IMMUTABLE LANGUAGE plpgsql
     AS $$ BEGIN RETURN current_setting('TimeZone'); END $$;
+  CREATE DOMAIN tokyo AS timestamptz CHECK (VALUE::text LIKE '%+09');
   CREATE TABLE zoned (id int PRIMARY KEY, s text, zone text GENERATED ALWAYS AS (zone(id)) STORED)`;
 
 describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin }) => {
@@ -233,11 +240,50 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     expect(await count('child')).toBe(6);
   });
 
-  it('is not noticed by dynamic SQL on a parent row that the origin has not locked', async () => {
-    await begin(`SET LOCAL session_replication_role = replica; INSERT INTO strict VALUES (2)`);
-    await c.on(2, hidden('SELECT FROM small FOR UPDATE NOWAIT'));
-    await batch.query('COMMIT');
-    expect(await count('strict')).toBe(1);
+  describe.each(LEASE_MODES)(
+    'is not noticed on a parent row that the origin has not locked, %s the lease,',
+    (lease, setting) => {
+      const TAKE = 'SELECT count(*) FROM (SELECT FROM $parent FOR UPDATE SKIP LOCKED) free';
+      const SERIALIZABLE = 'BEGIN ISOLATION LEVEL SERIALIZABLE';
+
+      it.each([
+        ['NOWAIT', '', TAKE.replace('SKIP LOCKED', 'NOWAIT'), undefined],
+        ['a block', 'BEGIN', TAKE, undefined],
+        ['a SERIALIZABLE block', SERIALIZABLE, TAKE, undefined],
+        ['a block with parameters', 'BEGIN', `${TAKE} WHERE $1`, [true]],
+        ['a function', '', 'SELECT $parent() AS count', undefined],
+        ['a function with parameters', '', 'SELECT $parent() AS count WHERE $1', [true]],
+        ['dynamic SQL', '', 'SELECT run($1) AS count', [TAKE]],
+      ])('by %s', async (name, first, sql, values) => {
+        // Each case has its own table, because head starts avoid it afterwards.
+        const parent = `${name} ${lease}`.replaceAll(' ', '_').toLowerCase();
+        const named = (text: string): string => text.replaceAll('$parent', parent);
+        await c.on(
+          1,
+          named(`CREATE TABLE $parent (id int PRIMARY KEY); CREATE TABLE $parent_child (id int REFERENCES $parent);
+          CREATE FUNCTION $parent() RETURNS bigint LANGUAGE sql AS '${TAKE}'; INSERT INTO $parent VALUES (1)`),
+        );
+        const client = await c.connect(2);
+        await client.query(setting);
+        await begin(named('SET LOCAL session_replication_role = replica; INSERT INTO $parent_child VALUES (1)'));
+        expect((await servers[1].query(named(TAKE))).rows).toEqual([{ count: '0' }]);
+        if (first !== '') await client.query(first);
+        const parameters = values?.map((value) => (typeof value === 'string' ? named(value) : value));
+        expect((await client.query(named(sql), parameters)).rows).toEqual([{ count: '1' }]);
+        if (first !== '') await client.query('COMMIT');
+        await batch.query('COMMIT');
+        expect(await count(`${parent}_child`)).toBe(1);
+      });
+    },
+  );
+
+  it('continues beside a session without the lease that writes its table, and uses NOWAIT on another', async () => {
+    await begin();
+    const client = await c.connect(2);
+    await client.query(NO_LEASE);
+    for (const sql of [rows(5000, 5000), 'BEGIN', rows(5001, 5001), 'TABLE unrelated FOR UPDATE NOWAIT', 'COMMIT'])
+      await client.query(sql);
+    await commit();
   });
 
   it('stops after 50,000 foreign key values that it cannot check', async () => {
@@ -268,6 +314,16 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
       const free = await servers[1].query('SELECT id FROM small FOR UPDATE SKIP LOCKED');
       await batch.query(`COMMIT PREPARED 'scanned'`);
       expect(free.rows).toEqual([{ id: 2 }]);
+    });
+
+    it.each([
+      ['and commits', 'SELECT'],
+      ['and commits after a rollback of rows that were read', `ROLLBACK TO a; ${rows(1, 3000)}`],
+      ['and commits directly after such a rollback', 'ROLLBACK TO a'],
+    ])('%s', async (_name, last) => {
+      await beginAndScan(`DO $$ BEGIN ${rows(1, 5, 'other')}; END $$; SAVEPOINT a`);
+      await batch.query(`${last}; COMMIT`);
+      expect(await count('other')).toBe(5);
     });
 
     it('and is refused for an early write that is not decoded', async () => {
@@ -337,23 +393,47 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     }
   }
 
-  it.each([
-    ['NOWAIT', 'seats', 'SELECT FROM seats FOR UPDATE NOWAIT', 3],
-    ['SKIP LOCKED', 'jobs', 'SELECT FROM jobs FOR UPDATE SKIP LOCKED', 3],
-    ['LOCK TABLE', '"a.B"', 'LOCK "a.B" NOWAIT', null],
-    ['dynamic SQL', 'hidden', hidden('SELECT FROM hidden FOR UPDATE NOWAIT'), null],
-  ])('is not noticed by %s after its backend was terminated', async (_name, table, sql, found) => {
-    // Each case has its own table, because head starts avoid it afterwards.
-    await c.on(1, `CREATE TABLE ${table} (LIKE t INCLUDING ALL)`, rows(1, 3, table));
-    const { pid } = (await batch.on('error', () => undefined).query<{ pid: number }>('SELECT pg_backend_pid() pid'))
-      .rows[0];
-    await begin(`UPDATE ${table} SET s = 'batch'`);
-    const client = await c.connect(2);
-    await withoutDecoder(async () => {
-      await servers[0].query('SELECT pg_terminate_backend($1, 60000)', [pid]);
-      await client.query('BEGIN');
-      expect((await client.query(sql)).rowCount).toBe(found);
-      await client.query('ROLLBACK');
+  /** Returns the backend of node 1 whose COPY TO has stopped, because the proxy no longer reads it. */
+  async function stalledCopy(): Promise<number> {
+    const blocked = `SELECT pid, bytes_processed AS bytes FROM pg_stat_progress_copy JOIN pg_stat_activity USING (pid)
+      WHERE wait_event = 'ClientWrite'`;
+    const seen: (string | undefined)[] = [];
+    return await waitFor(
+      'the backend cannot send',
+      async () => {
+        const copy = (await servers[0].query<{ pid: number; bytes: string }>(blocked)).rows.at(0);
+        seen.push(copy?.bytes);
+        return seen.length >= 5 && new Set(seen.slice(-5)).size === 1 ? copy?.pid : undefined;
+      },
+      { ...LIMIT, everyMs: 100 },
+    );
+  }
+
+  describe.each(LEASE_MODES)('is not noticed after its backend was terminated, %s the lease,', (lease, setting) => {
+    it.each([
+      ['NOWAIT', (table: string) => `SELECT FROM ${table} FOR UPDATE NOWAIT`, 3],
+      ['SKIP LOCKED', (table: string) => `SELECT FROM ${table} FOR UPDATE SKIP LOCKED`, 3],
+      ['LOCK TABLE', (table: string) => `LOCK ${table} NOWAIT`, null],
+      ['dynamic SQL', (table: string) => hidden(`SELECT FROM ${table} FOR UPDATE NOWAIT`), null],
+    ])('by %s', async (name, sql, found) => {
+      const table = `"${name}.${lease}"`;
+      await c.on(1, `CREATE TABLE ${table} (LIKE t INCLUDING ALL)`, rows(1, 3, table));
+      const client = await c.connect(2);
+      await client.query(setting);
+      // The statement would wait for the batch's scopes, which are released only after the head start's rollback.
+      await batch.on('error', () => undefined).query(NO_LEASE);
+      await begin(`UPDATE ${table} SET s = 'batch'`);
+      // The origin's proxy does not notice the end of the backend while its client reads nothing.
+      batch.connection.stream.pause();
+      const unread = Promise.allSettled([batch.query(`COPY (SELECT * FROM t a, t b) TO STDOUT`)]);
+      const pid = await stalledCopy();
+      await withoutDecoder(async () => {
+        await servers[0].query('SELECT pg_terminate_backend($1, 60000)', [pid]);
+        await client.query('BEGIN');
+        expect((await client.query(sql(table))).rowCount).toBe(found);
+        await client.query('ROLLBACK');
+      }).finally(() => batch.connection.stream.resume());
+      expect(await unread).toMatchObject([{ status: 'rejected' }]);
     });
   });
 
@@ -444,6 +524,22 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     expect((await counts(2)).rows).toBe(2501);
     await commit();
     expect([await count('low'), await count('high'), await count('t')]).toEqual([0, 500, 4000]);
+  });
+
+  it.each([
+    ['a column', 'CREATE TABLE $t (at tokyo)', 'now()'],
+    ['an array', 'CREATE TABLE $t (at tokyo[])', 'ARRAY[now()]'],
+    ['a row', 'CREATE TYPE $t_row AS (at tokyo); CREATE TABLE $t (at $t_row)', 'ROW(now())'],
+    ['another domain', 'CREATE DOMAIN $t_type tokyo; CREATE TABLE $t (at $t_type)', 'now()'],
+    ['a cast', 'CREATE TABLE $t (at timestamptz CHECK (at::tokyo IS NOT NULL))', 'now()'],
+  ])('stops at a domain that depends on the time zone, in %s', async (name, definition, value) => {
+    const table = `in_${name.replace(' ', '_')}`;
+    await c.on(1, definition.replaceAll('$t', table));
+    await begin(`SET LOCAL TimeZone = 'Asia/Tokyo'`);
+    await batch.query(`INSERT INTO ${table} VALUES (${value}); ${rows(2001, 4000)}`);
+    await reach('rows', 2000);
+    await commit({ rows: 2000, used: 0, failed: 1 });
+    expect(await count(table)).toBe(1);
   });
 
   it("replays a table that depends on the client's settings only with those settings", async () => {

@@ -93,6 +93,7 @@ describe('the local PostgreSQL', () => {
         offeredChanges: () => expect.unreachable(),
         headStartReplayed: nothing,
         headStartEnded: nothing,
+        headStartsChanged: nothing,
         jobsChanged: nothing,
         usesSchema: nothing,
         sequencesChanged: nothing,

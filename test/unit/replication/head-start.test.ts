@@ -1,5 +1,6 @@
 import { setImmediate as tick } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { EarlySummary, type SpoolSummary } from '../../../src/replication/audit/spool-summary.ts';
 import { StreamedTransactions } from '../../../src/replication/decode/streamed-transactions.ts';
 import type { HeadStartMessage, Offer } from '../../../src/replication/core/offer.ts';
 import { ReceivedOffers } from '../../../src/replication/core/received-offers.ts';
@@ -79,7 +80,10 @@ describe('the offers of an origin', () => {
     const abort = (xid: number): unknown => streams.abort(message('A', [TOP, xid]), 0);
     const isTentative = (): boolean => offers.isTentative(streams.find(TOP)!);
     const keyOfTop = (): Gid => streams.find(TOP)!.name;
-    return { offers, offered, withdrawn, aborted, block, abort, isTentative, keyOfTop };
+    const summary = new EarlySummary(spool, offers, keyOfTop);
+    const finish = (read: SpoolSummary | undefined): Promise<unknown> | undefined =>
+      read?.finish(spool, keyOfTop(), streams.find(TOP)!.records.checksum);
+    return { offers, offered, withdrawn, aborted, block, abort, isTentative, keyOfTop, summary, finish };
   }
 
   it('keep a margin in a subtransaction, and survive a rollback within it', async () => {
@@ -114,6 +118,30 @@ describe('the offers of an origin', () => {
     const read = offers.read(offered[0].name, 0, 1 << 20);
     offers.store.rename(keyOfTop(), 'gid' as Gid);
     expect((await read)?.bytes).toHaveLength(3 * RECORD);
+  });
+
+  it('are summarized for the audit, which then reads only the rest', async () => {
+    const { block, summary, finish } = await setUp();
+    await block(TOP, 3);
+    await summary.advance();
+    await block(SUB, 5);
+    await summary.advance();
+    expect(summary.summary?.length).toBe(6 * RECORD);
+    await expect(finish(summary.summary)).resolves.toMatchObject({ hasLargeObjects: false });
+  });
+
+  it('are summarized again after a rollback during the read', async () => {
+    const { block, abort, summary, finish } = await setUp();
+    await block(TOP, 3);
+    await block(SUB, 5);
+    const read = summary.advance();
+    abort(SUB);
+    await read;
+    expect(summary.summary).toBeUndefined();
+    await block(SUB + 1, 12);
+    await summary.advance();
+    expect(summary.summary?.length).toBe(5 * RECORD);
+    await expect(finish(summary.summary)).resolves.toMatchObject({ hasLargeObjects: false });
   });
 
   it('omit rows whose rollback the decoder has not read yet', async () => {
@@ -177,6 +205,7 @@ describe('the head starts of a member', () => {
     const headStarts = new HeadStarts({
       database: (() => database) as unknown as HeadStartsOptions['database'],
       events: {
+        headStartsChanged: () => undefined,
         headStartReplayed: () => undefined,
         headStartEnded: (outcome) => ended.push(outcome),
         headStartPeers: () => (state.isMember ? [PEER] : []),
@@ -235,9 +264,20 @@ describe('the head starts of a member', () => {
     expect(runs).toHaveLength(1);
   });
 
+  it('have a new edition for each table, and edition 0 when no offer is left', () => {
+    const { headStarts, runs } = setUp();
+    const offered = headStarts.edition;
+    runs[0].headStart.use(['other']);
+    expect(new Set([0, offered, headStarts.edition]).size).toBe(3);
+    headStarts.onLinkDown(PEER);
+    expect(headStarts.edition).not.toBe(0);
+    runs[0].headStart.rolledBack();
+    expect(headStarts.edition).toBe(0);
+  });
+
   it('avoid a table for a while after NOWAIT', async () => {
     const { headStarts, runs, ended } = setUp();
-    expect(headStarts.reserve('db', ['queue'])).toBeUndefined();
+    expect(headStarts.makeRoom('db', [{ table: 'queue', policy: 'nowait' }])).toBeUndefined();
     runs[0].headStart.use(['other']);
     expect(ended).toEqual([]);
     runs[0].headStart.use(['queue']);

@@ -121,6 +121,14 @@ const CASES: Record<WaitReason, Case> = {
       Object.assign(options.commits.lease, { claims: { schema: never } });
     },
   },
+  'head starts': {
+    endsBy: ['cancel'],
+    queries: ['SET multimaster.write_lease = off', INSERT],
+    arrange: ({ options, server }) => {
+      server.rows.set("'multimaster.read_level'", ['local', '', 'off']);
+      Object.assign(options.commits.lease, { headStarts: { edition: 1, makeRoom: never } });
+    },
+  },
   'table users': {
     endsBy: ['cancel', 'timeout'],
     queries: ['BEGIN', 'LOCK TABLE t'],

@@ -10,6 +10,8 @@ export class TransactionLease {
   onRelease: (() => void) | undefined;
   /** Set if the wait for the whole lease has timed out. */
   denial: PgError | undefined;
+  /** The latest request that head starts give way, and whether they have (head-start-room.ts). */
+  room: { readonly request: string; readonly isOver: () => boolean } | undefined;
   #ticket: LeaseTicket | undefined;
   #claim: SessionClaim | undefined;
   #analysis: Analysis | undefined;
@@ -53,7 +55,7 @@ export class TransactionLease {
   }
 
   get isUsed(): boolean {
-    return (this.#ticket ?? this.#claim ?? this.#analysis ?? this.onRelease) !== undefined;
+    return (this.#ticket ?? this.#claim ?? this.#analysis ?? this.room ?? this.onRelease) !== undefined;
   }
 
   /**

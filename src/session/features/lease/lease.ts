@@ -5,6 +5,7 @@ import { TextSearch } from '../../../runtime/text-search.ts';
 import { Words } from '../../../sql/text/words.ts';
 import type { Coroutine } from '../../context.ts';
 import { awaitsSerializableSnapshot, isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
+import { awaitRoom, makeRoom } from './head-start-room.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
@@ -51,9 +52,11 @@ export function recordAccessMode({ transaction, link }: LeaseContext, sql: Buffe
  * Requests what a statement needs: its scopes, and possibly the "whole lease", which makes this node the lease holder.
  * Returns false if the statement has to wait.
  */
-export const takeLease = (context: LeaseContext, demand: Demand, need: LeaseNeed): boolean =>
-  need === 'nothing' ||
-  ((need === 'scopes' || (takeWhole(context) && denialOf(context) === undefined)) && takeScopes(context, demand));
+export function takeLease(context: LeaseContext, demand: Demand, need: LeaseNeed): boolean {
+  if (need === 'nothing') return true;
+  if (need === 'whole' && (!takeWhole(context) || denialOf(context) !== undefined)) return false;
+  return need === 'room' || !context.usesLease ? makeRoom(context, demand) : takeScopes(context, demand);
+}
 
 const denialOf = (context: LeaseContext): PgError | undefined =>
   awaitsSerializableSnapshot(context) ? context.transaction.lease.denial : undefined;
@@ -73,6 +76,7 @@ export function* awaitLease(
   }
   const denial = denialOf(context);
   if (denial !== undefined) return denial;
+  if (!context.usesLease) return yield* awaitRoom(context, demand);
   const { searchPath } = context.transaction;
   for (;;) {
     const error = yield* awaitScopes(context, style, demand, awaitReplies, spent);
@@ -108,8 +112,9 @@ function* awaitWhole(context: LeaseContext, style: Style): Coroutine<PgError | u
 export function* leaseFor(context: LeaseContext, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   const cancelled = context.retries.isOptimistic ? yield* checkOptimistic(context, demand) : undefined;
   if (cancelled !== undefined) return cancelled;
-  if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
-  return yield* awaitLease(context, style, demand);
+  const need = routeLease(context, demand, context.retries.isOptimistic);
+  if (takeLease(context, demand, need)) return undefined;
+  return yield* need === 'room' ? awaitRoom(context, demand) : awaitLease(context, style, demand);
 }
 
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
