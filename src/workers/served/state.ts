@@ -49,6 +49,7 @@ export class ServedState {
       canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,
       migrating: commits.lease.migrations.databases,
+      headStartEdition: commits.lease.headStarts.edition,
     };
     this.#state = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();
@@ -73,4 +74,5 @@ const isSame = (a: MirroredState, b: MirroredState): boolean =>
   a.epoch === b.epoch &&
   a.canCommitUnprepared === b.canCommitUnprepared &&
   a.hasLease === b.hasLease &&
+  a.headStartEdition === b.headStartEdition &&
   a.migrating === b.migrating;

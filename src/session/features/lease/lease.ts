@@ -6,6 +6,7 @@ import { Words } from '../../../sql/text/words.ts';
 import type { Coroutine } from '../../context.ts';
 import { awaitsSerializableSnapshot, isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
 import { refuseSerializable } from '../follower.ts';
+import { awaitRoom, makeRoom } from './head-start-room.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
@@ -55,7 +56,8 @@ export function recordAccessMode({ transaction, link }: LeaseContext, sql: Buffe
 export function takeLease(context: LeaseContext, demand: Demand, need: LeaseNeed): boolean {
   if (need === 'nothing') return true;
   if (context.commits.isFollower) return false;
-  return (need === 'scopes' || (takeWhole(context) && denialOf(context) === undefined)) && takeScopes(context, demand);
+  if (need === 'whole' && (!takeWhole(context) || denialOf(context) !== undefined)) return false;
+  return need === 'room' || !context.usesLease ? makeRoom(context, demand) : takeScopes(context, demand);
 }
 
 const denialOf = (context: LeaseContext): PgError | undefined =>
@@ -77,6 +79,7 @@ export function* awaitLease(
   }
   const denial = denialOf(context);
   if (denial !== undefined) return denial;
+  if (!context.usesLease) return yield* awaitRoom(context, demand);
   const { searchPath } = context.transaction;
   for (;;) {
     const error = yield* awaitScopes(context, style, demand, awaitReplies, spent);
@@ -112,8 +115,9 @@ function* awaitWhole(context: LeaseContext, style: Style): Coroutine<PgError | u
 export function* leaseFor(context: LeaseContext, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   const cancelled = context.retries.isOptimistic ? yield* checkOptimistic(context, demand) : undefined;
   if (cancelled !== undefined) return cancelled;
-  if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
-  return yield* awaitLease(context, style, demand);
+  const need = routeLease(context, demand, context.retries.isOptimistic);
+  if (takeLease(context, demand, need)) return undefined;
+  return yield* need === 'room' ? awaitRoom(context, demand) : awaitLease(context, style, demand);
 }
 
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
