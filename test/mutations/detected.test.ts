@@ -34,6 +34,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, seed: number])[] =
   ['lets a later entry block an earlier one in catch-up', 'catch-up', 36],
   ['salvages without naming what is in doubt', 'salvage', 1],
   ['counts the vote of a removed node', 'liveness', 4],
+  ['keeps the vote of a node that resigns', 'liveness', 32],
   ['believes the voters of its file', 'one log|durable decision', 8],
   ['excludes every member when one has stopped', 'blame', 4],
   ['admits a node that is still slow', 'health', 5],

@@ -14,4 +14,8 @@ export const VOTER_MUTATIONS = [
     name: 'counts the vote of a removed node',
     edits: [[NODE_LIST, 'if (leaving !== undefined) return without(leaving);', '']],
   },
+  {
+    name: 'keeps the vote of a node that resigns',
+    edits: [[NODE_LIST, 'removes: resigns ? self : this.#leaving', 'removes: this.#leaving']],
+  },
 ] as const;

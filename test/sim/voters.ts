@@ -118,6 +118,28 @@ function restart(node: SimNode, complete: readonly NodeId[]): void {
   node.world.startProxy(node);
 }
 
+/** Does what `pgmm nodes demote` does before any file changes, and again where a failure has undone it. */
+function* resign(world: World, leaving: SimNode, staying: readonly SimNode[]): Generator<Step> {
+  const all = [leaving, ...staying];
+  let offeredAt = -Infinity;
+  const goOn = (): boolean => {
+    for (const node of all) if (!node.process.alive) world.startProxy(node);
+    if (!leaving.nodeList.isResigning) leaving.feed({ type: 'keep-out', isKeptOut: true });
+    leaving.nodeList.isResigning = true;
+    if (leaving.raft.role === 'leader' && world.loop.now - offeredAt > 30 * world.settings.raftTick) {
+      offeredAt = world.loop.now;
+      leaving.stepRaft({ type: 'transferLeadership', to: world.rng.pick(staying).id });
+    }
+    return !leaving.nodeList.isInLog(leaving.id);
+  };
+  world.record('====', `node ${leaving.id} resigns`);
+  goOn();
+  yield* disturb(world, all);
+  const [what, isAgreed] = agreed(staying);
+  yield [what, () => goOn() && isAgreed()];
+  world.count('nodes resigned');
+}
+
 /**
  * Runs `pgmm nodes remove` on each node in turn, and again where a failure has undone it. In runs with a follower, the
  * node becomes one instead.
@@ -176,6 +198,7 @@ export function* votersScenario(world: World, probe: (nodes: readonly SimNode[])
   for (let additions = 2; nodes.length > 1;) {
     yield* wrongFiles(world, nodes);
     const leaving = world.rng.shuffle(nodes).pop()!;
+    if (world.seed % 16 === 0) yield* resign(world, leaving, nodes);
     yield* remove(world, leaving, nodes);
     probe(nodes);
     if (additions === 0 || world.rng.chance(0.5)) continue;
