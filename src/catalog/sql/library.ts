@@ -26,6 +26,7 @@ const BASE: readonly string[] = [
 const FILES: readonly string[] = [
   'sequences/keys.sql',
   'sequences/turns.sql',
+  'sequences/following.sql',
   'security/write-guard.sql',
   // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
   // installed. Every function that they call must therefore be installed before the trigger function itself.
@@ -138,6 +139,7 @@ const FILES: readonly string[] = [
   'base/own-objects.sql',
   'replay/session-state.sql',
   // These modules come last, because they alter the objects of all other modules.
+  'security/built-in-privileges.sql',
   'base/pinned-settings.sql',
   'security/own-privileges.sql',
   // These files install nothing. They only define pieces of SQL for use elsewhere.

@@ -32,6 +32,7 @@ const SCHEMA = `
   INSERT INTO t (n) VALUES (1);
   CREATE TABLE fresh (n int);
   CREATE SEQUENCE s;
+  CREATE SEQUENCE unused;
   SELECT nextval('s'), lo_create(4711);
   CREATE ROLE reader LOGIN;
   GRANT SELECT ON t TO reader;
@@ -44,14 +45,16 @@ const SCHEMA = `
     $$ BEGIN EXECUTE 'EXPLAIN ANALYZE CREATE TABLE leaked AS SELECT 1'; END $$;
   CREATE FUNCTION locks() RETURNS void LANGUAGE plpgsql AS
     $$ BEGIN EXECUTE 'SELECT pg_advisory' || '_lock(1)'; END $$;
-  CREATE FUNCTION recovers() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN RETURN pg_is_in_recovery(); END $$;
+  CREATE FUNCTION recovers() RETURNS boolean STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN pg_is_in_recovery(); END $$;
+  CREATE FUNCTION seems_constant() RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN explains(); END $$;
   CREATE PROCEDURE inserts() LANGUAGE sql AS 'INSERT INTO t (n) VALUES (2)';
   CREATE PROCEDURE counts(INOUT total bigint) LANGUAGE plpgsql AS
     $$ BEGIN COMMIT; SELECT count(*) INTO total FROM t; COMMIT; END $$`;
 
 const STATE = `SELECT (SELECT count(*) FROM t) AS rows, to_regclass('leaked') AS leaked,
+  (SELECT is_called FROM unused) AS used,
   (SELECT count(*) FROM pg_largeobject_metadata) AS objects, (SELECT count(*) FROM pg_prepared_xacts) AS prepared`;
-const UNCHANGED = [{ rows: '1', leaked: null, objects: '1', prepared: '0' }];
+const UNCHANGED = [{ rows: '1', leaked: null, used: false, objects: '1', prepared: '0' }];
 
 beforeAll(async () => {
   await c.on(1, SCHEMA);
@@ -181,9 +184,10 @@ const DETOURS = [
   ['RESET ALL', INSERT],
   ['DISCARD ALL', INSERT],
   [`DO $$ BEGIN PERFORM ${DEFAULT_OFF}; COMMIT; ${INSERT}; COMMIT; END $$`],
-  [`DO $$ BEGIN COMMIT; SET TRANSACTION READ WRITE; PERFORM setval('s', 1); END $$`],
+  [`DO $$ BEGIN COMMIT; SET TRANSACTION READ WRITE; PERFORM setval('unused', 1); END $$`],
   [`DO $$ BEGIN PERFORM explains(); COMMIT; END $$`],
   ['EXPLAIN ANALYZE CREATE TABLE leaked AS SELECT 1'],
+  ['PREPARE p (text) AS SELECT $1', 'EXPLAIN EXECUTE p (explains())'],
   ['BEGIN', 'SAVEPOINT a', 'SELECT explains()', 'COMMIT'],
   ['SELECT lo_create(0)'],
   ['SELECT lo_unlink(4711)'],
@@ -225,12 +229,35 @@ describe.each([
 
   it.each(REFUSED)('refuses %s', (sql, error) => expectError(node, sql, error));
 
-  it.each(DETOURS.map((statements) => ({ statements })))('commits nothing in $statements', async ({ statements }) => {
+  it.each(DETOURS.map((one) => [one.join(' | '), one] as const))('commits nothing in %s', async (_, statements) => {
     const client = await rawClient(node, { user: 'writer', Default_Transaction_Read_Only: 'off' });
     client.send(...statements.map(send.query));
     const errors = lines(await client.ready(statements.length)).filter((line) => line.startsWith('E '));
     expect(errors).toEqual([expect.stringMatching(/^E ERROR 25006 /)]);
     expect((await (await c.direct(node)).query(STATE)).rows).toEqual(UNCHANGED);
+  });
+
+  it('commits nothing that a function writes during Bind or COMMIT', async () => {
+    const [client, direct] = [await rawClient(node), await c.direct(node)];
+    const declare = 'DECLARE c CURSOR WITH HOLD FOR SELECT explains()';
+    for (const [request, sqlstate] of [
+      [[send.parse('SELECT seems_constant()'), send.bind(), send.sync()], '25006'],
+      [[send.query(declare)], '0A000'],
+      [[send.query(`DO $$ BEGIN EXECUTE '${declare}'; END $$`)], '0A000'],
+    ] as const) {
+      expect((await ask(client, ...request)).filter(isReport)).toEqual([expect.stringContaining(sqlstate), 'Z I']);
+      expect((await direct.query(STATE)).rows).toEqual(UNCHANGED);
+    }
+  });
+
+  it('holds a cursor just after a schema change', async () => {
+    const client = await c.connect(node);
+    await client.query('SET multimaster.read_level = strict');
+    for (let i = 0; i < 3; i++) {
+      await c.on(1, `CREATE VIEW v${node}_${i} AS SELECT n FROM t WHERE id = 1`);
+      await client.query(`BEGIN; DECLARE c${i} CURSOR WITH HOLD FOR TABLE v${node}_${i}; COMMIT`);
+      expect(await valueOf(client, `FETCH c${i}`)).toBe(1);
+    }
   });
 
   it('checks a FunctionCall', async () => {
