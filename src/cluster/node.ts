@@ -15,13 +15,12 @@ import { HeartbeatPace } from './heartbeat-pace.ts';
 import { HeartbeatTimes } from './heartbeat-times.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
-import type { ReadIndexRequest } from './core/following.ts';
 import type { CheckedEvent, CheckedResource } from './core/health/checks.ts';
 import type { Need, TestedEvent } from './core/health/shortages.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeList } from './core/node-list.ts';
 import type { ConfirmLeadership } from './core/proof/messages.ts';
-import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
+import type { NodeEffect, NodeEvent, NodeSettings, ReadIndexRequest } from './core/types.ts';
 import {
   SECURITY_LEVEL,
   type Heartbeat,

@@ -3,11 +3,10 @@ import { LogState } from '../commit/core/log-state.ts';
 import { FIRST_VERSION } from '../commit/core/protocol-version.ts';
 import { decodeCommand, decodeSnapshot, votersOfEntry } from '../commit/log-codec.ts';
 import type { Config } from '../config/schema.ts';
-import { REFEREE } from '../consensus/core/referee.ts';
 import type { Restored } from '../consensus/core/types.ts';
 import { VoterLists, type VoterCodec } from '../consensus/core/voter-lists.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
-import type { NodeId } from '../runtime/ids.ts';
+import { REFEREE, type NodeId } from '../runtime/ids.ts';
 import { disagreement } from './core/node-list.ts';
 
 export const VOTER_CODEC: VoterCodec = {

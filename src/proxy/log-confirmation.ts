@@ -4,13 +4,12 @@ import type { PresentedLog } from '../cluster/identity/peer-logs.ts';
 import { VolatilePosition } from '../cluster/identity/volatile-position.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { floorOf } from '../consensus/core/floor.ts';
-import { REFEREE } from '../consensus/core/referee.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
 import type { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { commandText } from '../runtime/command-text.ts';
-import { logIndex, type LogIndex, type NodeId } from '../runtime/ids.ts';
+import { REFEREE, logIndex, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 
 interface Parts {

@@ -126,7 +126,7 @@ const FOLLOWER_WAIT = 2000;
 export async function followersBehind(
   config: Config,
   node: ClusterNode,
-  index: LogIndex = node.core.committed,
+  index = node.core.committed,
 ): Promise<number[]> {
   if (!node.core.logState.members.has(config.node)) return [];
   const isBehind = (id: NodeId): boolean => {

@@ -17,14 +17,13 @@ import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
 import { DEFAULT_LIMITS, type Restored } from '../consensus/core/types.ts';
 import type { VoterState } from '../consensus/core/voting-right.ts';
-import { REFEREE } from '../consensus/core/referee.ts';
 import type { LogStore } from '../consensus/log-store.ts';
 import { RaftNode } from '../consensus/raft-node.ts';
 import { Referee } from '../consensus/referee/referee.ts';
 import type { Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus } from '../admin/status.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
-import type { LogIndex, NodeId } from '../runtime/ids.ts';
+import { REFEREE, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
 

@@ -18,6 +18,9 @@ export const logIndex = (n: number): LogIndex => n as LogIndex;
 export const lsn = (n: bigint): Lsn => n as Lsn;
 export const epoch = (n: number): Epoch => n as Epoch;
 
+/** The referee's voter ID, which is higher than any node's. The referee is never the leader. */
+export const REFEREE = nodeId(64);
+
 export const ZERO_LSN = lsn(0n);
 
 /** PostgreSQL's text form of a pg_lsn: two hexadecimal halves, `16/B374D848`. */

@@ -14,7 +14,9 @@ it.runIf(has('redis-server') && installedBin !== undefined)(
   async () => {
     const redis = await TestRedis.start();
     const all = await Promise.all([1, 2, 3].map(() => Machine.create()));
-    onTestFinished(async () => void (await Promise.all([redis.stop(), ...all.map((machine) => machine.remove())])));
+    onTestFinished(async () => {
+      await Promise.all([redis.stop(), ...all.map((machine) => machine.remove())]);
+    });
     const [one, two, follower] = all;
     await Promise.all(all.map((machine) => machine.install(installedBin)));
     for (const machine of [one, two]) machine.configure([one, two], { referee: redis.url });

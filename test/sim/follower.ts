@@ -1,5 +1,5 @@
 /** The readers of a follower, the checks of what they see, and the follower's part in the end of a run. */
-import type { FollowerSettings } from '../../src/cluster/core/following.ts';
+import type { FollowerSettings } from '../../src/cluster/core/types.ts';
 import type { Scenario } from './health.ts';
 import type { SimNode } from './node.ts';
 import type { Backend } from './postgres.ts';

@@ -1,5 +1,5 @@
 /** Findings about followers. None is critical, because no commit waits for a follower. */
-import { REFEREE } from '../../consensus/core/referee.ts';
+import { REFEREE } from '../../runtime/ids.ts';
 import type { ClusterStatus, FollowerStatus } from '../status.ts';
 import { isDelayedByReader } from './catch-up.ts';
 import { isFollower, readLog, runHere, statusOn } from './facts.ts';

@@ -90,7 +90,10 @@ class RoleChange {
   /** The voters must know the new role first, or they would grant this node neither its voting right nor admission. */
   async promote(): Promise<void> {
     const step = await tellVoters(this.#config, this.#fileChange, this.#wait, this.#print);
-    if (step !== undefined) return this.#print(nextSteps([step, `here: ${commandText('nodes promote')}`]));
+    if (step !== undefined) {
+      this.#print(nextSteps([step, `here: ${commandText('nodes promote')}`]));
+      return;
+    }
     await tellFollowers(this.#config, this.#fileChange, this.#print);
     await this.#changeProxy();
     await this.#untilState(({ problem, isVoter }) => problem ?? (isVoter ? null : 'it is not a voter yet'));
@@ -102,7 +105,10 @@ class RoleChange {
     await this.#changeProxy();
     const step = await tellVoters(this.#config, this.#fileChange, this.#wait, this.#print);
     await tellFollowers(this.#config, this.#fileChange, this.#print);
-    if (step !== undefined) return this.#print(nextSteps([step, `here: ${commandText('nodes demote')}`]));
+    if (step !== undefined) {
+      this.#print(nextSteps([step, `here: ${commandText('nodes demote')}`]));
+      return;
+    }
     await this.#untilState(({ problem }) => problem);
     await watchCopy(loadConfig(this.#options.config), this.#print);
   }

@@ -3,8 +3,7 @@
  * Only the voters with which it decided those entries can know (docs/internals/recovery.md).
  */
 import { majority } from '../../consensus/core/quorum.ts';
-import { REFEREE } from '../../consensus/core/referee.ts';
-import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { REFEREE, type LogIndex, type NodeId } from '../../runtime/ids.ts';
 
 /** A machine that was restored from a snapshot looks like one that has only been rebooted. */
 export type Doubt = 'copied' | 'rebooted';

@@ -2,22 +2,7 @@ import { NO_LEADER } from '../../commit/core/reports.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { Membership } from './membership.ts';
 import type { NodeContext } from './node-context.ts';
-
-/** In milliseconds. Both can change at any time. */
-export interface FollowerSettings {
-  readonly maxLag: number;
-  readonly maxReplayDelay: number;
-}
-
-/** Asks the leader for its read index. The event `read-index` has the answer, if there is one. */
-export interface ReadIndexRequest {
-  readonly type: 'read-index';
-  readonly askedAt: number;
-}
-
-export interface ReadIndexAnswer extends ReadIndexRequest {
-  readonly index: LogIndex;
-}
+import type { FollowerSettings, ReadIndexAnswer } from './types.ts';
 
 /** A log index that belongs to a time of the monotonic clock. */
 interface Mark {

@@ -1,7 +1,6 @@
 import type { LogState } from '../../commit/core/log-state.ts';
 import { SINCE_0_11 } from '../../commit/core/protocol-version.ts';
-import { REFEREE } from '../../consensus/core/referee.ts';
-import type { NodeId } from '../../runtime/ids.ts';
+import { REFEREE, type NodeId } from '../../runtime/ids.ts';
 import type { Heartbeat } from '../messages.ts';
 
 /** Formats node IDs in sorted order, so that two sets can be compared as strings. */

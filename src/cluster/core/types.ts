@@ -10,7 +10,6 @@ import type { SchemaUseEvent } from '../../commit/core/schema-order.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
-import type { FollowerSettings, ReadIndexAnswer, ReadIndexRequest } from './following.ts';
 import type { CheckedEvent, CheckEffect } from './health/checks.ts';
 import type { HealthSettings } from './health/report.ts';
 import type { TestedEvent, TestEffect } from './health/shortages.ts';
@@ -29,6 +28,22 @@ export interface FileSettings {
   readonly fixed: readonly string[];
   /** The shorter of the file's and the recorded `heartbeat.timeout`. `NodeSettings` has the longer one. */
   readonly shorterTimeout: number;
+}
+
+/** In milliseconds. Both can change at any time. */
+export interface FollowerSettings {
+  readonly maxLag: number;
+  readonly maxReplayDelay: number;
+}
+
+/** Asks the leader for its read index. The event `read-index` has the answer, if there is one. */
+export interface ReadIndexRequest {
+  readonly type: 'read-index';
+  readonly askedAt: number;
+}
+
+export interface ReadIndexAnswer extends ReadIndexRequest {
+  readonly index: LogIndex;
 }
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {

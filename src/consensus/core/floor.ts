@@ -3,9 +3,8 @@
  * Each was given to a candidate or leader, whose own position is at least as far. docs/internals/recovery.md has the
  * argument.
  */
-import { logIndex, type LogIndex, type NodeId } from '../../runtime/ids.ts';
+import { REFEREE, logIndex, type LogIndex, type NodeId } from '../../runtime/ids.ts';
 import { furthest, type LogPosition } from './log-position.ts';
-import { REFEREE } from './referee.ts';
 
 export interface Floor extends LogPosition {
   /** The peers for which this floor covers what was given to them. */

@@ -6,11 +6,8 @@
  * act as a follower whose log ends at that position; docs/internals/referee.md has the full argument. This file is the
  * pure part. It translates Raft messages into requests to the store, and the answers back into Raft messages.
  */
-import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { LogIndex } from '../../runtime/ids.ts';
 import type { Message } from './messages.ts';
-
-/** The referee's voter ID, which is higher than any node's. The referee is never the leader. */
-export const REFEREE = 64 as NodeId;
 
 /** A request from a node's Raft core to the referee. */
 export type RefereeRequest =

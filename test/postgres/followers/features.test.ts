@@ -145,7 +145,7 @@ describe('a job on a follower', () => {
     await busy.rows('SELECT 1');
     await makeOverdue();
     await replayed();
-    await expect(busy.rows('SELECT 1')).rejects.toThrow();
+    await expect(busy.rows('SELECT 1')).rejects.toThrow(/terminat|not queryable/i);
     await (await reader('copied')).rows('SELECT 1');
   });
 
@@ -247,7 +247,9 @@ describe('a follower', () => {
   it("streams the cluster's changes", async () => {
     const { rows } = await sessionOn(c.cluster.node(FOLLOWER));
     await rows(`SELECT pg_create_logical_replication_slot('consumer', 'test_decoding')`);
-    onTestFinished(async () => void (await rows(`SELECT pg_drop_replication_slot('consumer')`)));
+    onTestFinished(async () => {
+      await rows(`SELECT pg_drop_replication_slot('consumer')`);
+    });
     await replayed();
     const changes = `SELECT data FROM pg_logical_slot_peek_changes('consumer', NULL, NULL)
       WHERE data !~ '^(BEGIN|COMMIT)'`;
@@ -300,7 +302,7 @@ describe('a follower that cannot catch up', () => {
     await waitFor('a copy is installed', () => copiesTaken() > before, { describe: followerLog });
     await waitFor('the follower serves reads', () => isFollowing(c, FOLLOWER));
     await replayed();
-    await expect(session.rows('SELECT 1')).rejects.toThrow();
+    await expect(session.rows('SELECT 1')).rejects.toThrow(/terminat|not queryable/i);
   }
 
   it('takes a physical copy if it lacks the history of a template, and moves its sequences', async () => {

@@ -36,8 +36,8 @@ describe('the catalog modules', () => {
     const callers = FILES.filter((file) =>
       /\b(?:statement_timestamp|current_query)\(\)/.test(read(file).replaceAll(/--.*/g, '')),
     );
-    // These use the functions only for a cache, or for a decision about the caller's own objects.
-    const harmless = /\/(?:client-request|two-phase)\.sql$|sequences/;
+    // These use the functions only for a cache or a decision about the caller's own objects, or copy their privileges.
+    const harmless = /\/(?:client-request|two-phase|built-in-privileges)\.sql$|sequences/;
     expect(callers.filter((file) => !harmless.test(file))).toEqual([]);
   });
 

@@ -1,8 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { NodeList, type NodeListReport } from '../../../src/cluster/core/node-list.ts';
 import { SINCE_0_11 } from '../../../src/commit/core/protocol-version.ts';
-import { REFEREE } from '../../../src/consensus/core/referee.ts';
-import { epoch, nodeId, type NodeId } from '../../../src/runtime/ids.ts';
+import { REFEREE, epoch, nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const [one, two, three, four, five] = [1, 2, 3, 4, 5].map(nodeId);
 

@@ -5,8 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { doubtAbout, missingConfirmations } from '../../../src/cluster/core/copied-log.ts';
 import { IdentityFile, newIdentity } from '../../../src/cluster/identity/identity.ts';
-import { REFEREE } from '../../../src/consensus/core/referee.ts';
-import { logIndex, type NodeId } from '../../../src/runtime/ids.ts';
+import { REFEREE, logIndex, type NodeId } from '../../../src/runtime/ids.ts';
 
 describe('identity.json', () => {
   /** Saves the file twice, with `before` in between and `after` at the end, and returns whether it is then a copy. */

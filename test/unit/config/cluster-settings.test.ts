@@ -34,7 +34,7 @@ describe('every setting', () => {
 
   it('of the cluster is recorded, unless the handshake or the list of voters covers it', () => {
     const marked = Object.keys(SETTING_KINDS).filter((name) => SETTING_KINDS[name][0] === 'cluster');
-    const others = ['cluster.name', 'cluster.secret', 'nodes[].id', 'nodes[].witness'];
+    const others = ['cluster.name', 'cluster.secret', 'nodes[].id', 'nodes[].witness', 'nodes[].follower'];
     expect(marked.sort()).toEqual([...RECORDED_SETTINGS, ...others].sort());
   });
 });

@@ -5,13 +5,7 @@
 import { missingConfirmations } from '../../../src/cluster/core/copied-log.ts';
 import { floorOf } from '../../../src/consensus/core/floor.ts';
 import type { LogPosition } from '../../../src/consensus/core/log-position.ts';
-import {
-  leadRequest,
-  REFEREE,
-  requestOf,
-  type DurableEntry,
-  type RefereeRequest,
-} from '../../../src/consensus/core/referee.ts';
+import { leadRequest, requestOf, type DurableEntry, type RefereeRequest } from '../../../src/consensus/core/referee.ts';
 import { Prng } from '../../../src/consensus/core/random.ts';
 import { RaftCore } from '../../../src/consensus/core/raft-core.ts';
 import type { Snapshot } from '../../../src/consensus/core/entries.ts';
@@ -23,7 +17,7 @@ import {
   type RaftEvent,
   type Restored,
 } from '../../../src/consensus/core/types.ts';
-import { logIndex, nodeId, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
+import { REFEREE, logIndex, nodeId, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
 import { Checker, SafetyViolation } from './checker.ts';
 import { RefereeVoter, type Asked } from './referee-voter.ts';
 
