@@ -91,6 +91,11 @@ export class Classifier {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).functions;
   }
 
+  /** Whether the conversion of a literal may write, as through the check of a domain. */
+  get hasVolatileTypes(): boolean {
+    return (this.#safety().volatileTypes?.size ?? 0) > 0;
+  }
+
   /** True until the catalogs show otherwise. */
   get hasEventTriggers(): boolean {
     return this.#safety().hasEventTriggers ?? true;

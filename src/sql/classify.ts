@@ -279,20 +279,24 @@ function declareCursor({ options = 0 }: DeclareCursorStmt): StatementKind {
   return options & HOLD ? HOLDS_CURSOR : LOCAL;
 }
 
-const COPY_OUT: StatementKind = { type: 'read', runsQuery: true };
+const READ_OF_QUERY: StatementKind = { type: 'read', runsQuery: true };
 
 function classifyCopy(node: CopyStmt): StatementKind {
   if (node.is_from) return (node.filename ?? '') === '' && !node.is_program ? COPY_IN : WRITE;
-  if (node.query === undefined) return copyOfPossibleTemporary(node.relation ?? {}) ?? COPY_OUT;
+  if (node.query === undefined) return copyOfPossibleTemporary(node.relation ?? {}) ?? READ_OF_QUERY;
   const select = unwrap(node.query, 'SelectStmt');
-  return select !== undefined && select.withClause === undefined && !namesLocks(select) ? COPY_OUT : POSSIBLE_WRITE;
+  return select !== undefined && select.withClause === undefined && !namesLocks(select)
+    ? READ_OF_QUERY
+    : POSSIBLE_WRITE;
 }
 
 /**
- * EXPLAIN alone is a read. EXPLAIN ANALYZE runs its statement, even CREATE TABLE AS, and gets that statement's kind.
+ * EXPLAIN ANALYZE runs its statement, even CREATE TABLE AS, and gets that statement's kind. EXPLAIN alone can call
+ * functions while it plans.
  */
 function classifyExplain(node: ExplainStmt): StatementKind {
-  return hasAnalyze(node) ? byRule(statementIn(node.query)) : READ;
+  if (hasAnalyze(node)) return byRule(statementIn(node.query));
+  return unwrap(node.query, 'SelectStmt') === undefined ? POSSIBLE_WRITE : READ_OF_QUERY;
 }
 
 function classifyShow(node: VariableShowStmt): StatementKind {

@@ -150,6 +150,8 @@ type Handling =
       readonly forgets: Forgets;
       readonly sets?: 'other' | 'reads' | 'checks';
       readonly holdsCursor?: true;
+      /** Set for a PREPARE that may call a function while it converts a literal. */
+      readonly mayWrite?: true;
       readonly serializes?: Serializes;
     }
   /**
@@ -263,6 +265,7 @@ export const isHarmlessLocal = (kind: StatementKind): boolean =>
   kind.type === 'read' ||
   (kind.type === 'local' &&
     !changesPrepared(kind.forgets) &&
+    kind.mayWrite === undefined &&
     kind.serializes === undefined &&
     kind.tables === undefined);
 
@@ -312,6 +315,6 @@ export function needsTransaction(kind: StatementKind): boolean {
     kind.type === 'set-read-only' ||
     // Outside a transaction this SHOW would always report `on`, because the proxy makes backends read-only by default.
     (kind.type === 'show-read-only' && kind.name === 'transaction_read_only') ||
-    (kind.type === 'local' && (kind.sets !== undefined || kind.holdsCursor === true))
+    (kind.type === 'local' && (kind.sets !== undefined || kind.holdsCursor === true || kind.mayWrite === true))
   );
 }

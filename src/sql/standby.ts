@@ -40,9 +40,6 @@ export function classifyForStandby(statement: StatementNode): StatementKind | un
       return statement.node.is_from ? duringRecovery('COPY') : undefined;
     case 'LockStmt':
       return (statement.node.mode ?? 0) > STRONGEST_LOCK ? duringRecovery('LOCK TABLE') : undefined;
-    // Even without ANALYZE, EXPLAIN can call functions, so its transaction needs the probe.
-    case 'ExplainStmt':
-      return POSSIBLE_WRITE;
     case 'VariableSetStmt':
       return refusalOfSet(statement.node);
     case 'VariableShowStmt':

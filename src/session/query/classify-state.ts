@@ -9,7 +9,8 @@ export interface ClassifyState {
   readonly classifier: Pick<
     Classifier,
     'examine' | 'classify' | 'namesWatched' | 'sequenceNames' | 'storedXids' | 'isIncomplete'
-  >;
+  > &
+    Partial<Pick<Classifier, 'hasVolatileTypes'>>;
   readonly link: LexicalSettings;
   readonly commits?: { readonly isFollower: boolean };
   readonly backend: {

@@ -159,6 +159,8 @@ function refineByNames(state: ClassifyState, statement: Statement, text: Buffer)
   if (state.queriesMayLock === true && (kind.type === 'read' || (isPlainWrite(kind) && !kind.copyIn)))
     return { ...statement, kind: { type: 'locking', ...(mayCommit(kind) && { mayCommit: true }) } };
   const isCursor = holdsCursor(kind);
+  if (kind.type === 'local' && !isCursor && state.classifier.hasVolatileTypes === true && mayPrepare(statement, text))
+    return { ...statement, kind: { ...kind, mayWrite: true } };
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
   if (end - start > MAX_EXAMINED) return { ...statement, kind: POSSIBLE_WRITE };
   const sql = asBuffer(readable(text.subarray(start, end), state.link)).toString('latin1');
@@ -167,6 +169,9 @@ function refineByNames(state: ClassifyState, statement: Statement, text: Buffer)
   const isRead = state.classifier.examine(query, 0, query.length) === 'read';
   return isRead && !(isCursor && state.readsMayWrite === true) ? statement : { ...statement, kind: POSSIBLE_WRITE };
 }
+
+const mayPrepare = ({ start, end }: Statement, text: Buffer): boolean =>
+  end - start > MAX_EXAMINED || /\bprepare\b/i.test(text.toString('latin1', start, end));
 
 const MISREAD = refused(
   'this statement is not supported with backslashes in non-standard strings, ' +

@@ -114,7 +114,7 @@ function routeOutsideBlock(state: RouteState, statement: Statement): Route {
   const { kind } = statement;
   switch (kind.type) {
     case 'local':
-      return { type: 'pass', control: true, forgets: kind.forgets };
+      return kind.mayWrite ? script([statement]) : { type: 'pass', control: true, forgets: kind.forgets };
     case 'begin':
       return { type: 'begin', kind, needsLease: beginsSerializable(state, kind) };
     case 'commit':

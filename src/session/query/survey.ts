@@ -1,4 +1,4 @@
-import { changesPrepared } from '../../sql/kinds.ts';
+import { changesPrepared, needsTransaction } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
@@ -67,13 +67,15 @@ function isForwardable(
       const registered = registerParse(context, bytes, start, end);
       if (registered === undefined) return false;
       segment.parses.push(registered.prepared);
-      return registered.replacement === undefined && !needsProbe(context, registered.prepared);
+      return (
+        registered.replacement === undefined && !(context.classifier.hasVolatileTypes && mayWrite(registered.prepared))
+      );
     }
     case Frontend.bind: {
       const names = readBind(bytes, start, end);
       const prepared = statements.find(names?.statement ?? '');
       statements.bind(names?.portal ?? '', prepared, bytes, start, end);
-      return !needsProbe(context, prepared);
+      return !mayWrite(prepared);
     }
     case Frontend.execute: {
       const prepared = statements.portal(readExecute(bytes, start, end));
@@ -92,8 +94,9 @@ function isForwardable(
   }
 }
 
-/** Parsing and planning can call functions, and a follower must check whether they have written. */
-const needsProbe = ({ commits }: Context, { kind }: Prepared): boolean => commits.isFollower && kind.type === 'write';
+/** Parse and Bind can call functions too. READ ONLY does not stop all their writes, so the probe must follow. */
+const mayWrite = ({ kind }: Prepared): boolean =>
+  kind.type !== 'read' && kind.type !== 'local' && needsTransaction(kind);
 
 /** Whether a prepared read is still a read. A function that it calls may have been replaced since it was prepared. */
 function isStillRead({ classifier: { unsafeSince } }: Context, prepared: Prepared): boolean {
@@ -108,7 +111,7 @@ function isPassable(context: Context, prepared: Prepared): boolean {
     case 'read':
       return !context.readsMayWrite && !context.readsSerializably && isStillRead(context, prepared);
     case 'local':
-      return !changesPrepared(kind.forgets);
+      return !changesPrepared(kind.forgets) && kind.mayWrite === undefined;
     default:
       return false;
   }

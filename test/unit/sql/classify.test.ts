@@ -246,9 +246,10 @@ describe('the classification of a statement', () => {
 
   it('covers the remaining kinds', () => {
     expect(kindOf('copy t from stdin')).toEqual({ type: 'write', certain: true, copyIn: true });
-    for (const sql of ['copy s.t to stdout', 'copy (select 1) to stdout', 'explain update t set a = 1', 'show all']) {
-      expect(kindOf(sql), sql).toEqual({ type: 'read', ...(sql.startsWith('copy') && { runsQuery: true }) });
-    }
+    for (const sql of ['copy s.t to stdout', 'copy (select 1) to stdout', 'explain select 1'])
+      expect(kindOf(sql), sql).toEqual({ type: 'read', runsQuery: true });
+    expect(kindOf('show all')).toEqual({ type: 'read' });
+    expect(kindOf('explain update t set a = 1')).toEqual({ type: 'write', certain: false, copyIn: false });
     for (const sql of ['copy t to stdout', 'copy pg_temp_3.t to stdout'])
       expect(kindOf(sql), sql).toMatchObject({ type: 'write', certain: false, onlyReads: true });
     expect(kindOf('commit and chain')).toEqual({ type: 'commit', chain: true });
