@@ -273,7 +273,7 @@ function failoverCommand(): Command {
     .description("the longest write on the other nodes while one node's proxy and PostgreSQL are killed")
     .argument('[workload]', 'what to run', workloadName, 'update')
     .option('--clients <n>', 'number of clients, on the other two nodes', integer, 8)
-    .option('--repeats <n>', 'how often a follower is killed, and how often the leader', integer, 5)
+    .option('--repeats <n>', 'how often the leader is killed, and how often another member', integer, 5)
     .option('--scale <n>', "pgbench's scale", integer, 2)
     .action(async (name: WorkloadName, flags: Omit<FailoverOptions, 'workload'> & CommonFlags) => {
       if (flags.build) build();
@@ -331,7 +331,7 @@ function costsCommand(): Command {
 
 function tripsCommand(): Command {
   return common(new Command('trips'))
-    .description('the one-way trips between nodes that a commit waits for, on the leader and on a follower')
+    .description('the one-way trips between nodes that a commit waits for, on the leader and on another member')
     .option('--delay <ms>', 'what each trip is made to take', integer, 100)
     .option('--seconds <n>', 'length of one run', integer, 4)
     .action(async (flags: TripsOptions & CommonFlags) => {
