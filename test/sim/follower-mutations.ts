@@ -6,6 +6,7 @@ export const FOLLOWER_MUTATIONS = [
     name: 'admits a follower',
     edits: [
       ['src/cluster/core/membership.ts', 'if (this.#node.settings.follower === undefined) this.#ask', 'this.#ask'],
+      ['src/cluster/core/node-list.ts', 'if (!this.#configured.includes(node)) return false;', ''],
     ],
   },
   {
