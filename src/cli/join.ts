@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { Command, Option } from 'commander';
 import { hasAdoptedData } from '../cluster/early-writes.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
-import { LOGICAL_COPY_FILE } from '../features/reclone/logical-target.ts';
+import { isInstallPending, LOGICAL_COPY_FILE } from '../features/reclone/logical-target.ts';
 import { REQUEST_FILE } from '../features/reclone/recloner.ts';
 import { allNodes, isFollower, isWitness, type Config } from '../config/schema.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
@@ -101,6 +101,7 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     }
     await retireNode(former, options, print);
   }
+  if (former !== undefined && !dryRun) await awaitInstallation(former, print);
   const isFirstCall = !existsSync(file);
   const asWitness = options.witness ?? (former !== undefined && isWitness(former));
   const asFollower = options.follower ?? (!asWitness && former !== undefined && isFollower(former));
@@ -179,6 +180,12 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
     `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
   print(nextSteps(steps));
+}
+
+/** A proxy that installs a logical copy terminates the sessions of its databases, and would end this command's. */
+async function awaitInstallation(config: Config, print: Print): Promise<void> {
+  const isInstalling = (): boolean => lockHolder(config.dataDir) !== undefined && isInstallPending(config.dataDir);
+  if (isInstalling()) await watchCopy(config, print, () => (isInstalling() ? undefined : 'the installation has ended'));
 }
 
 function warnOfDifferences(config: Config, { invitation, proxySettings }: JoinInfo, file: string, print: Print): void {

@@ -1,4 +1,4 @@
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import * as z from 'zod';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { CopyLoader } from './logical-copy/loader.ts';
@@ -31,6 +31,13 @@ const STATE_SCHEMA = z.union([
 /** The file in `data_dir` that stores the `LogicalCopyState`. */
 export const LOGICAL_COPY_FILE = 'logical-copy.json';
 
+const readState = (path: string): LogicalCopyState | undefined =>
+  readStateFile(path, STATE_SCHEMA) as LogicalCopyState | undefined;
+
+/** Whether a complete copy has yet to replace the databases of the node with this `data_dir`. */
+export const isInstallPending = (directory: string): boolean =>
+  (readState(join(directory, LOGICAL_COPY_FILE))?.state ?? 'loading') !== 'loading';
+
 /** Receives a logical copy into staging databases on this node's running server. */
 export class LogicalTarget implements CopyTarget {
   readonly method = 'logical';
@@ -46,12 +53,11 @@ export class LogicalTarget implements CopyTarget {
 
   /** Reads the persisted state, or undefined if there is no copy. Rejects if the file is malformed. */
   note(): Promise<LogicalCopyState | undefined> {
-    return Promise.resolve().then(() => readStateFile(this.#path, STATE_SCHEMA) as LogicalCopyState | undefined);
+    return Promise.resolve().then(() => readState(this.#path));
   }
 
-  async isInstallPending(): Promise<boolean> {
-    const note = await this.note();
-    return note !== undefined && note.state !== 'loading';
+  isInstallPending(): Promise<boolean> {
+    return Promise.resolve(dirname(this.#path)).then(isInstallPending);
   }
 
   /** Whether PostgreSQL is reachable. Installing a logical copy needs a running server. */
