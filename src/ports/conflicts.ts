@@ -49,6 +49,8 @@ export interface ConflictVictim {
 export interface WatchedTransaction {
   /** `PossibleLocks.from`, if the transaction's statements so far require a search of its WAL. */
   readonly searchFrom: Lsn | undefined;
+  /** Whether the session may have disabled foreign key checks with session_replication_role. */
+  readonly maySkipChecks: boolean;
 }
 
 /** The sessions by backend process ID, so that the session that blocks a replay can be found. */

@@ -263,8 +263,9 @@ export class Engine implements ConflictVictim {
 
   watchRollbacks(): WatchedTransaction | undefined {
     this.#rollbacks.beforeOffer();
-    const { activity, possibleLocks } = this.#context;
-    return activity.state === 'closed' ? undefined : { searchFrom: possibleLocks?.from };
+    const { activity, possibleLocks, backend } = this.#context;
+    const maySkipChecks = backend.maySkipChecks || backend.statements.hasBoundReplicationRole;
+    return activity.state === 'closed' ? undefined : { searchFrom: possibleLocks?.from, maySkipChecks };
   }
 
   /** True while a reply of the server is held back, so that its socket should be paused. */

@@ -262,7 +262,7 @@ const MESSAGES: Variants<PeerMessage, 't'> = {
     data: bytes.optional(),
   },
   fetch: { gid: text, offset: count, limit: count },
-  offer: { name: text, database: text, length: count, dependsOn: count, gid: text.optional() },
+  offer: { name: text, database: text, length: count, dependsOn: count, gid: text.optional(), maySkipChecks: flag },
   'offer-end': { name: text },
   'offer-ended': { name: text },
   vote: { gid: text, epoch: count, error: errorReport.optional(), isOriginFirst: flag.optional() },

@@ -10,6 +10,8 @@ export interface Offer {
   readonly dependsOn: LogIndex;
   /** Set once the transaction has a gid, whose changes begin with the offered bytes. `length` is then final. */
   readonly gid?: Gid | undefined;
+  /** Whether the origin may not have checked the foreign keys of these changes, and so not have locked the parents. */
+  readonly maySkipChecks: boolean;
 }
 
 /** Sent from SINCE_0_11 on. */

@@ -15,12 +15,21 @@ interface Block {
   readonly lastWriterWithin: (length: number) => number;
 }
 
+interface Verified {
+  readonly type: 'verified';
+  readonly key: Gid;
+  readonly prefix: Prefix;
+  readonly isAlive: boolean;
+  /** See `Offer`. Once true, it stays so for the session. */
+  readonly maySkipChecks: boolean;
+}
+
 /** `key` is a transaction's name in the spool. */
 export type OriginEvent =
   | Block
   /** `backend` is undefined if no client of this proxy runs the transaction. */
   | { readonly type: 'found'; readonly key: Gid; readonly backend: number | undefined }
-  | { readonly type: 'verified'; readonly key: Gid; readonly prefix: Prefix; readonly isAlive: boolean }
+  | Verified
   /** The decoder has read a rollback to a savepoint. */
   | { readonly type: 'truncated'; readonly key: Gid; readonly kept: number; readonly undone: number }
   | { readonly type: 'named'; readonly key: Gid; readonly gid: Gid }
@@ -134,7 +143,7 @@ export class SentOffers {
       case 'found':
         return this.#onFound(event.key, event.backend);
       case 'verified':
-        return this.#onVerified(event.key, event.prefix, event.isAlive);
+        return this.#onVerified(event);
       case 'truncated':
         return this.#onTruncated(event.key, event.kept, event.undone);
       case 'named':
@@ -183,7 +192,7 @@ export class SentOffers {
     this.#effects.push({ type: 'verify', key, database, backend, prefix: next });
   }
 
-  #onVerified(key: Gid, prefix: Prefix, isAlive: boolean): void {
+  #onVerified({ key, prefix, isAlive, maySkipChecks }: Verified): void {
     const transaction = this.#transactions.get(key);
     if (transaction?.verifying !== prefix) return;
     transaction.verifying = undefined;
@@ -192,7 +201,7 @@ export class SentOffers {
       const { sent, database } = transaction;
       const name = sent?.offer.name ?? (`${this.#options.namePrefix}${++this.#names}` as Gid);
       const recipients = sent?.recipients ?? new Set();
-      transaction.sent = { offer: { name, database, length, dependsOn }, lastWriter, recipients };
+      transaction.sent = { offer: { name, database, length, dependsOn, maySkipChecks }, lastWriter, recipients };
       this.#effects.push({ type: 'offered', key, offer: transaction.sent.offer });
       this.#sendOffer(transaction);
     }

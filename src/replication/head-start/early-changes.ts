@@ -9,6 +9,7 @@ import {
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
+import { functionsMaySkipChecks } from '../apply/foreign-keys/foreign-key-checks.ts';
 import { RecordReader } from '../apply/record-reader.ts';
 import type { RolePipeline } from '../apply/roles/role-pipeline.ts';
 import { arePlain } from '../apply/roles/plain-tables.ts';
@@ -54,6 +55,8 @@ export class EarlyChanges {
   readonly #reader = new RecordReader();
   /** The plain tables that the head start has been told of. */
   readonly #tables = new Set<TableStatements>();
+  /** Undefined until a table with a foreign key is used. */
+  #functionsMaySkipChecks: boolean | undefined;
   #hasDeletedFromPartition = false;
   #reportedRows = 0;
 
@@ -74,9 +77,10 @@ export class EarlyChanges {
   /** Replays until the head start is adopted or abandoned. Returns the state from which a replay continues. */
   async feed(): Promise<ReadChanges> {
     const { checks } = this.#replay.changes;
-    checks.postponesDeferrable = true;
+    checks.postpones = ({ deferrable }) =>
+      deferrable === true || this.#headStart.maySkipChecks || this.#functionsMaySkipChecks === true;
     const read = await this.#replayReady();
-    checks.postponesDeferrable = false;
+    checks.postpones = undefined;
     return read;
   }
 
@@ -128,6 +132,7 @@ export class EarlyChanges {
     if (error !== undefined) throw error;
     // Code could read other rows, and the client's settings are sent only after the rows.
     if (!(await arePlain(this.#catalog, [table]))) return false;
+    if (table.foreignKeys.length > 0) this.#functionsMaySkipChecks ??= await functionsMaySkipChecks(this.#catalog);
     const names = await this.#catalog.query(relatives(table.info.oid));
     this.#headStart.use(names.map(([name]) => name ?? ''));
     this.#tables.add(table);

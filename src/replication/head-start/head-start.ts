@@ -52,6 +52,10 @@ export class HeadStart {
     return this.#progress.ready;
   }
 
+  get maySkipChecks(): boolean {
+    return this.#progress.offer.maySkipChecks;
+  }
+
   /** Must be called when the head start's progress has changed. */
   changed(): void {
     if (!this.is('running')) this.#over.resolve();

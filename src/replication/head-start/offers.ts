@@ -179,7 +179,7 @@ export class Offers {
       case 'find':
         return void this.#find(effect).then((backend) => this.#step({ type: 'found', key: effect.key, backend }));
       case 'verify':
-        return void this.#verify(effect).then((isAlive) => this.#step({ ...effect, type: 'verified', isAlive }));
+        return void this.#verify(effect).then((verified) => this.#step(verified));
       case 'check':
         return void this.#check(effect).then((aborted) => this.#step({ ...effect, type: 'checked', aborted }));
       case 'release-reply':
@@ -203,10 +203,11 @@ export class Offers {
     }
   }
 
-  async #verify({ key, database, backend, prefix }: Extract<OriginEffect, { type: 'verify' }>): Promise<boolean> {
+  async #verify({ key, database, backend, prefix }: Extract<OriginEffect, { type: 'verify' }>): Promise<OriginEvent> {
     const watched = await this.#options.session(backend)?.watchRollbacks?.();
     if (watched?.searchFrom !== undefined) this.#searchFrom.set(key, watched.searchFrom);
-    return watched !== undefined && (await this.#abortedAmong(database, [prefix.lastWriter])).size === 0;
+    const isAlive = watched !== undefined && (await this.#abortedAmong(database, [prefix.lastWriter])).size === 0;
+    return { type: 'verified', key, prefix, isAlive, maySkipChecks: watched?.maySkipChecks === true };
   }
 
   async #check({ request, xids }: Extract<OriginEffect, { type: 'check' }>): Promise<ReadonlySet<number>> {

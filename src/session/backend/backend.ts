@@ -26,6 +26,8 @@ export class Backend<Socket extends BackendControl = BackendControl> {
    * a prepared statement, which can run again without its text being sent.
    */
   usesLocalTimeouts = false;
+  /** True if session_replication_role was `replica` at login, or the client has ever named that parameter. */
+  maySkipChecks = false;
   readonly attemptTraces = new AttemptTraces();
   /** Set if the client has ever run or prepared a statement that declares a cursor WITH HOLD. */
   holdsCursors: HoldableCursors | undefined;

@@ -131,6 +131,8 @@ export class Statements {
   /** The PREPARE command of each statement that the client has prepared in SQL. */
   readonly #commands = new Map<string, string>();
   readonly #portals = new Map<string, Prepared>();
+  /** True if a Bind has ever passed the name session_replication_role to set_config(). */
+  hasBoundReplicationRole = false;
   /** The Bind message of each portal whose statement may write, take locks or call a procedure. */
   readonly #binds = new Map<string, Buffer>();
 
@@ -197,6 +199,7 @@ export class Statements {
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
     if (portal !== '') this.#interceptedPortals.add(portal, prepared);
     const switches = prepared.checks === 'by parameter' && REPLICATION_ROLE.finds(bytes, start, end);
+    this.hasBoundReplicationRole ||= switches;
     this.#portals.set(keyOf(portal), switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(keyOf(portal), Buffer.from(bytes.subarray(start, end)));
     else if (prepared.source !== undefined) this.#binds.set(keyOf(portal), bytes.subarray(start, end));

@@ -4,6 +4,7 @@ import { needsPauses, searchAhead, TextSearch } from '../../runtime/text-search.
 import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
+import { REPLICATION_ROLE } from '../backend/replication-role.ts';
 import type { BaseContext, Context, ContextWith, Coroutine } from '../context.ts';
 import { watch } from '../wait.ts';
 import type { Classification, Classified } from './classify.ts';
@@ -45,6 +46,7 @@ export function* searchLongText(context: BaseContext, text: Buffer): Coroutine {
 function search({ link, transaction, backend }: BaseContext, bytes: Buffer, start: number, end: number): void {
   if (link.status === 'T' && EXPORTS_SNAPSHOT.finds(bytes, start, end)) transaction.mark('unpreparable');
   backend.usesLocalTimeouts ||= SETS_LOCAL_TIMEOUT.finds(bytes, start, end);
+  backend.maySkipChecks ||= REPLICATION_ROLE.finds(bytes, start, end);
   backend.attemptTraces.recordText(bytes, start, end);
 }
 

@@ -155,7 +155,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
 
 /**
  * The part of the write lease that a statement waits for. With 'whole', the lease must first move to this node, and the
- * scopes are requested afterwards. With 'room', the statement takes no scopes, but head starts may have to give way.
+ * scopes are requested afterwards. With 'room', the statement takes no scopes, but head starts may have to end first.
  *
  * The lease is the second of four things that a statement may wait for, in this order:
  * - the commits that multimaster.read_level requires on this node;

@@ -1,6 +1,7 @@
 /** The other nodes replay a large transaction of node 1 while it runs. */
 import type pg from 'pg';
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { cleanUpLater } from '../../support/cleanup.ts';
 import { openClient } from '../../support/clients.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { FLUSH, headStartsOf, OPEN_REPLAYS, type HeadStartCounts } from '../../support/head-starts.ts';
@@ -21,6 +22,8 @@ const rows = (first: number, last: number, table = 't'): string =>
 
 /** Returns a statement in which the proxy cannot see `sql`. */
 const hidden = (sql: string): string => `DO $$ BEGIN EXECUTE reverse('${Array.from(sql).reverse().join('')}'); END $$`;
+
+const SKIP_CHECKS = 'SET LOCAL session_replication_role = replica';
 
 const SCHEMA = `
   CREATE TABLE t (id int PRIMARY KEY, s text);
@@ -240,6 +243,36 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
     expect(await count('child')).toBe(6);
   });
 
+  it.each<[string, () => Promise<unknown>]>([
+    ['SET LOCAL', () => batch.query(`BEGIN; ${SKIP_CHECKS}`)],
+    ['an earlier SET', () => batch.query('SET session_replication_role = replica')],
+    ['set_config()', () => batch.query('SELECT set_config($1, $2, false)', ['session_replication_role', 'replica'])],
+    [
+      'an option of the connection',
+      async () => {
+        const uri = new URL(c.cluster.node(1).uri);
+        uri.searchParams.set('options', '-c session_replication_role=replica');
+        batch = await openClient(uri.href);
+      },
+    ],
+    [
+      'a function',
+      async () => {
+        await c.on(1, `CREATE FUNCTION skips() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${SKIP_CHECKS}; END'`);
+        cleanUpLater(() => c.on(1, 'DROP FUNCTION skips'));
+        await batch.query('BEGIN; SELECT skips()');
+      },
+    ],
+  ])('locks no parent row if the origin skips foreign keys by %s', async (_name, skipChecks) => {
+    await skipChecks();
+    await begin('INSERT INTO strict VALUES (2)');
+    await batch.query(rows(2001, 4000));
+    await reach('rows', 3000);
+    for (const server of servers) expect((await server.query('TABLE small FOR UPDATE SKIP LOCKED')).rowCount).toBe(3);
+    await commit();
+    expect(await count('strict')).toBe(1);
+  });
+
   describe.each(LEASE_MODES)(
     'is not noticed on a parent row that the origin has not locked, %s the lease,',
     (lease, setting) => {
@@ -265,7 +298,7 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
         );
         const client = await c.connect(2);
         await client.query(setting);
-        await begin(named('SET LOCAL session_replication_role = replica; INSERT INTO $parent_child VALUES (1)'));
+        await begin(named(`${hidden(SKIP_CHECKS)}; INSERT INTO $parent_child VALUES (1)`));
         expect((await servers[1].query(named(TAKE))).rows).toEqual([{ count: '0' }]);
         if (first !== '') await client.query(first);
         const parameters = values?.map((value) => (typeof value === 'string' ? named(value) : value));

@@ -25,6 +25,7 @@ const FAULTS: readonly (readonly [string, Scene, RegExp, string, string, string]
     'else this.#effects',
     'else if (false) this.#effects',
   ],
+  ['an offer hides skipped checks', 'calm', /^parents/, SENT, 'dependsOn, maySkipChecks }', 'dependsOn }'],
   ['a withdrawal does not expire', 'partitions', /^progress/, SENT, 'this.#now >= expiresAt || ', ''],
   ['an offer does not expire', 'kills', /^leftover/, RECEIVED, 'now - entry.heardAt > OFFER_LIFETIME', 'false'],
 ];

@@ -100,6 +100,10 @@ export class Member {
         rows.every(({ seen }) => seen <= this.#host.committed),
         'order: a head start precedes a commit that its rows may have seen',
       );
+      check(
+        progress.offer.maySkipChecks || !rows.some(({ isUnchecked }) => isUnchecked),
+        'parents: a head start checks a foreign key that the origin has skipped',
+      );
       run.rows.push(...rows);
       this.#fetchMore(progress);
     });

@@ -27,6 +27,7 @@ interface Session {
   isWatching: boolean;
   isDue: boolean;
   offers: number;
+  skipsChecks: boolean;
 }
 
 /** Runs clients' transactions on a model of PostgreSQL and its decoder, around the real `SentOffers`. */
@@ -92,7 +93,8 @@ export class Origin {
           if (session !== undefined)
             Object.assign(session, { isWatching: true, isDue: true, offers: session.offers + 1 });
           const isAlive = (): boolean => session !== undefined && !this.#aborted.has(effect.prefix.lastWriter);
-          this.#ask(() => ({ ...effect, type: 'verified', isAlive: isAlive() }));
+          const maySkipChecks = session?.skipsChecks === true;
+          this.#ask(() => ({ ...effect, type: 'verified', isAlive: isAlive(), maySkipChecks }));
         });
       case 'check': {
         const isUndone = (xid: number): boolean => this.#ofEnded.has(effect.request) || this.#aborted.has(xid);
@@ -116,7 +118,7 @@ export class Origin {
 
   #connect(): void {
     const backend = ++this.#lastId;
-    this.#sessions.set(backend, { isWatching: false, isDue: false, offers: 0 });
+    this.#sessions.set(backend, { isWatching: false, isDue: false, offers: 0, skipsChecks: false });
     this.#begin(backend);
   }
 
@@ -168,8 +170,10 @@ export class Origin {
 
   #write(transaction: Transaction, done: () => void): void {
     const writer = transaction.savepoints.at(-1)?.[0] ?? transaction.xid;
+    const session = this.#sessions.get(transaction.backend)!;
+    session.skipsChecks ||= this.#host.rng.chance(0.02);
     for (let left = 1 + this.#host.rng.below(8); left > 0; left--) {
-      const row = { writer, seen: this.#host.committed, isReportedUndone: false };
+      const row = { writer, seen: this.#host.committed, isReportedUndone: false, isUnchecked: session.skipsChecks };
       transaction.rows.push(row);
       transaction.wal.push(row);
     }

@@ -10,6 +10,8 @@ export interface Row {
   readonly seen: number;
   /** True once the client knows that the row is rolled back. */
   isReportedUndone: boolean;
+  /** Whether the origin has skipped the row's foreign keys. */
+  readonly isUnchecked: boolean;
 }
 
 /** What a node's origin and member share. */

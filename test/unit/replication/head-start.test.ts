@@ -15,6 +15,7 @@ import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 const NAME = 'open:1' as Gid;
 const offerOf = (length: number, dependsOn = 0): Offer => ({
   name: NAME,
+  maySkipChecks: false,
   database: 'db',
   length,
   dependsOn: logIndex(dependsOn),
@@ -41,7 +42,7 @@ describe('the offers of an origin', () => {
         backendOf: () => Promise.resolve(BACKEND),
         abortedAmong: (xids) => Promise.resolve(aborted.intersection(new Set(xids))),
       }),
-      session: () => (isOfClient ? { watchRollbacks: () => ({ searchFrom: undefined }) } : {}),
+      session: () => (isOfClient ? { watchRollbacks: () => ({ searchFrom: undefined, maySkipChecks: false }) } : {}),
       dispatched: () => logIndex(7),
       events: {
         headStartPeers: () => [PEER],

@@ -76,8 +76,8 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
  * have diverged. That makes it safe to tolerate a missing parent whenever the origin may have skipped the check.
  */
 export class ForeignKeyChecks {
-  /** While set, the values of DEFERRABLE keys stay pending: the origin may not have locked their parents yet. */
-  postponesDeferrable = false;
+  /** While set, selects the foreign keys whose values stay pending: the origin may not have locked their parents. */
+  postpones: ((foreignKey: PlacedForeignKey['foreignKey']) => boolean) | undefined;
   #checks = new Map<string, ForeignKeyCheck>();
   /** The keys of the entries in `#checks` that the origin is known to have checked too. */
   #confirmed = new Set<string>();
@@ -146,7 +146,7 @@ export class ForeignKeyChecks {
   }
 
   #isPostponed({ placed }: ForeignKeyCheck): boolean {
-    return this.postponesDeferrable && placed.foreignKey.deferrable === true;
+    return this.postpones?.(placed.foreignKey) === true;
   }
 
   /**

@@ -1,4 +1,4 @@
-// A statement with NOWAIT or SKIP LOCKED never shows as a waiter, so a head start must give way before it runs
+// A statement with NOWAIT or SKIP LOCKED never shows as a waiter, so a head start must end before it runs
 // (docs/internals/head-start.md). The grant of scopes sees to that. This file serves the statements without scopes.
 
 import type { PgError } from '../../../runtime/errors.ts';

@@ -10,7 +10,7 @@ export class TransactionLease {
   onRelease: (() => void) | undefined;
   /** Set if the wait for the whole lease has timed out. */
   denial: PgError | undefined;
-  /** The latest request that head starts give way, and whether they have (head-start-room.ts). */
+  /** The latest request to end head starts, and whether they have ended (head-start-room.ts). */
   room: { readonly request: string; readonly isOver: () => boolean } | undefined;
   #ticket: LeaseTicket | undefined;
   #claim: SessionClaim | undefined;

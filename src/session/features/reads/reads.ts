@@ -20,7 +20,7 @@ const SETTINGS = [LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING];
  */
 const SHOW = SETTINGS.map((name) => `SHOW ${name}`);
 const current = (name: string): string => `pg_catalog.current_setting('${name}', true)`;
-const CURRENT = `SELECT ${[...SETTINGS, 'default_transaction_isolation'].map(current).join(', ')}`;
+const CURRENT = `SELECT ${[...SETTINGS, 'default_transaction_isolation', 'session_replication_role'].map(current).join(', ')}`;
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
 
 /**
@@ -79,7 +79,7 @@ export function reportToken(context: ReadsContext, index: LogIndex): void {
 
 /**
  * Queries read_level, read_after and write_lease, and returns an error if one is invalid. Outside a transaction block,
- * this function then restores the last valid values, and also records the default isolation level. Inside a block, the
+ * this function then restores the last valid values, and also records the other settings of CURRENT. Inside a block, the
  * rollback after the error restores them.
  */
 export function* querySettings(context: ReadsContext, style: Style): Coroutine<PgError | undefined> {
@@ -90,11 +90,12 @@ export function* querySettings(context: ReadsContext, style: Style): Coroutine<P
   yield* answered(...steps);
   const failed = steps.find((step) => step.failed !== undefined)?.error;
   if (failed !== undefined) return failed;
-  // SELECT returns one row of four columns, and the three SHOW statements return one value each.
-  const [level, after, lease, isolation] = steps.flatMap(({ rows }) => rows[0]);
+  // SELECT returns one row of five columns, and the three SHOW statements return one value each.
+  const [level, after, lease, isolation, replicationRole] = steps.flatMap(({ rows }) => rows[0]);
   const error = reads.applySettings([level ?? '', after ?? '', lease ?? ''], inBlock, context.commits.reads);
   if (inBlock) return error;
   context.modes.defaultShown(isolation);
+  context.backend.maySkipChecks ||= replicationRole === 'replica';
   const [validLevel, validAfter, validLease] = reads.texts;
   // Settings that are unset also get a value, because SHOW fails for an undefined custom setting.
   if (level !== validLevel || level === '')
