@@ -9,11 +9,13 @@ import { functionOf, isUserDefined } from './model/objects.ts';
 import type { Definitions, FunctionDefinition, FunctionSummary } from './model/objects.ts';
 import { FIRST_USER_OID, OidQuery } from './model/query.ts';
 import type { RelationDefinition } from './model/relations.ts';
+import { findReadOnlyWriters } from './read-only-writers.ts';
 import { DEFERRED_TEMPORARY_TRIGGERS, ROW_EXPRESSIONS } from './sql/fragments.ts';
 import { isUnsafeBuiltin, READS_POSITION } from './unsafe-functions.ts';
 import type { SequenceNames } from '../sql/sequences/last-value.ts';
 import type { StoredXids } from '../sql/stored-xids.ts';
 import { findStoredXids, storesXids, XID_RELATIONS } from './model/stored-xids.ts';
+import type { ReadOnlyWriters } from '../sql/read-only-writes.ts';
 import type { SchemaEffects } from '../sql/session-effects.ts';
 
 /**
@@ -32,6 +34,7 @@ export interface FunctionSafety {
   readonly volatileTypes: ReadonlySet<string>;
   /** Views, and tables with row security, that lock rows or call an unsafe function when read, also indirectly. */
   readonly taintedRelations: ReadonlySet<string>;
+  readonly readOnlyWriters: ReadOnlyWriters;
   /** The functions and relations that may take advisory locks, according to the names in their definitions. */
   readonly hiddenAdvisory: HiddenLocks;
   /** The routines that lock a table against writers, so that a call is treated as a migration. */
@@ -68,14 +71,19 @@ export async function listSafetyRelations(client: ClientBase): Promise<number[]>
 }
 
 /**
- * Analyzes the database's functions and views. The result lacks `dependsOnSession` and `hiddenAdvisory.fires`, which
- * any table can affect.
+ * Analyzes the database's functions and views. The result lacks `dependsOnSession`, `hiddenAdvisory.fires` and
+ * `readOnlyWriters.areImplicit`, which any table can affect.
  */
 export async function analyzeSafety(client: ClientBase, definitions: Definitions): Promise<FunctionSafety> {
   const relations = [...definitions.relations].filter(([, relation]) => affectsSafety(relation));
   const calls = await readCalls(definitions);
+  const writers = await findReadOnlyWriters(
+    definitions,
+    relations.map(([, relation]) => relation),
+  );
   const users = await ObjectUsers.of(definitions, relations);
-  const volatileNames = await calls.graph.reaching(calls.unsafe);
+  const writingFunctions = [...definitions.functions.values()].flatMap(({ name }) => (writers.has(name) ? name : []));
+  const volatileNames = await calls.graph.reaching([...calls.unsafe, ...writingFunctions]);
   const showsPosition = (oid: number): boolean =>
     oid === definitions.builtIns.sequencesView || definitions.relations.get(oid)?.kind === 'S';
   const tainted = await users.find(
@@ -94,6 +102,7 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
     volatileOperators: tainted.operator,
     volatileTypes: tainted.type,
     taintedRelations: tainted.relation,
+    readOnlyWriters: { names: writers, areImplicit: false },
     hiddenAdvisory: await findHiddenAdvisory(calls, users),
     migrating: calls.migrating,
     hasEventTriggers: definitions.implicitCalls.eventTriggers.some((oid) => {

@@ -208,17 +208,17 @@ export class Context implements ContextParts {
    * statement classifier cannot see.
    */
   get queriesMayLock(): boolean {
-    const { definesLocks, hasViews } = this.backend.temporary;
-    return definesLocks || this.transaction.advisory.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
+    const { definesLocks, hidesCalls } = this.backend.temporary;
+    return definesLocks || this.transaction.advisory.definesLocks || (hidesCalls && this.classifier.hidesAdvisoryLocks);
   }
 
   /**
    * True if a statement classified as a read may still write, and so needs a read-write transaction. This applies
-   * during a schema change, and if the session has temporary views. In both cases, the proxy's list of the functions
+   * during a schema change, and if temporary objects hide calls. In both cases, the proxy's list of the functions
    * and views that write is incomplete.
    */
   get readsMayWrite(): boolean {
-    return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;
+    return this.classifier.changingSince !== undefined || this.backend.temporary.hidesCalls;
   }
 
   /** True if the backend may have released advisory locks that the cluster still grants to this session. */

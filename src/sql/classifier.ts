@@ -13,6 +13,7 @@ import { examine } from './lexer.ts';
 import type { LexicalKind } from './lexer.ts';
 import { hashNames, isIncomplete } from './names.ts';
 import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
+import { NO_READ_ONLY_WRITERS, type ReadOnlyWriters } from './read-only-writes.ts';
 import { HashedSideEffects } from './side-effects.ts';
 import type { WordHashes } from './side-effects.ts';
 import { UnsafeSince } from './unsafe-since.ts';
@@ -93,7 +94,11 @@ export class Classifier {
 
   /** Whether the conversion of a literal may write, as through the check of a domain. */
   get hasVolatileTypes(): boolean {
-    return (this.#safety().volatileTypes?.size ?? 0) > 0;
+    return (this.#safety().volatileTypes?.size ?? 0) > 0 || this.readOnlyWriters.areImplicit;
+  }
+
+  get readOnlyWriters(): ReadOnlyWriters {
+    return this.#safety().readOnlyWriters ?? NO_READ_ONLY_WRITERS;
   }
 
   /** True until the catalogs show otherwise. */

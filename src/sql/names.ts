@@ -3,6 +3,7 @@ import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory-locks/advisory.ts';
 import { DUMPED_COLUMNS } from './dumped-catalogs.ts';
 import { hashName } from './hash-name.ts';
+import { LARGE_OBJECT_FUNCTIONS, QUERY_FUNCTIONS, type ReadOnlyWriters } from './read-only-writes.ts';
 import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
 import { ROW_VERSION_COLUMNS } from './row-versions.ts';
@@ -32,6 +33,7 @@ export interface SafetyNames {
   readonly volatileTypes?: ReadonlySet<string>;
   /** Operators that are implemented by a volatile function. */
   readonly volatileOperators?: ReadonlySet<string>;
+  readonly readOnlyWriters?: ReadOnlyWriters;
   /** Functions, and views, that take advisory locks. */
   readonly hiddenAdvisory?: HiddenLocks;
   /** The routines that lock a table against writers, so that a statement that calls one is a migration. */
@@ -62,12 +64,6 @@ export interface SafetyNames {
  */
 export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set() };
 
-/** The functions that change large objects. PostgreSQL 15 allows them even in a read-only transaction. */
-const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
-  ...['lo_create', 'lo_creat', 'lo_unlink', 'lo_put', 'lo_from_bytea', 'lo_import', 'lowrite', 'lo_truncate'],
-  'lo_truncate64',
-];
-
 /**
  * A query that calls one of these functions is never classified as a read. The proxy runs reads in a read-only
  * transaction. These functions either have effects even there or, like current_setting(), would show the client that
@@ -79,8 +75,7 @@ const EFFECTFUL_FUNCTIONS: readonly string[] = [
   'lo_open',
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot', 'pg_logical_emit_message', 'pg_notify'],
   ...['dblink', 'dblink_exec', 'dblink_open', 'dblink_fetch', 'dblink_send_query', 'dblink_get_result'],
-  ...['query_to_xml', 'query_to_xmlschema', 'query_to_xml_and_xmlschema', 'cursor_to_xml', 'ts_stat', 'ts_rewrite'],
-  ...['table', 'schema', 'database'].flatMap((source) => [`${source}_to_xml`, `${source}_to_xml_and_xmlschema`]),
+  ...QUERY_FUNCTIONS,
   ...['pg_import_system_collations', 'pg_extension_config_dump', 'brin_summarize_new_values', 'gin_clean_pending_list'],
   ...['brin_summarize_range', 'brin_desummarize_range', 'pg_replication_origin_create', 'pg_replication_origin_drop'],
 ];
@@ -106,6 +101,9 @@ export interface NameHashes {
 }
 
 const NONE: ReadonlySet<number> = new Set();
+
+/** As a volatile operator, this makes every query a possible write. */
+const IN_EVERY_TEXT = '';
 
 /** Whether the lists may lack a sequence or table that exists. */
 export const isIncomplete = (names: SafetyNames): boolean =>
@@ -143,7 +141,7 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
     // Treat any statement that mentions pg_temp as a possible write. `names` does not list temporary functions, but
     // PostgreSQL requires every call of such a function to name its schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
-    operators: [...(names.volatileOperators ?? [])],
+    operators: names.readOnlyWriters?.areImplicit === true ? [IN_EVERY_TEXT] : [...(names.volatileOperators ?? [])],
     needsParser: new Set(
       [...advisory, ...CLUSTER_FUNCTIONS, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName),
     ),

@@ -4,6 +4,7 @@ import type { SideEffects } from '../../sql/side-effects.ts';
 import { affectsSafety, analyzeSafety, listSafetyRelations, withImplicitLocks } from '../safety.ts';
 import type { FunctionSafety } from '../safety.ts';
 import { findIndirectReads } from '../indirect-reads.ts';
+import { withImplicitWriters } from '../read-only-writers.ts';
 import { analyzeSideEffects } from '../side-effects.ts';
 import { ChangeLog } from './change-log.ts';
 import { ObjectCache } from './object-cache.ts';
@@ -155,9 +156,14 @@ export class SchemaModel {
     const wasAnalyzed = this.#analyzed !== undefined;
     this.#analyzed ??= await analyzeSafety(client, this.#definitions);
     this.#analyzed = await withImplicitLocks(client, this.#definitions, this.#analyzed);
+    const readOnlyWriters = await withImplicitWriters(client, this.#definitions, this.#analyzed.readOnlyWriters);
+    this.#analyzed = { ...this.#analyzed, readOnlyWriters };
     // Any table can get a trigger that calls such a function.
     const mayFire = wasAnalyzed && (this.#analyzed.storedXids?.functions.length ?? 0) > 0;
-    if (this.#safety?.hiddenAdvisory !== this.#analyzed.hiddenAdvisory)
+    if (
+      this.#safety?.hiddenAdvisory !== this.#analyzed.hiddenAdvisory ||
+      this.#safety.readOnlyWriters !== readOnlyWriters
+    )
       this.#safety = {
         ...this.#analyzed,
         ...(mayFire && { storedXids: await findStoredXids(client, this.#definitions) }),

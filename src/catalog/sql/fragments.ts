@@ -2,7 +2,7 @@
 import { fragment } from './library.ts';
 
 export const HAS_HAD_TEMPORARY = fragment('has_had_temporary');
-export const CREATED_TEMPORARY_VIEW = fragment('created_temporary_view');
+export const CREATED_CALLING_OBJECT = fragment('created_calling_object');
 export const DEFERS_TRIGGERS = fragment('defers_triggers');
 export const DEFERRED_TEMPORARY_TRIGGERS = fragment('deferred_temporary_triggers');
 export const CLIENT_PREPARED_GIDS = fragment('client_prepared_gids');

@@ -24,7 +24,7 @@ import { sendSharedObjects } from '../features/schema/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary/temporary-tables.ts';
 import { injectOnBehalf, onBehalf } from '../query/client-request.ts';
 import { awaitDecoder, mayBeLarge } from './decoder-backlog.ts';
-import { readCursors, readProbe, sendFullProbe } from './probe.ts';
+import { readCursors, readModes, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, rollBack, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
@@ -50,7 +50,7 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   const onFollower = result.type === 'written' && context.commits.isFollower ? context.commits.refusal() : undefined;
   if (onFollower !== undefined) return yield* refuse(context, style, onFollower);
   const cursors = result.type === 'written' ? undefined : readCursors(probe);
-  const cursorError = cursors && (yield* cursorRefusal(context, cursors));
+  const cursorError = cursors && (yield* cursorRefusal(context, cursors, readModes(probe).readOnly));
   if (cursorError !== undefined) return yield* refuse(context, style, cursorError);
   if (result.type === 'written') context.modes.writeProbed(result);
   if (result.type !== 'read-only' && result.type !== 'inconclusive') {

@@ -2,7 +2,7 @@ import { readAllocations, type SequenceAllocations } from '../../catalog/sequenc
 import { readSequenceUses } from '../../catalog/sequence-uses.ts';
 import type { SequenceUse } from '../../ports/schema.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
-import { CREATED_TEMPORARY_VIEW, END_AS_READ } from '../../catalog/sql/fragments.ts';
+import { CREATED_CALLING_OBJECT, END_AS_READ } from '../../catalog/sql/fragments.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -40,7 +40,7 @@ type Column =
   | 'finding'
   | 'synchronousCommit'
   | 'mayNotPrepare'
-  | 'createdTemporaryView'
+  | 'createdCallingObject'
   /** The result of multimaster.pending_cursors(). */
   | 'cursors'
   | 'isolation'
@@ -217,18 +217,17 @@ export function sendFullProbe(
     finding: `coalesce(${allocations ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
     synchronousCommit: setting('synchronous_commit'),
     mayNotPrepare: `multimaster.held_mark(${savepoints}) OPERATOR(pg_catalog.<>) ''`,
-    createdTemporaryView: CREATED_TEMPORARY_VIEW,
+    createdCallingObject: CREATED_CALLING_OBJECT,
     cursors: 'cursors',
     isolation: setting('transaction_isolation'),
-    wasReadOnly: chain ? 'was_read_only' : undefined,
+    wasReadOnly: 'was_read_only',
     deferrable: chain ? setting('transaction_deferrable') : undefined,
     positions: context.ddl.sequences === undefined ? undefined : 'multimaster.used_positions(NULL)',
     setReadOnly: SET_READ_ONLY,
     advisoryLocks: listsLocks ? `coalesce(${heldExpression()}, '')` : undefined,
   });
   // Read transaction_read_only in the FROM clause, before SET_READ_ONLY in the select list changes it.
-  const mode = chain ? `, ${setting('transaction_read_only')} AS was_read_only` : '';
-  const from = ` FROM multimaster.pending_cursors() AS cursors${mode}`;
+  const from = ` FROM multimaster.pending_cursors() AS cursors, ${setting('transaction_read_only')} AS was_read_only`;
   return Object.assign(context.inject(style, `${PROXY_MARK}SELECT ${columns.sql}${from}`), { columns });
 }
 
@@ -236,7 +235,7 @@ const FOLLOWER_COLUMNS = new SelectList<Column>({
   finding: 'CASE WHEN has_written THEN true END',
   synchronousCommit: undefined,
   mayNotPrepare: undefined,
-  createdTemporaryView: undefined,
+  createdCallingObject: undefined,
   cursors: 'cursors',
   isolation: setting('transaction_isolation'),
   wasReadOnly: setting('transaction_read_only'),
@@ -291,7 +290,7 @@ function readShort(context: Context, answer: string | null): ProbeResult {
 
 function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
   const { finding } = row;
-  if (row.createdTemporaryView === 't') context.backend.temporary.createdView();
+  if (row.createdCallingObject === 't') context.backend.temporary.createdCallingObject();
   const allocations = readAllocations(finding);
   if (allocations !== undefined) return { type: 'sequences', allocations };
   if (finding === SHARED_OBJECTS) return { type: 'shared-objects' };
@@ -312,16 +311,15 @@ function readFull(context: Context, row: NamedRow<Column>): ProbeResult {
 }
 
 /**
- * Returns the statements that declared the transaction's cursors WITH HOLD. COMMIT runs the queries of such cursors,
- * and a query that writes fails if the probe has made the transaction read-only. The probe lists the statements only
- * when it may have done so, and on a follower.
+ * Returns the statements that declared the transaction's cursors WITH HOLD, whose queries COMMIT runs. The probe lists
+ * them only if the transaction may commit on this node alone.
  */
 export function readCursors(probe: Probe): Buffer[] | undefined {
   const row = probe.columns?.read(probe.rows[0]);
   return row?.cursors?.split(',').map((hex) => Buffer.from(hex, 'hex'));
 }
 
-/** Returns the transaction's modes from the result of a probe that was sent for COMMIT AND CHAIN. */
+/** Returns the transaction's modes from a full probe. `deferrable` is known only for COMMIT AND CHAIN. */
 export function readModes(probe: Probe): Modes {
   const row = probe.columns?.read(probe.rows[0]);
   return {

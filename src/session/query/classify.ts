@@ -159,7 +159,8 @@ function refineByNames(state: ClassifyState, statement: Statement, text: Buffer)
   if (state.queriesMayLock === true && (kind.type === 'read' || (isPlainWrite(kind) && !kind.copyIn)))
     return { ...statement, kind: { type: 'locking', ...(mayCommit(kind) && { mayCommit: true }) } };
   const isCursor = holdsCursor(kind);
-  if (kind.type === 'local' && !isCursor && state.classifier.hasVolatileTypes === true && mayPrepare(statement, text))
+  const literalsMayWrite = state.classifier.hasVolatileTypes === true || state.readsMayWrite === true;
+  if (kind.type === 'local' && !isCursor && literalsMayWrite && mayPrepare(statement, text))
     return { ...statement, kind: { ...kind, mayWrite: true } };
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
   if (end - start > MAX_EXAMINED) return { ...statement, kind: POSSIBLE_WRITE };

@@ -67,15 +67,15 @@ function isForwardable(
       const registered = registerParse(context, bytes, start, end);
       if (registered === undefined) return false;
       segment.parses.push(registered.prepared);
-      return (
-        registered.replacement === undefined && !(context.classifier.hasVolatileTypes && mayWrite(registered.prepared))
-      );
+      const { prepared, replacement } = registered;
+      const literalsMayWrite = context.classifier.hasVolatileTypes || context.readsMayWrite;
+      return replacement === undefined && !(literalsMayWrite && mayWrite(context, prepared));
     }
     case Frontend.bind: {
       const names = readBind(bytes, start, end);
       const prepared = statements.find(names?.statement ?? '');
       statements.bind(names?.portal ?? '', prepared, bytes, start, end);
-      return !mayWrite(prepared);
+      return !mayWrite(context, prepared);
     }
     case Frontend.execute: {
       const prepared = statements.portal(readExecute(bytes, start, end));
@@ -95,8 +95,11 @@ function isForwardable(
 }
 
 /** Parse and Bind can call functions too. READ ONLY does not stop all their writes, so the probe must follow. */
-const mayWrite = ({ kind }: Prepared): boolean =>
-  kind.type !== 'read' && kind.type !== 'local' && needsTransaction(kind);
+function mayWrite(context: Context, prepared: Prepared): boolean {
+  const { kind } = prepared;
+  if (kind.type === 'read') return context.readsMayWrite || !isStillRead(context, prepared);
+  return kind.type !== 'local' && needsTransaction(kind);
+}
 
 /** Whether a prepared read is still a read. A function that it calls may have been replaced since it was prepared. */
 function isStillRead({ classifier: { unsafeSince } }: Context, prepared: Prepared): boolean {
@@ -109,7 +112,7 @@ function isPassable(context: Context, prepared: Prepared): boolean {
   const { kind } = prepared;
   switch (kind.type) {
     case 'read':
-      return !context.readsMayWrite && !context.readsSerializably && isStillRead(context, prepared);
+      return !context.readsSerializably && !mayWrite(context, prepared);
     case 'local':
       return !changesPrepared(kind.forgets) && kind.mayWrite === undefined;
     default:

@@ -11,7 +11,7 @@ RETURN pg_is_in_recovery_here() OR ({{is_client}} AND {{is_on_follower}}) IS TRU
 -- The probe of a follower (commit/probe.sql). A READ ONLY transaction can write, as with EXPLAIN ANALYZE CREATE TABLE
 -- AS, but not without a transaction ID. `cursors` has the format of pending_cursors().
 CREATE OR REPLACE FUNCTION multimaster.probe_follower(OUT has_written boolean, OUT cursors text)
-LANGUAGE plpgsql SECURITY DEFINER AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   has_written := pg_catalog.pg_current_xact_id_if_assigned_here() IS NOT NULL;
   cursors := ({{new_held_cursors}});

@@ -18,9 +18,22 @@
 -- Whether the backend has loaded postgres_fdw, which defines this setting.
 {{was_ever_set(postgres_fdw.application_name)}}
 
--- @export created_temporary_view
--- Whether the transaction has created a temporary view. The probe reports this to the session.
-(pg_catalog.current_setting('multimaster.made_view', true) OPERATOR(pg_catalog.=) 'on')
+-- @export created_calling_object
+-- Whether the transaction has created a temporary object through which a read may call a function without naming it.
+-- The probe reports this to the session.
+(pg_catalog.current_setting('multimaster.hides_calls', true) OPERATOR(pg_catalog.=) 'on')
+
+-- @define mark_calling_object
+-- For an event trigger whose statement concerns only temporary objects. The planner evaluates the immutable calls in a
+-- table's constraints, indexes and partition key.
+IF tg_tag ~ '^CREATE (VIEW|POLICY|STATISTICS|OPERATOR|CAST)|^ALTER POLICY|DOMAIN$' OR EXISTS (
+  SELECT FROM pg_event_trigger_ddl_commands() c, LATERAL (
+    SELECT c.classid, c.objid UNION ALL SELECT k.tableoid, k.oid FROM pg_constraint k WHERE k.conrelid = c.objid
+  ) o, LATERAL (SELECT * FROM pg_depend WHERE classid = o.classid AND objid = o.objid OFFSET 0) d
+  WHERE d.refclassid = 'pg_proc'::regclass AND (SELECT provolatile = 'i' FROM pg_proc WHERE oid = d.refobjid)
+) THEN
+  PERFORM set_config('multimaster.hides_calls', 'on', true);
+END IF;
 
 -- @define message_mark
 -- A rarely used catalog. A lock on it marks a transaction that has emitted a logical message. A lock suits this purpose

@@ -67,7 +67,7 @@ BEGIN
   -- The tests in this branch inspect the transaction's locks. They must run before the sequences are checked below,
   -- because reading a sequence adds a lock.
   IF {{may_be_unprepared}} THEN
-    IF {{created_temporary_view}} THEN RETURN NULL; END IF;
+    IF {{created_calling_object}} THEN RETURN NULL; END IF;
     IF multimaster.changes_only_temporary() THEN
       PERFORM {{end_as_read}};
       RETURN '';
@@ -118,7 +118,7 @@ BEGIN
   IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{needs_full_probe}}
     OR {{may_have_long_rows}} OR {{may_be_unprepared}}
   THEN
-    IF confined_to IS NULL AND {{may_become_read_only}} THEN
+    IF confined_to IS NULL AND {{may_end_as_read}} THEN
       IF multimaster.pending_cursors() IS NOT NULL THEN RETURN NULL; END IF;
     END IF;
     RETURN multimaster.written(gid, looks_after_sequences) OPERATOR(pg_catalog.||) coalesce(positions, '');

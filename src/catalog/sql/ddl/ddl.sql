@@ -277,7 +277,7 @@ BEGIN
     IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'ALTER TABLE', 'CREATE INDEX') THEN
       {{mark_unattributed_changes}}
     END IF;
-    IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
+    {{mark_calling_object}}
     IF EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c
         LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid

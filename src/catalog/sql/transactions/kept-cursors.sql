@@ -5,12 +5,12 @@
 -- @install
 
 -- Returns the DECLARE statements of this transaction's cursors WITH HOLD, hex-encoded and separated by commas. COMMIT
--- runs the queries of such cursors. That matters only if the probe may first make the transaction read-only, because
--- the queries then cannot write. For any other transaction the result is null.
+-- runs the queries of such cursors. That matters only if the transaction may commit on this node alone. For any other
+-- transaction the result is null.
 CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
 LANGUAGE plpgsql AS $function$
 BEGIN
-  IF NOT ({{may_become_read_only}}) THEN RETURN NULL; END IF;
+  IF NOT ({{may_end_as_read}}) THEN RETURN NULL; END IF;
   RETURN ({{new_held_cursors}});
 END
 $function$;
@@ -92,8 +92,6 @@ FROM pg_catalog.pg_cursor() c
 WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
   AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp_here())
 
--- @define may_become_read_only
--- Whether the probe might switch the transaction to read-only. The probe does that if the transaction wrote nothing, or
--- wrote only to temporary objects.
+-- @define may_end_as_read
+-- Whether the transaction may have written nothing, or only to temporary objects.
 (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{has_had_temporary}})
-  AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'

@@ -8,10 +8,10 @@ export class TemporaryState {
   any = false;
   readonly names = new TemporaryNames();
   /**
-   * True if the session has created a temporary view. The statement classifier, which all sessions share, does not know
-   * which functions such a view calls.
+   * True if the session has created a temporary view, domain or other object through which a read may call functions.
+   * The statement classifier, which all sessions share, does not know such objects.
    */
-  hasViews = false;
+  hidesCalls = false;
   /** True if the session has created a temporary object that may take advisory locks. */
   definesLocks = false;
   /** True if the use of a temporary object may lock rows or tables. The schema model omits the object. */
@@ -34,8 +34,8 @@ export class TemporaryState {
     this.isChanged = isChanged;
   }
 
-  createdView(): void {
-    this.hasViews = true;
+  createdCallingObject(): void {
+    this.hidesCalls = true;
   }
 
   definedLockingObject(): void {

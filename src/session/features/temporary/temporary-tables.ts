@@ -96,7 +96,7 @@ export function* recordSessionEffects(
   if (kind.listens === true) context.transaction.mark('listens');
   if (kind.temporary === undefined) return;
   temporary.any = true;
-  temporary.hasViews ||= kind.temporary.isView === true;
+  temporary.hidesCalls ||= kind.temporary.isView === true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;
   if (kind.temporary.table !== undefined) temporary.names.add(kind.temporary.table);
   else recordTemporaryDdl(context, context.decode(sql, 0, sql.length));
@@ -131,7 +131,7 @@ export function* concernsTemporary(context: BaseContext, style: Style, text: Cli
   );
   yield* answered(query);
   const concerns = query.rows.at(0)?.at(0) === 't';
-  context.backend.temporary.hasViews ||= concerns && VIEW.finds(text.bytes);
+  context.backend.temporary.hidesCalls ||= concerns && VIEW.finds(text.bytes);
   if (concerns) recordTemporaryDdl(context, sql);
   return concerns;
 }
