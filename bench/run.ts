@@ -19,6 +19,7 @@ import { loading, LOADING_NAMES } from './loading.ts';
 import { locks } from './locks.ts';
 import { migrate } from './migrate.ts';
 import type { MigrateOptions } from './migrate.ts';
+import { operations, type OperationsOptions } from './operations/operations.ts';
 import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
 import type { PairOptions, PoolerOptions } from './pooler.ts';
@@ -178,6 +179,21 @@ function loadingCommand(): Command {
       if (flags.build) build();
       const works = names.map((name) => oneOf(LOADING_NAMES, name));
       await loading({ ...flags, works: works.length > 0 ? works : LOADING_NAMES });
+    });
+}
+
+function operationsCommand(): Command {
+  return common(new Command('operations'))
+    .description('seventy ordinary tasks of one client, on plain PostgreSQL and on the cluster in turn')
+    .argument('[pattern]', 'a regular expression that selects them by name', '')
+    .option('--size <n>', 'multiply the amounts of data by this', integer, 1)
+    .option('--repeats <n>', 'runs of each; the median counts', integer, 3)
+    .option('--extended', 'use the extended query protocol')
+    .option('--router', 'connect through a router')
+    .option('--versus <checkout>', 'also on a cluster of another commit, installed and built')
+    .action(async (pattern: string, flags: Omit<OperationsOptions, 'pattern'> & CommonFlags) => {
+      if (flags.build) build();
+      await operations({ ...flags, pattern: new RegExp(pattern) });
     });
 }
 
@@ -419,6 +435,7 @@ const program = new Command('bench')
   .addCommand(loadingCommand())
   .addCommand(locksCommand())
   .addCommand(migrateCommand())
+  .addCommand(operationsCommand())
   .addCommand(poolerCommand())
   .addCommand(routerCommand())
   .addCommand(profileCommand())

@@ -27,6 +27,7 @@ export interface Target {
   readonly name: 'plain' | 'standbys' | 'cluster';
   /** The client port of each node. */
   readonly ports: readonly number[];
+  readonly routerPort?: number | undefined;
   /** The process IDs of the postmasters and of the proxies. */
   readonly postgres: readonly number[];
   readonly proxies: readonly number[];
@@ -50,6 +51,7 @@ export interface TargetOptions {
   readonly main?: string;
   /** True if the nodes connect through relays, which can delay their traffic. */
   readonly relays?: boolean;
+  readonly router?: boolean | undefined;
   /** Delays the traffic between the nodes. `env` must preload its library. */
   readonly network?: SlowNetwork | undefined;
 }
@@ -92,7 +94,7 @@ export async function startPlain({
 
 /** Starts a cluster. The proxies run the build, as they do for users. */
 export async function startProxies(options: TargetOptions): Promise<ClusterTarget> {
-  const { nodes, followers = 0, postgresBin, env, settings, main = MAIN, relays = false } = options;
+  const { nodes, followers = 0, postgresBin, env, settings, main = MAIN, relays = false, router = false } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
   const firstPort = await freeFirstPort(nodes + followers);
@@ -105,6 +107,7 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
     firstPort,
     postgresBin,
     relays,
+    router,
     env,
     settings,
     main,
@@ -130,6 +133,7 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
   return {
     name: 'cluster',
     ports: all.map((node) => Number(new URL(node.uri).port)),
+    routerPort: router ? Number(new URL((await cluster.status()).router!.uri).port) : undefined,
     postgres: all.map((node) => running(node.pids.postgres)),
     proxies: all.map((node) => running(node.pids.proxy)),
     servers: all.map((node) => node.postgresUri),
