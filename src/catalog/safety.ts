@@ -10,6 +10,7 @@ import type { Definitions, FunctionDefinition, FunctionSummary } from './model/o
 import { FIRST_USER_OID, OidQuery } from './model/query.ts';
 import type { RelationDefinition } from './model/relations.ts';
 import { findReadOnlyWriters } from './read-only-writers.ts';
+import { readingTest } from './reading-functions.ts';
 import { DEFERRED_TEMPORARY_TRIGGERS, ROW_EXPRESSIONS } from './sql/fragments.ts';
 import { isUnsafeBuiltin, READS_POSITION } from './unsafe-functions.ts';
 import type { SequenceNames } from '../sql/sequences/last-value.ts';
@@ -26,7 +27,7 @@ import type { SchemaEffects } from '../sql/session-effects.ts';
  * proxy does not know how a session resolves it.
  */
 export interface FunctionSafety {
-  /** User-defined functions with an overload that is volatile, or whose body names an unsafe function. */
+  /** User-defined functions with an overload that may write, or whose body names an unsafe function. */
   readonly volatileNames: ReadonlySet<string>;
   /** User-defined operators that are implemented by a function of `volatileNames` or by an unsafe built-in. */
   readonly volatileOperators: ReadonlySet<string>;
@@ -76,11 +77,9 @@ export async function listSafetyRelations(client: ClientBase): Promise<number[]>
  */
 export async function analyzeSafety(client: ClientBase, definitions: Definitions): Promise<FunctionSafety> {
   const relations = [...definitions.relations].filter(([, relation]) => affectsSafety(relation));
-  const calls = await readCalls(definitions);
-  const writers = await findReadOnlyWriters(
-    definitions,
-    relations.map(([, relation]) => relation),
-  );
+  const listed = relations.map(([, relation]) => relation);
+  const calls = await readCalls(definitions, readingTest(definitions, listed));
+  const writers = await findReadOnlyWriters(definitions, listed);
   const users = await ObjectUsers.of(definitions, relations);
   const writingFunctions = [...definitions.functions.values()].flatMap(({ name }) => (writers.has(name) ? name : []));
   const volatileNames = await calls.graph.reaching([...calls.unsafe, ...writingFunctions]);
@@ -143,14 +142,18 @@ interface Calls {
  * makes only the function's own statements read-only. A function is therefore also unsafe if its body names an unsafe
  * function or uses EXECUTE. An aggregate is unsafe if one of its user-defined support functions is volatile.
  */
-async function readCalls(definitions: Definitions): Promise<Calls> {
+async function readCalls(
+  definitions: Definitions,
+  onlyReads: (routine: FunctionDefinition) => boolean,
+): Promise<Calls> {
   const { functions } = definitions;
   const calls: Calls = { graph: new DependencyGraph(), unsafe: [], locking: [], migrating: [] };
   const analyzed = [...functions.values()].filter(isUserDefined);
   const names = new Set(analyzed.map(({ name }) => name));
   const nameOf = (oid: number): string => functionOf(definitions, oid)?.name ?? '';
   await forEachPaced(analyzed, (routine) => {
-    const { name, support, mayWrite } = routine;
+    const { name, support } = routine;
+    const mayWrite = routine.mayWrite && !onlyReads(routine);
     if (support.length > 0 ? support.some((oid) => functions.get(oid)?.isVolatile) : mayWrite) calls.unsafe.push(name);
     // A function in the language `internal` can be another name for an advisory lock function.
     if (routine.facts.mentionsLocks) calls.locking.push(name);
