@@ -30,7 +30,8 @@ import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { endsInQuery } from './client-request.ts';
 import { examineCall, runCall } from '../features/transactions/call.ts';
 import { commitImplicit } from '../commit/explicit.ts';
-import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
+import { rollBack, takeOwnFailure, type CommitError } from '../commit/rollback.ts';
+import { endIfSkipped } from '../features/schema/skipped.ts';
 import { exclusive } from '../features/schema/exclusive.ts';
 import { statementWords } from './effects.ts';
 import { failTransaction } from './fail.ts';
@@ -131,7 +132,7 @@ export class Script {
       const [text, offset] = [this.#sqlToRun(part), this.#offsetOf(part)];
       yield* exclusive(context, { text, kind, offset, locks, source, request: this.#request });
     } else if (!(yield* this.#committingCall())) {
-      yield* this.#each();
+      yield* this.#each(isBlockOpen);
     }
     context.sendReady();
   }
@@ -169,7 +170,7 @@ export class Script {
     );
   }
 
-  *#each(): Coroutine {
+  *#each(isBlockOpen: boolean): Coroutine {
     for (const [at, part] of this.#parts.entries()) {
       this.#at = at;
       this.#last?.release();
@@ -177,10 +178,17 @@ export class Script {
       yield* this.#part(part);
       if (!(yield* this.#awaitReplies())) break;
     }
-    yield* this.#end();
+    yield* this.#end(isBlockOpen);
   }
 
-  *#end(): Coroutine {
+  #commitImplicit(): Coroutine<CommitError> {
+    const context = this.#context;
+    context.router?.willReply(this.#last?.buffered ?? []);
+    context.transaction.endedBy = this.#request;
+    return commitImplicit(context, 'simple');
+  }
+
+  *#end(isBlockOpen: boolean): Coroutine {
     const context = this.#context;
     if (this.#block.state !== 'implicit') {
       yield* reconcileLocks(context, 'simple');
@@ -192,9 +200,8 @@ export class Script {
       yield* reconcileLocks(context, 'simple');
       return;
     }
-    context.router?.willReply(this.#last?.buffered ?? []);
-    context.transaction.endedBy = this.#request;
-    const error = yield* commitImplicit(context, 'simple');
+    const isSkipped = !isBlockOpen && (yield* endIfSkipped(context, this.#parts.length));
+    const error = isSkipped ? undefined : yield* this.#commitImplicit();
     yield* reconcileLocks(context, 'simple');
     if (error === undefined) this.#last?.release();
     else context.client.push(error);

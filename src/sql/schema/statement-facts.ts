@@ -20,6 +20,8 @@ export interface StatementFacts {
   readonly createsInPath: boolean;
   readonly callsTemporary: boolean;
   readonly renamesWithoutLock: boolean;
+  /** Whether the text has IF EXISTS or IF NOT EXISTS. */
+  readonly isConditional: boolean;
   /** Whether the statement may run the script of an extension. */
   readonly mayRunScript: boolean;
   /** The results of `readyForBounds` for each of its routines. */
@@ -49,6 +51,7 @@ export function factsOf(statement: string): StatementFacts {
     createsInPath: only !== undefined && createsInPath(only),
     callsTemporary: /pg_temp/i.test(statement) && callsTemporary(only?.node),
     renamesWithoutLock: renamesWithoutLock(only),
+    isConditional: /\bif\s+(?:not\s+)?exists\b/i.test(statement),
     mayRunScript: RUNS_SCRIPT.test(statement),
     boundsPositions: readyForBounds(statement, 'position_for_bounds'),
     boundsPreparations: readyForBounds(statement),

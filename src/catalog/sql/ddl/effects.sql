@@ -9,6 +9,7 @@
 -- - multimaster.effects_so_far (sealed): the facts and drops of each statement in progress. Statements can nest, so the
 --   key is the length of the call stack.
 -- - multimaster.effects: the effects of the statement that ended last. In a replay, that is the outermost one.
+-- - multimaster.no_effect: whether the last announced statement, and any code that it ran, has changed nothing.
 
 -- @install
 
@@ -85,12 +86,16 @@ CREATE OR REPLACE FUNCTION multimaster.finish_effects(effects jsonb) RETURNS jso
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   announced jsonb := nullif(multimaster.get_sealed('announced', transaction_timestamp()), '');
+  wrote_nothing boolean;
+  has_no_effect boolean := false;
 BEGIN
   IF announced IS NULL THEN RETURN NULL; END IF;
-  PERFORM multimaster.set_sealed('announced', transaction_timestamp(), '');
+  IF announced ? 'writes' THEN wrote_nothing := (announced -> 'writes')::numeric = {{catalog_writes}}; END IF;
+  IF wrote_nothing THEN has_no_effect := NOT {{may_have_written_rows}}; END IF;
+  PERFORM multimaster.set_sealed('announced', transaction_timestamp(), ''),
+    set_config('multimaster.no_effect', has_no_effect::text, true);
   RETURN coalesce(effects, '{}') || jsonb_strip_nulls(jsonb_build_object(
-    'version', {{major_version}}, 'ordinal', announced -> 'ordinal',
-    'wroteNothing', CASE WHEN announced ? 'writes' THEN (announced -> 'writes')::numeric = {{catalog_writes}} END,
+    'version', {{major_version}}, 'ordinal', announced -> 'ordinal', 'wroteNothing', wrote_nothing,
     'unreported', multimaster.unreported_effects(announced -> 'taken')));
 END
 $function$;
@@ -187,6 +192,11 @@ nullif(current_setting('multimaster.effects', true), '')::jsonb
 -- @define catalog_writes
 -- PostgreSQL's count of the rows that the backend has changed in catalogs, or null if it does not count.
 (SELECT sum({{changedRows(c)}}) FROM unnest({{PROBED_CATALOGS}}) c WHERE current_setting('track_counts') = 'on')
+
+-- @define may_have_written_rows
+-- Whether a function has changed a table or sequence, or sent a notification.
+EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND (l.relation >= 16384 AND l.mode = 'RowExclusiveLock'
+  OR l.relation = '{{message_mark}}'::regclass AND l.mode = '{{notification_mode}}'))
 
 -- @define major_version
 current_setting('server_version_num')::integer / 10000

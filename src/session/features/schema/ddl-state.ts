@@ -12,6 +12,7 @@ export class SchemaChanges {
   hasStoppedWaiting = false;
   #changedAt: number | undefined;
   #count = 0;
+  #skipped = 0;
   #newTables: NewTables | undefined;
   #changesDefinitions = false;
   #renames = false;
@@ -70,6 +71,15 @@ export class SchemaChanges {
     this.#isLastExplained = EXPLAIN.test(statement);
     this.#changedAt ??= performance.now();
     return ++this.#count;
+  }
+
+  /** The number of statements that PostgreSQL has skipped because of IF EXISTS or IF NOT EXISTS. */
+  get skipped(): number {
+    return this.#skipped;
+  }
+
+  wasSkipped(): void {
+    this.#skipped += 1;
   }
 
   get newTables(): NewTables {

@@ -286,6 +286,7 @@ const END = new SelectList({
   flushStatistics: 'pg_catalog.pg_stat_force_next_flush()',
   clearToken: `pg_catalog.set_config('multimaster.ddl', '', true)`,
   endEffects: 'multimaster.end_effects()',
+  noEffect: `pg_catalog.current_setting('multimaster.no_effect', true)`,
   emitEnd: `multimaster.emit_message('pgmm:end', '')`,
   restoreTriggers:
     `CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' ` +
@@ -318,6 +319,7 @@ function* endDdl(context: DdlContext, style: Style): Coroutine<Buffer | undefine
   context.transaction.schema.sharedObjectsSent(ended.sharedRows ?? undefined);
   let failed = settled?.failed ?? verifiers?.failed ?? query.failed;
   if (running !== undefined) recordNewTable(context, running.statement);
+  if (ended.noEffect === 'true' && running?.facts.isConditional === true) context.transaction.schema.wasSkipped();
   const changedRoles = running !== undefined && running.roleRows !== ended.roleRows;
   if (changedRoles)
     failed ??= yield* (running.facts.replaysRoleChanges ? recordSentRoles : sendSharedObjects)(context, style);

@@ -13,6 +13,7 @@ import type { CommitError } from '../../commit/rollback.ts';
 import { runDdl } from './ddl.ts';
 import { sequencesFor } from '../sequences/turns.ts';
 import { leaseFor } from '../lease/lease.ts';
+import { endIfSkipped } from './skipped.ts';
 import { awaitTables } from './migrations.ts';
 import { retry } from '../../query/retry.ts';
 import { readLockTimeout } from '../../wait.ts';
@@ -122,6 +123,10 @@ function* runAsWrite(
 }
 
 function* commit(context: Context, segment: ClientSegment): Coroutine<Attempt> {
+  if (yield* endIfSkipped(context, 1)) {
+    segment.release();
+    return { done: true };
+  }
   context.router?.willReply(segment.buffered);
   const error = yield* commitTransaction(context, 'simple', sendProbe(context, 'simple'));
   if (error !== undefined && readSqlState(error) === '40001') return { done: false, lost: error };
