@@ -321,6 +321,7 @@ function sysbenchCommand(): Command {
   return common(new Command('sysbench'))
     .description('sysbench on one server, on synchronous standbys and on the cluster in turn')
     .option('--galera', 'also on MariaDB, alone and with Galera (needs mariadb-server, galera-4 and rsync)')
+    .option('--pgpool', 'also on pgpool-II in snapshot isolation mode (needs pgpool2)')
     .option('--latency <ms>', 'add this to each flush, and to each round trip between nodes (needs cc)', integer)
     .option('--versus <checkout>', 'also on a cluster of another commit, installed and built')
     .option('--seconds <n>', 'length of one run', integer, 3)

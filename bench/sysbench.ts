@@ -6,6 +6,7 @@ import { startMariaDb, type MariaDb } from './galera.ts';
 import { Interrupts } from './interrupts.ts';
 import { median } from './latency.ts';
 import { BenchError } from './pgbench.ts';
+import { startPgpool } from './pgpool.ts';
 import { aligned } from './report.ts';
 import { SlowNetwork } from './slow-network.ts';
 import { startStandbys } from './standbys.ts';
@@ -17,6 +18,7 @@ export interface SysbenchOptions {
   readonly repeats: number;
   readonly warmUp: number;
   readonly galera?: true;
+  readonly pgpool?: true;
   /** The milliseconds that are added to each flush, and to each round trip between nodes. */
   readonly latency?: number;
   /** A directory with another commit of this project, installed and built. */
@@ -88,13 +90,17 @@ export async function sysbench(options: SysbenchOptions): Promise<void> {
   }
 }
 
-async function* startSystems(target: TargetOptions, { galera, versus }: SysbenchOptions): AsyncGenerator<System> {
+async function* startSystems(
+  target: TargetOptions,
+  { galera, pgpool, versus }: SysbenchOptions,
+): AsyncGenerator<System> {
   const baseline = postgres('PostgreSQL', await startPlain(target));
   yield baseline;
   yield { ...postgres('standbys', await startStandbys(target)), baseline };
   yield { ...postgres('cluster', await startProxies(target)), baseline };
   if (versus !== undefined)
     yield { ...postgres('other', await startProxies({ ...target, main: resolve(versus, 'dist/main.js') })), baseline };
+  if (pgpool === true) yield { ...postgres('pgpool-II', await startPgpool(target)), baseline };
   if (galera !== true) return;
   const single = mariaDb('MariaDB', await startMariaDb({ ...target, nodes: 1 }));
   yield single;
@@ -111,7 +117,7 @@ function describe(rates: readonly number[], baseline: readonly number[] | undefi
   return baseline === undefined ? rate : `${rate} (${median(rates.map((one, at) => one / baseline[at])).toFixed(2)})`;
 }
 
-function postgres(name: string, target: Target): System {
+function postgres(name: string, target: Pick<Target, 'ports' | 'proxies' | 'stop'>): System {
   const connection = ['--db-driver=pgsql', '--pgsql-host=127.0.0.1', `--pgsql-port=${target.ports[0]}`];
   connection.push('--pgsql-user=postgres', '--pgsql-db=postgres');
   return { name, connection, hasProxies: target.proxies.length > 0, stop: () => target.stop() };
