@@ -36,7 +36,7 @@ export async function operations(options: OperationsOptions): Promise<void> {
   const interrupts = new Interrupts();
   const targets: Target[] = [];
   try {
-    targets.push(await startPlain(options), await startProxies({ nodes: 3, postgresBin, router }));
+    targets.push(await startPlain({ postgresBin }), await startProxies({ nodes: 3, postgresBin, router }));
     if (versus !== undefined)
       targets.push(await startProxies({ nodes: 3, postgresBin, router, main: resolve(versus, 'dist/main.js') }));
     for (const { title, chosen } of groups) {
