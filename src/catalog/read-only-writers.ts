@@ -11,6 +11,9 @@ import { functionOf, isUserDefined, type Definitions } from './model/objects.ts'
 import { OidQuery } from './model/query.ts';
 import type { RelationDefinition } from './model/relations.ts';
 
+/** The dynamic SQL of this extension runs no EXPLAIN. One of its functions is an implicit cast. */
+const POSTGIS_TOPOLOGY = 'topology';
+
 /**
  * Returns `ReadOnlyWriters.names`. `relations` must include the views and the tables with policies. An object counts as
  * used if a body contains its name. The body of a function in C is unknown.
@@ -29,14 +32,15 @@ export async function findReadOnlyWriters(
   ];
   const graph = new DependencyGraph<string>();
   const direct: string[] = [];
-  const add = (name: string, used: readonly string[], words: readonly string[] = []): void => {
-    if (used.some(isReadOnlyWrite) || words.some(showsReadOnlyWrite)) direct.push(name);
+  const add = (name: string, used: readonly string[], words: readonly string[] = [], mayExplain = false): void => {
+    if (used.some(isReadOnlyWrite) || words.some((word) => showsReadOnlyWrite(word, mayExplain))) direct.push(name);
     for (const one of [...used, ...words]) if (names.has(one)) graph.add(name, one);
   };
   await forEachPaced(read, ({ name, onRead }) => add(name, namesIn(onRead)));
-  await forEachPaced(functions, ({ name, body, defaults, support, isCompiled, facts }) =>
-    add(name, [...namesIn(body), ...namesIn(defaults), ...support.map(nameOf)], isCompiled ? [] : facts.words),
-  );
+  await forEachPaced(functions, ({ name, schema, body, defaults, support, isCompiled, isVolatile, facts }) => {
+    const used = [...namesIn(body), ...namesIn(defaults), ...support.map(nameOf)];
+    add(name, used, isCompiled ? [] : facts.words, isVolatile && schema !== POSTGIS_TOPOLOGY);
+  });
   return await graph.reaching(direct);
 }
 
@@ -80,6 +84,6 @@ async function isCalledByReads(
   { names }: ReadOnlyWriters,
 ): Promise<boolean> {
   if (names.size === 0) return false;
-  const oids = [...functions].filter(([, { name }]) => names.has(name)).map(([oid]) => oid);
+  const oids = [...functions].filter(([, { name, isCompiled }]) => names.has(name) && !isCompiled).map(([oid]) => oid);
   return (await CALLED_BY_READS.run(client, oids)).length > 0;
 }

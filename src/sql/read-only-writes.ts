@@ -21,8 +21,12 @@ export const isReadOnlyWrite = (name: string): boolean => BUILT_IN.has(name);
 /** EXPLAIN ANALYZE can run CREATE TABLE AS, and so can the dynamic SQL of each procedural language. */
 const IN_BODY = /^(?:explain|execute|plpy|spi_\w+)$/;
 
-/** Whether a routine with this word in its body may write in a READ ONLY transaction. */
-export const showsReadOnlyWrite = (word: string): boolean => isReadOnlyWrite(word) || IN_BODY.test(word);
+/**
+ * Whether a routine with this word in its body may write in a READ ONLY transaction. Only a VOLATILE routine can run
+ * EXPLAIN itself.
+ */
+export const showsReadOnlyWrite = (word: string, isVolatile: boolean): boolean =>
+  isReadOnlyWrite(word) || (isVolatile && IN_BODY.test(word));
 
 /** The objects of a database that may write in a READ ONLY transaction (catalog/read-only-writers.ts). */
 export interface ReadOnlyWriters {
@@ -39,6 +43,10 @@ export function mayWriteReadOnly(sql: string, { names, areImplicit }: ReadOnlyWr
   if (areImplicit || /\bu&"|\bpg_temp/i.test(sql)) return true;
   const hasOtherSpellings = names.values().some((name) => !hasOneSpelling(name));
   return tokensOf(sql).some(
-    (token) => isReadOnlyWrite(token) || names.has(token) || (hasOtherSpellings && !hasOneSpelling(token)),
+    (token) =>
+      token === 'explain' ||
+      isReadOnlyWrite(token) ||
+      names.has(token) ||
+      (hasOtherSpellings && !hasOneSpelling(token)),
   );
 }
