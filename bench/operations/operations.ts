@@ -83,7 +83,8 @@ function table(title: string, results: ReadonlyMap<string, Rounds>, hasOther: bo
 async function time(target: Target, operation: Operation, { extended }: OperationsOptions): Promise<number> {
   const settings = encodeURIComponent(`-c search_path=${SCHEMA} -c client_min_messages=error`);
   const uri = `postgresql://postgres@127.0.0.1:${target.routerPort ?? target.ports[0]}/postgres?options=${settings}`;
-  const client = new pg.Client(uri);
+  // The running or next query reports a lost connection.
+  const client = new pg.Client(uri).on('error', () => undefined);
   const mode = extended && { queryMode: 'extended' };
   const session: Session = {
     uri,
