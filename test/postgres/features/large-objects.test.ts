@@ -202,6 +202,28 @@ describe('large objects', () => {
     expect(await objects(servers[1])).toEqual(await objects(servers[0]));
   });
 
+  it('are replayed without reading their earlier pages', async () => {
+    const replay = (batch: number) =>
+      servers[1].query(
+        `SELECT multimaster.replay_large_object(jsonb_build_object('object', 1490, 'pages', jsonb_agg(ARRAY[page, 1])),
+          convert_to(repeat('x', 100), 'UTF8')) FROM generate_series(100 * $1, 100 * $1 + 99) page`,
+        [batch],
+      );
+    const read = `SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int AS rows FROM pg_class
+      WHERE relname IN ('pg_largeobject', 'pg_largeobject_loid_pn_index')`;
+    const rowsRead = async () => (await servers[1].query<{ rows: number }>(read)).rows[0].rows;
+    // The planner then expects an object to have one page.
+    await nodes[0].query(`SELECT count(lo_from_bytea(0, 'a')) FROM generate_series(1, 1000)`);
+    await servers[1].query('ANALYZE pg_largeobject');
+    await servers[1].query('BEGIN; SELECT lo_create(1490)');
+    const before = await rowsRead();
+    for (let batch = 0; batch < 20; batch++) await replay(batch);
+    const rows = (await rowsRead()) - before;
+    const { rowCount } = await servers[1].query('SELECT FROM pg_largeobject WHERE loid = 1490');
+    await servers[1].query('ROLLBACK');
+    expect([rowCount, rows]).toEqual([2000, 0]);
+  });
+
   it('reach a node that was absent', async () => {
     await cluster.dev('kill', '3', 'proxy');
     await nodes[0].query(`SELECT lo_from_bytea(1500, 'while it was away')`);

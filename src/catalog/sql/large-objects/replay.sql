@@ -4,7 +4,7 @@
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content bytea) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   object oid := (change ->> 'object')::oid;
   is_marked boolean;
@@ -41,7 +41,9 @@ BEGIN
       SELECT p.pageno, substr(content, (sum(p.length) OVER (ORDER BY p.pageno) - p.length)::int + 1, p.length) AS data
       FROM (SELECT (e ->> 0)::int, (e ->> 1)::int FROM jsonb_array_elements(change -> 'pages') e) p (pageno, length)
     ), present AS (
-      UPDATE pg_largeobject o SET data = page.data FROM page WHERE o.loid = object AND o.pageno = page.pageno
+      -- Without the array, the planner can join all pages of the object, of which it expects few.
+      UPDATE pg_largeobject o SET data = page.data FROM page
+      WHERE o.loid = object AND o.pageno = ANY (ARRAY(SELECT pageno FROM page)) AND o.pageno = page.pageno
       RETURNING o.pageno
     )
     INSERT INTO pg_largeobject (loid, pageno, data) SELECT object, page.pageno, page.data FROM page
