@@ -22,6 +22,6 @@ it('prints what the README shows, and keeps running', async () => {
 
 it('is refused with fewer than three nodes', async () => {
   const cluster = await demonstrate({ nodes: 1, stub: true });
-  expect(cluster.output).toContain('--demo needs three nodes with data, but there are 1');
+  expect(cluster.output).toContain('--demo needs three nodes that accept writes, but there are 1');
   expect(await cluster.end()).toBe(1);
 });
