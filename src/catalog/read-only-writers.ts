@@ -3,48 +3,34 @@
 // cursor WITH HOLD, whose query runs after the probe.
 
 import type { ClientBase } from 'pg';
-import { forEachPaced } from '../runtime/pace.ts';
 import { isReadOnlyWrite, showsReadOnlyWrite, type ReadOnlyWriters } from '../sql/read-only-writes.ts';
-import { DependencyGraph } from './model/dependency-graph.ts';
-import type { Expression } from './model/expression.ts';
-import { functionOf, isUserDefined, type Definitions } from './model/objects.ts';
+import type { NameGraph } from './model/name-graph.ts';
+import { functionOf, type Definitions } from './model/objects.ts';
 import { OidQuery } from './model/query.ts';
-import type { RelationDefinition } from './model/relations.ts';
-
-/** The dynamic SQL of this extension runs no EXPLAIN. One of its functions is an implicit cast. */
-const POSTGIS_TOPOLOGY = 'topology';
-
-/**
- * Returns `ReadOnlyWriters.names`. `relations` must include the views and the tables with policies. An object counts as
- * used if a body contains its name. The body of a function in C is unknown.
- */
-export async function findReadOnlyWriters(
-  definitions: Definitions,
-  relations: readonly RelationDefinition[],
-): Promise<Set<string>> {
-  const functions = [...definitions.functions.values()].filter(isUserDefined);
-  const read = relations.filter(({ kind, onRead }) => kind !== 'm' && onRead !== undefined);
-  const names = new Set([...functions, ...read].map(({ name }) => name));
-  const nameOf = (oid: number): string => functionOf(definitions, oid)?.name ?? '';
-  const namesIn = (expression: Expression | undefined): string[] => [
-    ...(expression?.functions.map(nameOf) ?? []),
-    ...(expression?.relations.map((oid) => definitions.relations.get(oid)?.name ?? '') ?? []),
-  ];
-  const graph = new DependencyGraph<string>();
-  const direct: string[] = [];
-  const add = (name: string, used: readonly string[], words: readonly string[] = [], mayExplain = false): void => {
-    if (used.some(isReadOnlyWrite) || words.some((word) => showsReadOnlyWrite(word, mayExplain))) direct.push(name);
-    for (const one of [...used, ...words]) if (names.has(one)) graph.add(name, one);
-  };
-  await forEachPaced(read, ({ name, onRead }) => add(name, namesIn(onRead)));
-  await forEachPaced(functions, ({ name, schema, body, defaults, support, isCompiled, isVolatile, facts }) => {
-    const used = [...namesIn(body), ...namesIn(defaults), ...support.map(nameOf)];
-    add(name, used, isCompiled ? [] : facts.words, isVolatile && schema !== POSTGIS_TOPOLOGY);
-  });
-  return await graph.reaching(direct);
-}
 
 const classOf = (catalog: string): string => `'pg_catalog.${catalog}'::pg_catalog.regclass`;
+
+/** The dynamic SQL of this extension runs no EXPLAIN. One of its functions is an implicit cast named `geometry`. */
+const OF_POSTGIS_TOPOLOGY = new OidQuery<{ oid: number }>(
+  'of postgis_topology',
+  `SELECT d.objid AS oid FROM pg_catalog.pg_extension e JOIN pg_catalog.pg_depend d
+    ON d.refclassid = ${classOf('pg_extension')} AND d.refobjid = e.oid AND d.deptype = 'e'
+  WHERE e.extname = 'postgis_topology' AND d.classid = ${classOf('pg_proc')} AND d.objid = ANY ($1)`,
+);
+
+/** Returns the functions and relations that may write in a READ ONLY transaction. The body of a C function is unknown. */
+export async function findReadOnlyWriters(
+  client: ClientBase,
+  { functions }: Definitions,
+  graph: NameGraph,
+): ReturnType<NameGraph['reaching']> {
+  const candidates = [...functions].filter(([, { schema }]) => schema === 'topology').map(([oid]) => oid);
+  const trusted = new Set((await OF_POSTGIS_TOPOLOGY.run(client, candidates)).map(({ oid }) => functions.get(oid)));
+  return await graph.reaching(
+    ({ routine, words }) =>
+      !trusted.has(routine) && (words.some(showsReadOnlyWrite) || /\bu&"/i.test(routine?.source ?? '')),
+  );
+}
 
 /**
  * Returns a row if a read can call one of the given functions without naming it. The planner evaluates the immutable

@@ -1,10 +1,11 @@
 import type { ClientBase } from 'pg';
 import { forEachPaced } from '../runtime/pace.ts';
-import { mentionsLocks, wordsOf, type HiddenLocks } from '../sql/advisory-locks/advisory.ts';
+import { mentionsLocks, type HiddenLocks } from '../sql/advisory-locks/advisory.ts';
 import { migrates, type Routine } from '../sql/schema/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { DependencyGraph } from './model/dependency-graph.ts';
 import type { Expression } from './model/expression.ts';
+import { NameGraph, type Caller } from './model/name-graph.ts';
 import { functionOf, isUserDefined } from './model/objects.ts';
 import type { Definitions, FunctionDefinition, FunctionSummary } from './model/objects.ts';
 import { FIRST_USER_OID, OidQuery } from './model/query.ts';
@@ -77,12 +78,13 @@ export async function listSafetyRelations(client: ClientBase): Promise<number[]>
  */
 export async function analyzeSafety(client: ClientBase, definitions: Definitions): Promise<FunctionSafety> {
   const relations = [...definitions.relations].filter(([, relation]) => affectsSafety(relation));
-  const listed = relations.map(([, relation]) => relation);
-  const calls = await readCalls(definitions, readingTest(definitions, listed));
-  const writers = await findReadOnlyWriters(definitions, listed);
+  const graph = await NameGraph.of(
+    definitions,
+    relations.map(([, relation]) => relation),
+  );
+  const writers = await findReadOnlyWriters(client, definitions, graph);
   const users = await ObjectUsers.of(definitions, relations);
-  const writingFunctions = [...definitions.functions.values()].flatMap(({ name }) => (writers.has(name) ? name : []));
-  const volatileNames = await calls.graph.reaching([...calls.unsafe, ...writingFunctions]);
+  const volatileNames = (await graph.reaching(unsafeTest(definitions))).functions.union(writers.functions);
   const showsPosition = (oid: number): boolean =>
     oid === definitions.builtIns.sequencesView || definitions.relations.get(oid)?.kind === 'S';
   const tainted = await users.find(
@@ -100,10 +102,10 @@ export async function analyzeSafety(client: ClientBase, definitions: Definitions
     volatileNames,
     volatileOperators: tainted.operator,
     volatileTypes: tainted.type,
-    taintedRelations: tainted.relation,
-    readOnlyWriters: { names: writers, areImplicit: false },
-    hiddenAdvisory: await findHiddenAdvisory(calls, users),
-    migrating: calls.migrating,
+    taintedRelations: tainted.relation.union(writers.relations),
+    readOnlyWriters: { names: writers.functions.union(writers.relations), areImplicit: false },
+    hiddenAdvisory: await findHiddenAdvisory(graph, users),
+    migrating: await findMigrating(definitions, graph),
     hasEventTriggers: definitions.implicitCalls.eventTriggers.some((oid) => {
       const called = definitions.functions.get(oid);
       return called !== undefined && isUserDefined(called);
@@ -127,51 +129,38 @@ const isInUserSchema = ({ schemas }: Definitions, { schema }: { readonly schema:
 /** A function that reads a position does not write, but it needs the turn at the sequence as if it did. */
 const UNSAFE_WORDS = new Set(['execute', 'last_value', 'is_called', ...READS_POSITION]);
 
-/** The calls among user-defined functions, by name. A function counts as called if a body contains its name. */
-interface Calls {
-  readonly graph: DependencyGraph<string>;
-  /** The functions that are unsafe regardless of the user-defined functions that they call. */
-  readonly unsafe: string[];
-  /** The functions whose own bodies name an advisory lock function. */
-  readonly locking: string[];
-  readonly migrating: Routine[];
+/**
+ * Returns a test of whether an object is unsafe regardless of the user-defined objects that it uses. A stable or
+ * immutable function can call a volatile function, because PostgreSQL makes only the function's own statements
+ * read-only. A function is therefore also unsafe if its body names an unsafe function or uses EXECUTE.
+ */
+function unsafeTest(definitions: Definitions): (caller: Caller) => boolean {
+  const onlyReads = readingTest(definitions);
+  return ({ routine, words, locksRows }) => {
+    if (routine !== undefined && routine.support.length > 0)
+      return routine.support.some((oid) => definitions.functions.get(oid)?.isVolatile);
+    if (locksRows || (routine?.mayWrite === true && !onlyReads(routine))) return true;
+    return words.some((word) => UNSAFE_WORDS.has(word) || isUnsafeBuiltin(word));
+  };
 }
 
-/**
- * Searches the bodies of the functions. A stable or immutable function can call a volatile function, because PostgreSQL
- * makes only the function's own statements read-only. A function is therefore also unsafe if its body names an unsafe
- * function or uses EXECUTE. An aggregate is unsafe if one of its user-defined support functions is volatile.
- */
-async function readCalls(
-  definitions: Definitions,
-  onlyReads: (routine: FunctionDefinition) => boolean,
-): Promise<Calls> {
-  const { functions } = definitions;
-  const calls: Calls = { graph: new DependencyGraph(), unsafe: [], locking: [], migrating: [] };
-  const analyzed = [...functions.values()].filter(isUserDefined);
-  const names = new Set(analyzed.map(({ name }) => name));
-  const nameOf = (oid: number): string => functionOf(definitions, oid)?.name ?? '';
-  await forEachPaced(analyzed, (routine) => {
-    const { name, support } = routine;
-    const mayWrite = routine.mayWrite && !onlyReads(routine);
-    if (support.length > 0 ? support.some((oid) => functions.get(oid)?.isVolatile) : mayWrite) calls.unsafe.push(name);
-    // A function in the language `internal` can be another name for an advisory lock function.
-    if (routine.facts.mentionsLocks) calls.locking.push(name);
-    if (routine.isCompiled) return;
-    const called = routine.body?.functions.map(nameOf) ?? [];
+async function findMigrating(definitions: Definitions, { callers }: NameGraph): Promise<Routine[]> {
+  const found: Routine[] = [];
+  await forEachPaced(callers, ({ name, routine }) => {
+    if (routine?.isCompiled !== false) return;
+    const called = routine.body?.functions.map((oid) => functionOf(definitions, oid)?.name ?? '') ?? [];
     const body = `${called.join(' ')} ${routine.source}`;
-    const words = [...called, ...wordsOf(called.join(' ')), ...routine.facts.words];
-    if (!mayWrite && words.some((word) => UNSAFE_WORDS.has(word) || isUnsafeBuiltin(word))) calls.unsafe.push(name);
-    if (!routine.facts.mentionsLocks && called.some(mentionsLocks)) calls.locking.push(name);
-    if (migrates({ name, body })) calls.migrating.push({ name, body });
-    for (const word of words) if (names.has(word)) calls.graph.add(name, word);
+    if (migrates({ name, body })) found.push({ name, body });
   });
-  return calls;
+  return found;
 }
 
 /** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */
-async function findHiddenAdvisory({ graph, locking }: Calls, users: ObjectUsers): Promise<HiddenLocks> {
-  const functions = await graph.reaching(locking);
+async function findHiddenAdvisory(graph: NameGraph, users: ObjectUsers): Promise<HiddenLocks> {
+  // A function in the language `internal` can be another name for an advisory lock function.
+  const { functions } = await graph.reaching(
+    ({ routine, words }) => routine?.facts.mentionsLocks === true || words.some(mentionsLocks),
+  );
   const { relation: relations } = await users.find(({ name }) => mentionsLocks(name) || functions.has(name));
   return { functions, relations, fires: false };
 }

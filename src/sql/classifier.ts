@@ -21,7 +21,7 @@ import { charsetOf, lenient } from './text/reading.ts';
 import type { LexicalSettings } from './text/reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
 import { refuseIfTooDeep } from './schema/size-limit.ts';
-import { hashName } from './hash-name.ts';
+import { hashName, mayRespellName } from './hash-name.ts';
 import type { SequenceNames } from './sequences/last-value.ts';
 import { NO_STORED_XIDS, tokensOf, type StoredXids } from './stored-xids.ts';
 import type { SchemaEffects } from './session-effects.ts';
@@ -138,6 +138,7 @@ export class Classifier {
     const verdict = examine(bytes, start, end, names);
     if (verdict !== 'read') return verdict;
     if (names.operators.some((operator) => bytes.subarray(start, end).includes(operator))) return 'parse';
+    if (names.hasRespelledWriters && mayRespellName(bytes.toString('latin1', start, end))) return 'parse';
     if (this.#writing.size === 0) return verdict;
     // The text looks like a read. But if an earlier run of it tried to write, its effects are unknown, so assume that
     // it also locks rows.

@@ -11,3 +11,6 @@ export function hashName(name: string): number {
  * spellings, because PostgreSQL truncates long names and case-folds non-ASCII letters according to the locale.
  */
 export const hasOneSpelling = (name: string): boolean => /^[ -~]{1,59}$/.test(name);
+
+/** Whether a text may contain a name that fails `hasOneSpelling`, or that has a quotation mark. */
+export const mayRespellName = (text: string): boolean => /[\u0080-\uffff]|[\w$]{60}|"[^"\n]{60,}"|""/.test(text);

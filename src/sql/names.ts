@@ -3,7 +3,13 @@ import type { HiddenLocks } from './advisory-locks/advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory-locks/advisory.ts';
 import { DUMPED_COLUMNS } from './dumped-catalogs.ts';
 import { hashName } from './hash-name.ts';
-import { LARGE_OBJECT_FUNCTIONS, QUERY_FUNCTIONS, type ReadOnlyWriters } from './read-only-writes.ts';
+import {
+  haveOtherSpellings,
+  LARGE_OBJECT_FUNCTIONS,
+  NO_READ_ONLY_WRITERS,
+  QUERY_FUNCTIONS,
+} from './read-only-writes.ts';
+import type { ReadOnlyWriters } from './read-only-writes.ts';
 import type { Routine } from './schema/lock-modes.ts';
 import type { SideEffects } from './side-effects.ts';
 import { ROW_VERSION_COLUMNS } from './row-versions.ts';
@@ -91,6 +97,8 @@ export interface NameHashes {
    * The volatile operators, as strings to search for in the text. The lexer skips operators, so it cannot hash them.
    */
   readonly operators: readonly string[];
+  /** Whether a function or view that may write in a READ ONLY transaction has a name that its hash can miss. */
+  readonly hasRespelledWriters: boolean;
   /** The functions whose calls need the parser: they take advisory locks, reach other nodes or are migrations. */
   readonly needsParser: ReadonlySet<number>;
   /** The relations that take advisory locks when they are read. A query that names one needs the parser. */
@@ -142,6 +150,7 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
     // PostgreSQL requires every call of such a function to name its schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: names.readOnlyWriters?.areImplicit === true ? [IN_EVERY_TEXT] : [...(names.volatileOperators ?? [])],
+    hasRespelledWriters: haveOtherSpellings(names.readOnlyWriters ?? NO_READ_ONLY_WRITERS),
     needsParser: new Set(
       [...advisory, ...CLUSTER_FUNCTIONS, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName),
     ),

@@ -1,4 +1,4 @@
-import { hasOneSpelling } from './hash-name.ts';
+import { hasOneSpelling, mayRespellName } from './hash-name.ts';
 import { tokensOf } from './stored-xids.ts';
 
 /** The functions that change large objects. PostgreSQL 15 allows them even in a read-only transaction. */
@@ -13,20 +13,22 @@ export const QUERY_FUNCTIONS: readonly string[] = [
   ...['table', 'schema', 'database'].flatMap((source) => [`${source}_to_xml`, `${source}_to_xml_and_xmlschema`]),
 ];
 
-const BUILT_IN: ReadonlySet<string> = new Set([...LARGE_OBJECT_FUNCTIONS, ...QUERY_FUNCTIONS]);
+/** The functions of tablefunc, which also run a query that they get as text. */
+const TABLEFUNC = ['crosstab', 'crosstab2', 'crosstab3', 'crosstab4', 'connectby'];
 
-/** Whether a built-in function may write in a READ ONLY transaction. */
-export const isReadOnlyWrite = (name: string): boolean => BUILT_IN.has(name);
+const KNOWN: ReadonlySet<string> = new Set([...LARGE_OBJECT_FUNCTIONS, ...QUERY_FUNCTIONS, ...TABLEFUNC]);
 
-/** EXPLAIN ANALYZE can run CREATE TABLE AS, and so can the dynamic SQL of each procedural language. */
-const IN_BODY = /^(?:explain|execute|plpy|spi_\w+)$/;
+/** Whether a function of PostgreSQL or contrib may write in a READ ONLY transaction. */
+export const isReadOnlyWrite = (name: string): boolean => KNOWN.has(name);
 
 /**
- * Whether a routine with this word in its body may write in a READ ONLY transaction. Only a VOLATILE routine can run
- * EXPLAIN itself.
+ * EXPLAIN ANALYZE can run CREATE TABLE AS, and the dynamic SQL of each procedural language can reach that. So can a
+ * temporary function, which the schema model lacks.
  */
-export const showsReadOnlyWrite = (word: string, isVolatile: boolean): boolean =>
-  isReadOnlyWrite(word) || (isVolatile && IN_BODY.test(word));
+const IN_BODY = /^(?:explain|execute|plpy|plv8|spi|spi_\w+|pg_temp\w*)$/;
+
+/** Whether a routine with this word in its body may write in a READ ONLY transaction. */
+export const showsReadOnlyWrite = (word: string): boolean => isReadOnlyWrite(word) || IN_BODY.test(word);
 
 /** The objects of a database that may write in a READ ONLY transaction (catalog/read-only-writers.ts). */
 export interface ReadOnlyWriters {
@@ -38,15 +40,14 @@ export interface ReadOnlyWriters {
 
 export const NO_READ_ONLY_WRITERS: ReadOnlyWriters = { names: new Set(), areImplicit: false };
 
+/** Whether a writer has a name that a query can spell in several ways. */
+export const haveOtherSpellings = ({ names }: ReadOnlyWriters): boolean => !names.values().every(hasOneSpelling);
+
 /** Whether a query may write in a READ ONLY transaction. The schema model lacks temporary functions. */
-export function mayWriteReadOnly(sql: string, { names, areImplicit }: ReadOnlyWriters): boolean {
-  if (areImplicit || /\bu&"|\bpg_temp/i.test(sql)) return true;
-  const hasOtherSpellings = names.values().some((name) => !hasOneSpelling(name));
-  return tokensOf(sql).some(
-    (token) =>
-      token === 'explain' ||
-      isReadOnlyWrite(token) ||
-      names.has(token) ||
-      (hasOtherSpellings && !hasOneSpelling(token)),
-  );
+export function mayWriteReadOnly(sql: string, writers: ReadOnlyWriters): boolean {
+  if (writers.areImplicit || /\bu&"|\bpg_temp/i.test(sql)) return true;
+  if (mayRespellName(sql) && haveOtherSpellings(writers)) return true;
+  // A quotation mark in a comment or string would put the later tokens out of step.
+  const names = [...tokensOf(sql.replaceAll('"', ' ')), ...sql.split('"')];
+  return names.some((name) => isReadOnlyWrite(name) || writers.names.has(name));
 }

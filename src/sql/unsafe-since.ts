@@ -20,7 +20,8 @@ export class UnsafeSince {
       for (const word of before[set]) if (!now.volatile.has(word) && !now.tainted.has(word)) this.#words.delete(word);
       for (const word of now[set]) if (!before[set].has(word)) this.#words.set(word, (this.edition = edition));
     }
-    if (now.operators.some((operator) => !before.operators.includes(operator)))
+    const isRespelled = now.hasRespelledWriters && !before.hasRespelledWriters;
+    if (isRespelled || now.operators.some((operator) => !before.operators.includes(operator)))
       this.#operators = this.edition = edition;
   }
 

@@ -1,9 +1,11 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { cleanUpLater } from '../../support/cleanup.ts';
 import { useCluster } from '../../support/fixture.ts';
+import { installedBin } from '../../support/postgres.ts';
 import { describe as lines, RawClient, send } from './session-raw.ts';
 
-const c = useCluster({ nodes: 2, asSuperuser: true });
+// Only the oldest version allows both writes.
+const c = useCluster({ nodes: 2, asSuperuser: true, postgresBin: installedBin });
 
 /** READ ONLY does not stop EXPLAIN ANALYZE CREATE TABLE AS, nor a write of a large object on PostgreSQL 15. */
 const WRITES = {
@@ -13,6 +15,15 @@ const WRITES = {
 const STATE = `SELECT relname::text FROM pg_class WHERE relname = 'leaked_' || $1
   UNION ALL SELECT oid::text FROM pg_largeobject_metadata WHERE oid::text = $1`;
 let lastNumber = 0;
+
+/** Names as they are declared, and as they are called. */
+const ODD_NAMES = [
+  ['a name with a space', '"has space $"', '"has space $"'],
+  ['a name with a quotation mark', '"has "" $"', '"has "" $"'],
+  ['a truncated name', `$_${'x'.repeat(63)}`, `$_${'x'.repeat(70)}`],
+  ['a name that is folded in part', 'Äpfel_$', 'ÄPFEL_$'],
+  ['an escaped name', 'escaped_$', String.raw`U&"\0065scaped_$"`],
+] as const;
 
 const queries = (...texts: string[]): Buffer[][] => texts.map((text) => [send.query(text)]);
 
@@ -38,24 +49,32 @@ async function expectAllOrNone(number: string, errors: string[]): Promise<void> 
   if (here.rows.length === 0) expect(errors.at(0)).toMatch(/^E ERROR (25006|0A000) /);
 }
 
-beforeAll(() => c.on(1, 'CREATE TABLE settled (id int PRIMARY KEY)'));
+beforeAll(() => c.on(1, 'CREATE TABLE settled (id int PRIMARY KEY)', 'CREATE SCHEMA topology'));
 
 describe.each(Object.entries(WRITES))('a function that creates a %s', (name, write) => {
   const [writes, constant] = [`writes_${name}()`, `constant_${name}()`];
   const bound = [send.parse(`SELECT ${constant}`), send.bind(), send.sync()];
   const declare = `DECLARE c CURSOR WITH HOLD FOR SELECT ${writes}`;
+  const once = `IF current_setting('application_name') ~ '^[0-9]+$' AND current_setting('test.done', true) IS NULL THEN
+    PERFORM set_config('test.done', 'on', false); ${write};
+  END IF; RETURN '';`;
+  const hold = (query: string): Buffer[][] => readOnly(`DECLARE c CURSOR WITH HOLD FOR ${query}`);
   const readOnly = (sql: string): Buffer[][] => queries('BEGIN READ ONLY', sql, 'COMMIT');
 
   beforeAll(async () => {
     await c.on(
       1,
-      `CREATE FUNCTION ${writes} RETURNS text LANGUAGE plpgsql AS $$ BEGIN
-        IF current_setting('application_name') ~ '^[0-9]+$' AND current_setting('test.done', true) IS NULL THEN
-          PERFORM set_config('test.done', 'on', false); ${write};
-        END IF;
-        RETURN '';
-      END $$`,
+      `CREATE FUNCTION ${writes} RETURNS text LANGUAGE plpgsql AS $$ BEGIN ${once} END $$`,
       `CREATE FUNCTION ${constant} RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN public.${writes}; END $$`,
+      ...[`topology.f_${name}`, ...ODD_NAMES.map(([, declared]) => declared)].map(
+        (one) => `CREATE FUNCTION ${one.replace('$', name)}() RETURNS text LANGUAGE plpgsql AS $$ BEGIN ${once} END $$`,
+      ),
+      ...ODD_NAMES.map(
+        ([, , spelled], at) => `CREATE FUNCTION odd_${name}_${at}() RETURNS text STABLE LANGUAGE plpgsql
+          AS $$ BEGIN RETURN ${spelled.replace('$', name)}(); END $$`,
+      ),
+      `CREATE FUNCTION report_${name}(kind text) RETURNS SETOF text STABLE LANGUAGE plpgsql
+        AS $$ BEGIN RETURN QUERY EXECUTE 'TABLE vi' || 'ew_' || kind; END $$`,
       `CREATE VIEW view_${name} AS SELECT ${constant}`,
       `CREATE FUNCTION of_view_${name}() RETURNS text STABLE LANGUAGE sql AS 'TABLE view_${name}'`,
       `CREATE FUNCTION default_${name}(a text DEFAULT ${writes}) RETURNS text STABLE LANGUAGE sql AS 'SELECT a'`,
@@ -81,10 +100,19 @@ describe.each(Object.entries(WRITES))('a function that creates a %s', (name, wri
     ['such a cursor for a view', readOnly(`DECLARE c CURSOR WITH HOLD FOR SELECT of_view_${name}()`)],
     ['such a cursor with an escaped name', readOnly(declare.replace(/w(rites_\w+)/, String.raw`U&"\0077$1"`))],
     ['such a cursor of a DO block', readOnly(`DO $$ BEGIN EXECUTE '${declare}'; END $$`)],
+    ['such a cursor for a schema named topology', hold(`SELECT topology.f_${name}()`)],
+    ['such a cursor for the dynamic SQL of a stable function', hold(`SELECT report_${name}('${name}')`)],
+    ['such a cursor with quotation marks in comments', hold(`SELECT /* " */ ${writes} /* " */`)],
+    ...ODD_NAMES.flatMap(([what, , spelled], at): [string, Buffer[][]][] => [
+      [`a call by ${what}`, queries(`SELECT ${spelled.replace('$', name)}()`)],
+      [`a stable function's call by ${what}`, queries(`SELECT odd_${name}_${at}()`)],
+      [`a cursor's call by ${what}`, hold(`SELECT ${spelled.replace('$', name)}()`)],
+    ]),
     ['such a cursor in a savepoint', readOnly(`SAVEPOINT a; ${declare}`)],
     ['such a cursor under a read-only default', queries('SET default_transaction_read_only = on', declare)],
     ['such a cursor before SET TRANSACTION', queries('BEGIN', declare, 'SET TRANSACTION READ ONLY', 'COMMIT')],
   ])('changes all nodes or none in %s', async (_, requests) => {
+    await catalogsAreRead();
     const { number, run } = await connect();
     await expectAllOrNone(number, await run(requests));
   });
@@ -159,11 +187,17 @@ describe.each(Object.entries(WRITES))('a function that creates a %s', (name, wri
       ['Execute', [send.bind(['{1}'], 'p'), send.execute(), send.sync()]],
       ['Bind', [send.bind(['{1}'], 'p'), send.sync()]],
     ])('changes all nodes or none in %s of a read that was prepared before', async (_, request) => {
-      await c.on(1, 'CREATE DOMAIN checked AS int; CREATE VIEW t AS SELECT NULL::checked[] AS a');
+      const later = (body: string): string =>
+        `CREATE OR REPLACE FUNCTION later() RETURNS text LANGUAGE sql AS $$${body}$$`;
+      await c.on(
+        1,
+        later(`SELECT ''`),
+        `CREATE DOMAIN checked AS int CHECK (later() = ''); CREATE TABLE t (a checked[])`,
+      );
       await catalogsAreRead();
       const { number, run } = await connect();
       expect(await run([[send.parse('SELECT FROM t WHERE a = $1', 'p'), send.sync()]])).toEqual([]);
-      await c.on(1, `ALTER DOMAIN checked ADD CHECK (${writes} = '')`);
+      await c.on(1, later(`SELECT ${writes}`));
       await catalogsAreRead();
       await expectAllOrNone(number, await run([request]));
     });
