@@ -67,7 +67,7 @@ export interface Replica {
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
   readonly offers: Pick<Offers, 'onConfirmed' | 'endHeadStarts'>;
-  readonly headStarts: Pick<HeadStarts, 'onOffer' | 'onWithdrawn' | 'onLinkDown' | 'edition' | 'makeRoom'>;
+  readonly headStarts: Pick<HeadStarts, 'onOffer' | 'onWithdrawn' | 'onLinkDown' | 'edition' | 'free'>;
   /** Starts tracking the locks of a backend's transaction. Must be called before the transaction writes. */
   openLocks(database: string, backend: number): OpenLocks;
   lockSchema(database: string, after: SchemaCursor | undefined): Promise<LockSchemaChanges>;

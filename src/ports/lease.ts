@@ -1,6 +1,6 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
-import type { ImpatientScope, Scope } from '../sql/core/scopes.ts';
+import type { Scope } from '../sql/core/scopes.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../sql/scopes/schema.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
 import type { Migrations, SchemaWaits } from './migrations.ts';
@@ -96,7 +96,7 @@ export interface HeadStartLocks {
   /** 0 if no transaction is offered to this node. It changes before a head start locks rows of another table. */
   readonly edition: number;
   /** Ends the head starts on these tables. If there are any, returns a promise for their rollback. It never rejects. */
-  makeRoom(database: string, scopes: readonly ImpatientScope[]): Promise<unknown> | undefined;
+  free(database: string, tables: readonly string[]): Promise<unknown> | undefined;
 }
 
 /**

@@ -370,6 +370,7 @@ export class Proxy {
       admission: this.#admission,
       secrets: this.secrets,
       victims: this.#victims,
+      impatientTables: (database) => this.#listener.impatientTables(database),
       events: this.#data,
       commits: () => this.#commits,
       safetyChanged: () => this.#workers?.changed(),

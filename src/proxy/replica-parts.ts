@@ -31,6 +31,7 @@ interface ReplicaParts extends CommonParts {
   readonly admission: ServerAdmission;
   readonly secrets: SecretChange;
   readonly victims: ReadonlyMap<number, ConflictVictim>;
+  readonly impatientTables: (database: string) => Promise<readonly string[]>;
   readonly events: ReplicaEvents;
   readonly commits: () => ClientCommits;
   readonly safetyChanged: () => void;
@@ -84,6 +85,7 @@ export function createReplica(config: Config, parts: ReplicaParts): LocalReplica
     mayCommit: (gid) => parts.node().core.mayCommit(gid),
     isAbandoned: (gid) => parseGid(gid)?.cluster === cluster.name && parts.node().core.isAbandoned(gid),
     victim: (pid) => victims.get(pid),
+    impatientTables: parts.impatientTables,
     waitsForAdvisoryLock: (pid) => parts.commits().advisoryLocks?.isWaiting(pid) === true,
     events,
   });

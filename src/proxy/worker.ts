@@ -57,6 +57,7 @@ class Worker {
     core.serve({
       cancel: (pid, key) => reception.cancel(pid, key),
       awaitRunningReads: (database) => reception.awaitRunningReads(database),
+      impatientTables: (database) => reception.impatientTables(database),
       drain: (error) => reception.drain(error),
       stop: (drain) => reception.stop(drain),
     });

@@ -125,6 +125,7 @@ export class LocalReplica {
     });
     this.headStarts = new HeadStarts({
       database: (key) => (this.#connector.isUp ? this.#databases.get(key) : undefined),
+      impatientTables: options.impatientTables,
       events: options.events,
       log: options.log,
     });

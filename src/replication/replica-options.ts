@@ -53,5 +53,7 @@ export interface LocalReplicaOptions {
   /** Whether a prepared transaction originated on this node, has no session waiting for it, and can never commit. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly victim: (pid: number) => ConflictVictim | undefined;
+  /** See `Listener.impatientTables`. */
+  readonly impatientTables: (database: string) => Promise<readonly string[]>;
   readonly waitsForAdvisoryLock: (pid: number) => boolean;
 }

@@ -9,6 +9,7 @@ import type { Classifier } from '../sql/classifier.ts';
 import type { Authentication } from './access/authentication.ts';
 import { INPUT_TOO_LARGE } from './access/limits.ts';
 import { awaitCronClaim, awaitLimits, type LoginChecks } from './access/login-checks.ts';
+import { impatientTablesOf } from './features/lease/head-starts.ts';
 import { onLockReport } from './features/advisory-locks/reports.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { reconcileLocks } from './features/advisory-locks/taking.ts';
@@ -345,6 +346,11 @@ export class Engine implements ConflictVictim {
 
   get usesLease(): boolean {
     return this.#context.usesLease;
+  }
+
+  impatientTables(database: string): Promise<string[]> | undefined {
+    const isOpen = this.#isBusy || this.#link.status !== 'I';
+    return isOpen && this.#context.database === database ? impatientTablesOf(this.#context) : undefined;
   }
 
   /** The last unanswered request, if it runs without the lease in a transaction block that may still write. */

@@ -19,7 +19,6 @@ import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceGrant, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { SchemaCursor } from '../sql/scopes/schema.ts';
-import type { ImpatientScope } from '../sql/core/scopes.ts';
 import type { WideScope } from '../sql/scopes/wide.ts';
 import type { JobStatement } from '../sql/jobs/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
@@ -169,7 +168,7 @@ export interface CommitCalls
   stepClaim(transaction: LeaseRequest, step: ClaimStep): void;
   endClaim(gid: Gid): void;
   reportWide(scope: WideScope): void;
-  makeRoom(database: string, scopes: readonly ImpatientScope[]): Promise<void>;
+  endHeadStartsOn(database: string, tables: readonly string[]): Promise<void>;
   awaitTables(migration: Migration): Promise<MigrationStep>;
   awaitContest(gid: Gid): Promise<void>;
   stopMigration(gid: Gid): void;
@@ -250,6 +249,7 @@ export interface WorkerCalls {
   stop(drain: number): Promise<void>;
   cancel(pid: number, key: Buffer): Promise<boolean>;
   awaitRunningReads(database: string): Promise<void>;
+  impatientTables(database: string): Promise<string[]>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
   watchRollbacks(pid: number): WatchedTransaction | undefined | Promise<WatchedTransaction | undefined>;
   leaseChanged(gid: Gid, state: TicketState): void;

@@ -232,6 +232,11 @@ export class WorkerPool implements Listener {
     await Promise.all(this.#ready.map(({ channel }) => channel.request('awaitRunningReads', database)));
   }
 
+  /** Rejects if a worker exits before it replies. */
+  async impatientTables(database: string): Promise<string[]> {
+    return (await Promise.all(this.#ready.map(({ channel }) => channel.request('impatientTables', database)))).flat();
+  }
+
   #count({ events, traffic }: Report): void {
     for (const [event, times] of events) this.#options.metrics.count(event, times);
     this.traffic.fromClients += traffic.fromClients;

@@ -19,7 +19,7 @@ export const idleLease = (): Lease => ({
       end: nothing,
     }),
   },
-  headStarts: { edition: 0, makeRoom: () => undefined },
+  headStarts: { edition: 0, free: () => undefined },
   migrations: {
     databases: [],
     wait: () => Promise.resolve({ type: 'run' }),

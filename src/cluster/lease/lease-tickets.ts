@@ -14,7 +14,6 @@ import type {
 } from '../../ports/lease.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import { impatientAmong, type ImpatientScope } from '../../sql/core/scopes.ts';
 import type { LockSchemaChanges, SchemaCursor } from '../../sql/scopes/schema.ts';
 import type { WideScope } from '../../sql/scopes/wide.ts';
 import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
@@ -60,10 +59,6 @@ interface LeaseTransaction {
   askedAt: number;
   /** The first table in the transaction's latest request for scopes. */
   table: string;
-  /** The scopes of that request whose locks the statement may not wait for. */
-  impatient?: readonly ImpatientScope[];
-  /** While notices are delayed, resolves when the last of them has been delivered. */
-  delayed?: Promise<unknown> | undefined;
   ticket?: LeaseTicket & { state: TicketState };
   wake?: (() => void) | undefined;
   listener?: (notice: ClaimNotice) => void;
@@ -141,10 +136,7 @@ export class LeaseTickets implements Lease, Claims {
     tracked.listener = listener;
     return {
       step: (step) => {
-        if (step.type === 'ask') {
-          [tracked.askedAt, tracked.table] = [performance.now(), step.scopes[0].table];
-          tracked.impatient = impatientAmong(step.scopes);
-        }
+        if (step.type === 'ask') [tracked.askedAt, tracked.table] = [performance.now(), step.scopes[0].table];
         this.#node.step({ type: 'claim', transaction, step });
       },
       end: () => this.#end(transaction.gid),
@@ -240,7 +232,7 @@ export class LeaseTickets implements Lease, Claims {
     switch (effect.type) {
       case 'claim-notice':
         if (effect.notice.type === 'granted') observer.waited(seconds, effect.notice.isHeld);
-        return void this.#callbacks.push(() => this.#notify(tracked, effect.notice));
+        return void this.#callbacks.push(() => tracked.listener?.(effect.notice));
       case 'lease-granted':
         observer.waited(seconds, effect.isHeld);
         return this.#change(tracked, 'granted');
@@ -257,18 +249,6 @@ export class LeaseTickets implements Lease, Claims {
           if (ended) observer.event('deadlock');
         });
     }
-  }
-
-  /** Delivers notices in order. The grant for NOWAIT or SKIP LOCKED waits until head starts have freed its tables. */
-  #notify(tracked: LeaseTransaction, notice: ClaimNotice): void {
-    const { request, impatient = [] } = tracked;
-    const mustFree = notice.type === 'granted' && impatient.length > 0;
-    const freed = mustFree ? this.headStarts.makeRoom(request.database, impatient) : undefined;
-    if (freed === undefined && tracked.delayed === undefined) return tracked.listener?.(notice);
-    const delayed = (tracked.delayed = Promise.all([tracked.delayed, freed]).then(() => {
-      if (tracked.delayed === delayed) tracked.delayed = undefined;
-      if (this.#transactions.get(request.gid) === tracked) tracked.listener?.(notice);
-    }));
   }
 
   #change(tracked: LeaseTransaction, state: TicketState): void {

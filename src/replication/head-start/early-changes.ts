@@ -134,7 +134,7 @@ export class EarlyChanges {
     if (!(await arePlain(this.#catalog, [table]))) return false;
     if (table.foreignKeys.length > 0) this.#functionsMaySkipChecks ??= await functionsMaySkipChecks(this.#catalog);
     const names = await this.#catalog.query(relatives(table.info.oid));
-    this.#headStart.use(names.map(([name]) => name ?? ''));
+    await this.#headStart.use(names.map(([name]) => name ?? ''));
     this.#tables.add(table);
     return this.#headStart.is('running');
   }

@@ -7,8 +7,8 @@ export interface HeadStartHooks {
   step(event: MemberEvent): void;
   /** Resolves when the next piece may be replayed. */
   beforePiece(): Promise<void> | undefined;
-  /** Whether a local statement that does not wait for locks may be using a table of this name. */
-  isReserved(table: string): boolean;
+  /** Whether an open transaction of this node may use one of these tables without waiting for locks. */
+  meetsImpatient(tables: readonly string[]): Promise<boolean>;
   /** Called before rows of another table are locked. */
   usesTable(): void;
   replayed(rows: number): void;
@@ -80,11 +80,14 @@ export class HeadStart {
     this.hooks.step({ type: 'rolled-back', name: this.#name });
   }
 
-  /** Records that rows of these tables are about to be locked, or abandons the head start if they must not be. */
-  use(tables: readonly string[]): void {
+  /**
+   * Records that rows of these tables are about to be locked, or abandons the head start if they must not be. The
+   * statements that begin after the sessions have answered see the record.
+   */
+  async use(tables: readonly string[]): Promise<void> {
     for (const table of tables) this.tables.add(table);
     this.hooks.usesTable();
-    if (tables.some((table) => this.hooks.isReserved(table))) this.abandon('yielded', 'a statement does not wait');
+    if (await this.hooks.meetsImpatient(tables)) this.abandon('yielded', 'a statement does not wait');
   }
 
   /** Waits for the next bytes from `offset`. Returns undefined as soon as the head start is no longer running. */

@@ -3,7 +3,6 @@ import type { HeadStartLocks } from '../../ports/lease.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { Lifecycle } from '../../runtime/lifecycle.ts';
 import type { Logger } from '../../runtime/log.ts';
-import type { ImpatientScope } from '../../sql/core/scopes.ts';
 import type { Offer } from '../core/offer.ts';
 import { ReceivedOffers, type MemberEffect, type MemberEvent, type Progress } from '../core/received-offers.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
@@ -23,6 +22,8 @@ export interface HeadStartsOptions {
     | 'sendToPeer'
     | 'offeredChanges'
   >;
+  /** See `Listener.impatientTables`. */
+  readonly impatientTables: (database: string) => Promise<readonly string[]>;
   readonly log: Logger;
 }
 
@@ -30,9 +31,7 @@ export interface HeadStartsOptions {
 const TIMES = {
   /** The interval between two checks whether anything waits for a head start. */
   poll: 20,
-  /** How long head starts avoid a table after a statement with NOWAIT or SKIP LOCKED has been let in. */
-  reservation: 10_000,
-  /** The longest that such a statement waits for a rollback. */
+  /** The longest that a statement waits for a rollback. */
   rollback: 1000,
 };
 
@@ -47,8 +46,6 @@ export class HeadStarts implements HeadStartLocks {
   readonly #options: HeadStartsOptions;
   readonly #core: ReceivedOffers;
   readonly #all = new WeakMap<Progress, HeadStart>();
-  /** The end of each reservation, by database and table. The earliest comes first. */
-  readonly #reserved = new Map<string, number>();
   /** The databases whose server has not yet answered the last check. */
   readonly #checking = new Set<string>();
   #edition = 1;
@@ -118,8 +115,8 @@ export class HeadStarts implements HeadStartLocks {
       changes: events.offeredChanges(offer.name, origin),
       step: (event) => this.#step(event),
       beforePiece: () => this.#options.database(database)?.beforePiece(),
-      isReserved: (table) =>
-        [table, ANY_TABLE].some((name) => (this.#reserved.get(`${database} ${name}`) ?? 0) > performance.now()),
+      meetsImpatient: async (tables) =>
+        (await this.#options.impatientTables(database)).some((table) => table === ANY_TABLE || tables.includes(table)),
       usesTable: () => {
         this.#edition += 1;
         events.headStartsChanged();
@@ -131,25 +128,6 @@ export class HeadStarts implements HeadStartLocks {
         log[outcome === 'failed' ? 'info' : 'debug']({ database, origin, reason }, 'a head start has ended');
       },
     });
-  }
-
-  /**
-   * Frees tables for a statement with NOWAIT or SKIP LOCKED. Such a statement never shows as a waiter, and would fail
-   * on the locks of a transaction that has just ended without a reply, as after pg_terminate_backend(). A statement
-   * that only may have those options reserves no table.
-   */
-  makeRoom(database: string, scopes: readonly ImpatientScope[]): Promise<unknown> | undefined {
-    const now = performance.now();
-    for (const [key, until] of this.#reserved) {
-      if (until > now) break;
-      this.#reserved.delete(key);
-    }
-    for (const key of scopes.flatMap(({ table, policy }) => (policy === undefined ? [] : `${database} ${table}`))) {
-      this.#reserved.delete(key);
-      this.#reserved.set(key, now + TIMES.reservation);
-    }
-    const tables = scopes.map(({ table }) => table);
-    return this.free(database, tables);
   }
 
   /** Abandons the head starts that use these tables. If there are any, returns a promise for their rollback. */

@@ -34,6 +34,8 @@ export interface Listener {
   cancel(pid: number, key: Buffer): Promise<boolean>;
   /** Resolves when the reads that transaction blocks have sent without the lease appear in pg_locks. */
   awaitRunningReads(database: string): Promise<void>;
+  /** Returns the tables on which open transactions may have used NOWAIT or SKIP LOCKED. An empty name means all. */
+  impatientTables(database: string): Promise<string[]>;
   readonly sessions: number;
   readonly addresses: LocalConnectionCounters['addresses'];
   readonly traffic: Readonly<Traffic>;
@@ -57,6 +59,7 @@ export function createListener(options: ListenerOptions): Listener {
     drain: (error) => reception.drain(error),
     cancel: (pid, key) => reception.cancel(pid, key),
     awaitRunningReads: (database) => reception.awaitRunningReads(database),
+    impatientTables: (database) => reception.impatientTables(database),
     renewTls: (tls) => reception.renewTls(tls),
     get sessions() {
       return places.sessions;

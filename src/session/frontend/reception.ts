@@ -196,6 +196,13 @@ export class Reception {
     return awaitTableLocks([...this.#sessions].flatMap(({ engine }) => engine.runningRead(database) ?? []));
   }
 
+  async impatientTables(database: string): Promise<string[]> {
+    const found = await Promise.all(
+      [...this.#sessions].flatMap(({ engine }) => engine.impatientTables(database) ?? []),
+    );
+    return [...new Set(found.flat())];
+  }
+
   /** Refuses the client if the proxy accepts no clients, or if `check` returns an error. Returns true if refused. */
   #refuse(socket: Socket, check?: (limit: number) => PgError | undefined): boolean {
     const error = this.#shutdown ?? this.#options.closed?.() ?? check?.(this.#limits.maxConnections);

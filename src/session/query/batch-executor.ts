@@ -45,7 +45,7 @@ import {
   mayTakeHiddenLocks,
   routeLease,
 } from './route.ts';
-import { awaitRoom } from '../features/lease/head-start-room.ts';
+import { awaitHeadStarts } from '../features/lease/head-starts.ts';
 import { awaitLease, leaseForSerializable, recordModes, takeLease } from '../features/lease/lease.ts';
 import { checkOptimistic } from '../features/lease/removed-keys.ts';
 import { isContended, runContended } from '../features/lease/step-back.ts';
@@ -219,8 +219,8 @@ export class BatchExecutor {
     const need = routeLease(context, demand, context.retries.isOptimistic && prepared.repeatable, inBlock);
     if (takeLease(context, demand, need)) return;
     const awaitReplies = (): Coroutine<boolean> => this.#sender.awaitReplies();
-    const error = yield* need === 'room'
-      ? awaitRoom(context, demand)
+    const error = yield* need === 'head starts'
+      ? awaitHeadStarts(context, demand)
       : awaitLease(context, 'extended', demand, awaitReplies);
     if (error !== undefined) yield* this.#block.refuse(error);
   }

@@ -155,7 +155,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
 
 /**
  * The part of the write lease that a statement waits for. With 'whole', the lease must first move to this node, and the
- * scopes are requested afterwards. With 'room', the statement takes no scopes, but head starts may have to end first.
+ * scopes are requested afterwards. With 'head starts', the statement takes no scopes, but head starts may have to end first.
  *
  * The lease is the second of four things that a statement may wait for, in this order:
  * - the commits that multimaster.read_level requires on this node;
@@ -163,7 +163,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
  * - for a migration, the transactions that use its tables;
  * - the handover of its sequences.
  */
-export type LeaseNeed = 'nothing' | 'room' | 'scopes' | 'whole';
+export type LeaseNeed = 'nothing' | 'head starts' | 'scopes' | 'whole';
 
 /**
  * Returns what a statement needs of the write lease. `isOptimistic` is true if the session can retry the statement
@@ -202,12 +202,19 @@ export function routeLease(
   return inBlock && mayBeOutdatedRead(context, demand) ? 'scopes' : 'nothing';
 }
 
-/** Whether a statement may want a lock that a head start holds on this node. */
-export const mayMeetHeadStart = (context: BaseContext, demand: Demand): boolean =>
-  context.commits.lease.headStarts.edition !== 0 && (mayWrite(context, demand) || locksTables(demand.kind));
+/**
+ * Whether a statement that takes no scopes may want a lock that a head start holds on this node. If there is no head
+ * start yet, records the statement for those that begin later.
+ */
+export function mayMeetHeadStart(context: BaseContext, demand: Demand): boolean {
+  if (!mayWrite(context, demand) && !locksTables(demand.kind)) return false;
+  if (context.commits.lease.headStarts.edition !== 0) return true;
+  context.transaction.lease.impatience.postpone(demand);
+  return false;
+}
 
 const withoutScopes = (context: BaseContext, demand: Demand): LeaseNeed =>
-  mayMeetHeadStart(context, demand) ? 'room' : 'nothing';
+  mayMeetHeadStart(context, demand) ? 'head starts' : 'nothing';
 
 /**
  * Whether a SERIALIZABLE transaction has yet to take its snapshot. That needs the lease even for a reader: an open

@@ -65,15 +65,9 @@ export const VIEW_READ: Scope = { table: '', mode: 'key share', equalities: [], 
 /** Whether a statement with this scope may create an object or change its catalog rows. */
 export const mayChangeSchema = (scope: Scope): boolean => covers(scope, FILL);
 
-/** The table of a scope whose statement may not wait for a locked row. Without a policy, it is the whole database. */
-export type ImpatientScope = Pick<Scope, 'table' | 'policy'>;
-
-/** Returns the scopes with NOWAIT or SKIP LOCKED, and those of a statement that may hide these options. */
-export const impatientAmong = (scopes: readonly Scope[]): ImpatientScope[] =>
-  scopes.flatMap(({ table, mode, policy }) => {
-    if (policy !== undefined) return { table, policy };
-    return mode === 'any' ? { table } : [];
-  });
+/** Returns the tables of the scopes with NOWAIT or SKIP LOCKED, and of those whose statement may hide these options. */
+export const impatientTables = (scopes: readonly Scope[]): string[] =>
+  scopes.flatMap(({ table, mode, policy }) => (policy !== undefined || mode === 'any' ? table : []));
 
 /** The number of scopes per transaction beyond which new scopes are widened to whole tables. */
 const MAX_SCOPES = 64;

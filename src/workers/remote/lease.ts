@@ -68,7 +68,7 @@ export class RemoteLease implements Lease {
       get edition() {
         return mirror.state.headStartEdition;
       },
-      makeRoom: (database, scopes) => core.request('makeRoom', database, scopes),
+      free: (database, tables) => core.request('endHeadStartsOn', database, tables),
     };
     this.claims = remoteClaims(core);
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });

@@ -49,8 +49,8 @@ export class ServedCommits {
       },
       stepClaim: (transaction, step) => (this.#claims.get(transaction.gid) ?? this.#openClaim(transaction)).step(step),
       reportWide: (scope) => commits.lease.claims.reportWide(scope),
-      makeRoom: async (database, scopes) => {
-        await commits.lease.headStarts.makeRoom(database, scopes);
+      endHeadStartsOn: async (database, tables) => {
+        await commits.lease.headStarts.free(database, tables);
       },
       endClaim: (gid) => {
         this.#claims.get(gid)?.end();

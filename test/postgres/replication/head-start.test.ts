@@ -288,7 +288,6 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
         ['a function with parameters', '', 'SELECT $parent() AS count WHERE $1', [true]],
         ['dynamic SQL', '', 'SELECT run($1) AS count', [TAKE]],
       ])('by %s', async (name, first, sql, values) => {
-        // Each case has its own table, because head starts avoid it afterwards.
         const parent = `${name} ${lease}`.replaceAll(' ', '_').toLowerCase();
         const named = (text: string): string => text.replaceAll('$parent', parent);
         await c.on(
@@ -309,6 +308,49 @@ describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin })
       });
     },
   );
+
+  describe.each(LEASE_MODES)('is not noticed by a statement that began before it, %s the lease,', (_lease, setting) => {
+    const TAKE = 'SELECT count(*) FROM (SELECT FROM small FOR UPDATE SKIP LOCKED) free';
+    const UNTIL_RESUMED = 'WHILE NOT EXISTS (TABLE unrelated) LOOP PERFORM pg_sleep(0.05); END LOOP';
+
+    /** Begins a batch whose head start would lock a row of `small`, and waits until node 2 has ended or caught up. */
+    async function beginUnchecked(): Promise<void> {
+      await batch.query(`BEGIN; ${hidden(SKIP_CHECKS)}; INSERT INTO strict VALUES (2); ${rows(1, 2000)}`);
+      await servers[0].query(FLUSH);
+      const isSettled = ({ yielded, rows }: HeadStartCounts): boolean => yielded > 0 || rows >= 1000;
+      await waitFor('node 2 has met the table', async () => isSettled(await counts(2)), LIMIT);
+    }
+
+    it('in a function', async () => {
+      await c.on(
+        1,
+        `CREATE OR REPLACE FUNCTION later() RETURNS bigint LANGUAGE plpgsql
+          AS $$ BEGIN ${UNTIL_RESUMED}; RETURN (${TAKE}); END $$`,
+      );
+      const client = await c.connect(2);
+      await client.query(setting);
+      const taken = client.query('SELECT later()');
+      const sleeps = `SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'`;
+      await waitFor('the function runs', async () => (await servers[1].query(sleeps)).rowCount === 1);
+      await beginUnchecked();
+      await c.on(3, 'INSERT INTO unrelated VALUES (1)');
+      cleanUpLater(() => c.on(1, 'DELETE FROM unrelated'));
+      const { rows: found } = await taken;
+      await batch.query('COMMIT');
+      expect(found).toEqual([{ later: '3' }]);
+    });
+
+    it('in a cursor', async () => {
+      const client = await c.connect(2);
+      await client.query(setting);
+      await client.query('BEGIN; DECLARE c CURSOR FOR SELECT FROM small FOR UPDATE SKIP LOCKED');
+      await beginUnchecked();
+      const { rowCount } = await client.query('FETCH ALL c');
+      await client.query('COMMIT');
+      await batch.query('COMMIT');
+      expect(rowCount).toBe(3);
+    });
+  });
 
   it('continues beside a session without the lease that writes its table, and uses NOWAIT on another', async () => {
     await begin();

@@ -68,6 +68,7 @@ describe('the local PostgreSQL', () => {
       isAbandoned: () => false,
       waitsForAdvisoryLock: () => false,
       victim: nothing,
+      impatientTables: () => Promise.resolve([]),
       events: {
         up: nothing,
         down: nothing,

@@ -42,7 +42,7 @@ function setUp() {
       onWithdrawn: unused(),
       onLinkDown: () => undefined,
       edition: 0,
-      makeRoom: unused(),
+      free: unused(),
     },
     readChanges: unused(),
     expectWrite: unused(),

@@ -205,6 +205,7 @@ describe('the head starts of a member', () => {
     const database = { pool, lockQueries: { blockersAmong: () => Promise.resolve([]) } };
     const headStarts = new HeadStarts({
       database: (() => database) as unknown as HeadStartsOptions['database'],
+      impatientTables: () => Promise.resolve(['queue']),
       events: {
         headStartsChanged: () => undefined,
         headStartReplayed: () => undefined,
@@ -265,10 +266,10 @@ describe('the head starts of a member', () => {
     expect(runs).toHaveLength(1);
   });
 
-  it('have a new edition for each table, and edition 0 when no offer is left', () => {
+  it('have a new edition for each table, and edition 0 when no offer is left', async () => {
     const { headStarts, runs } = setUp();
     const offered = headStarts.edition;
-    runs[0].headStart.use(['other']);
+    await runs[0].headStart.use(['other']);
     expect(new Set([0, offered, headStarts.edition]).size).toBe(3);
     headStarts.onLinkDown(PEER);
     expect(headStarts.edition).not.toBe(0);
@@ -276,14 +277,11 @@ describe('the head starts of a member', () => {
     expect(headStarts.edition).toBe(0);
   });
 
-  it('avoid a table for a while after NOWAIT', async () => {
-    const { headStarts, runs, ended } = setUp();
-    expect(headStarts.makeRoom('db', [{ table: 'queue', policy: 'nowait' }])).toBeUndefined();
-    runs[0].headStart.use(['other']);
+  it('avoid the table of an open transaction with NOWAIT', async () => {
+    const { runs, ended } = setUp();
+    await runs[0].headStart.use(['other']);
     expect(ended).toEqual([]);
-    runs[0].headStart.use(['queue']);
+    await runs[0].headStart.use(['child', 'queue']);
     expect(ended).toEqual(['yielded']);
-    await vi.advanceTimersByTimeAsync(10_001);
-    expect(runs[0].headStart.hooks.isReserved('queue')).toBe(false);
   });
 });

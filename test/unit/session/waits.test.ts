@@ -126,7 +126,7 @@ const CASES: Record<WaitReason, Case> = {
     queries: ['SET multimaster.write_lease = off', INSERT],
     arrange: ({ options, server }) => {
       server.rows.set("'multimaster.read_level'", ['local', '', 'off']);
-      Object.assign(options.commits.lease, { headStarts: { edition: 1, makeRoom: never } });
+      Object.assign(options.commits.lease, { headStarts: { edition: 1, free: never } });
     },
   },
   'table users': {

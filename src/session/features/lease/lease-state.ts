@@ -3,6 +3,7 @@ import { PgError } from '../../../runtime/errors.ts';
 import type { LogIndex } from '../../../runtime/ids.ts';
 import { Analysis } from '../../analysis.ts';
 import { SessionClaim } from '../../claim.ts';
+import { Impatience } from './impatience.ts';
 
 /** One transaction's use of the write lease (lease.ts, scopes.ts, serializable.ts). */
 export class TransactionLease {
@@ -10,8 +11,7 @@ export class TransactionLease {
   onRelease: (() => void) | undefined;
   /** Set if the wait for the whole lease has timed out. */
   denial: PgError | undefined;
-  /** The latest request to end head starts, and whether they have ended (head-start-room.ts). */
-  room: { readonly request: string; readonly isOver: () => boolean } | undefined;
+  #impatience: Impatience | undefined;
   #ticket: LeaseTicket | undefined;
   #claim: SessionClaim | undefined;
   #analysis: Analysis | undefined;
@@ -36,6 +36,14 @@ export class TransactionLease {
     return this.#analysis;
   }
 
+  get impatience(): Impatience {
+    return (this.#impatience ??= new Impatience());
+  }
+
+  get impatienceIfAny(): Impatience | undefined {
+    return this.#impatience;
+  }
+
   /** True if the transaction wins conflicts against those without the lease. */
   get hasPriority(): boolean {
     return this.#hasPriority;
@@ -55,7 +63,7 @@ export class TransactionLease {
   }
 
   get isUsed(): boolean {
-    return (this.#ticket ?? this.#claim ?? this.#analysis ?? this.room ?? this.onRelease) !== undefined;
+    return (this.#ticket ?? this.#claim ?? this.#analysis ?? this.#impatience ?? this.onRelease) !== undefined;
   }
 
   /**

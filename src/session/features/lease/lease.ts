@@ -6,7 +6,7 @@ import { Words } from '../../../sql/text/words.ts';
 import type { Coroutine } from '../../context.ts';
 import { awaitsSerializableSnapshot, isReadOnly, routeLease, type LeaseNeed } from '../../query/route.ts';
 import { refuseSerializable } from '../follower.ts';
-import { awaitRoom, makeRoom } from './head-start-room.ts';
+import { awaitHeadStarts, endHeadStartsFor } from './head-starts.ts';
 import { checkOptimistic } from './removed-keys.ts';
 import { awaitScopes, leaseRequest, takeScopes, type LeaseContext } from './scopes.ts';
 import { readSearchPath } from './search-path.ts';
@@ -57,7 +57,7 @@ export function takeLease(context: LeaseContext, demand: Demand, need: LeaseNeed
   if (need === 'nothing') return true;
   if (context.commits.isFollower) return false;
   if (need === 'whole' && (!takeWhole(context) || denialOf(context) !== undefined)) return false;
-  return need === 'room' || !context.usesLease ? makeRoom(context, demand) : takeScopes(context, demand);
+  return need === 'head starts' || !context.usesLease ? endHeadStartsFor(context, demand) : takeScopes(context, demand);
 }
 
 const denialOf = (context: LeaseContext): PgError | undefined =>
@@ -79,7 +79,7 @@ export function* awaitLease(
   }
   const denial = denialOf(context);
   if (denial !== undefined) return denial;
-  if (!context.usesLease) return yield* awaitRoom(context, demand);
+  if (!context.usesLease) return yield* awaitHeadStarts(context, demand);
   const { searchPath } = context.transaction;
   for (;;) {
     const error = yield* awaitScopes(context, style, demand, awaitReplies, spent);
@@ -117,7 +117,7 @@ export function* leaseFor(context: LeaseContext, style: Style, demand: Demand): 
   if (cancelled !== undefined) return cancelled;
   const need = routeLease(context, demand, context.retries.isOptimistic);
   if (takeLease(context, demand, need)) return undefined;
-  return yield* need === 'room' ? awaitRoom(context, demand) : awaitLease(context, style, demand);
+  return yield* need === 'head starts' ? awaitHeadStarts(context, demand) : awaitLease(context, style, demand);
 }
 
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };

@@ -1,12 +1,12 @@
 import type { Claims, LeaseRequest } from '../../../ports/lease.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { FILL, TABLE_USE, WHOLE_DATABASE, type Scope } from '../../../sql/core/scopes.ts';
-import { isAsciiSafe } from '../../../sql/text/encodings.ts';
+import { expandExecute } from './expand-execute.ts';
 import { locksTables } from '../../../sql/kinds.ts';
-import { withoutExecute } from '../../../sql/scopes/execute.ts';
+import { endHeadStartsIn } from './head-starts.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
-import type { BaseContext, ContextWith, Coroutine } from '../../context.ts';
+import type { ContextWith, Coroutine } from '../../context.ts';
 import { canStepBack } from '../../query/repeatable.ts';
 import { readsBeforeMigration } from '../../query/route.ts';
 import { findOtherKeys } from './other-keys.ts';
@@ -42,14 +42,6 @@ export type LeaseContext = ContextWith<
 export function leaseRequest(context: LeaseContext): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
   return { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
-}
-
-/** Returns a demand in whose text each EXECUTE is replaced by its prepared statement, if those are known. */
-export function expandExecute({ backend, link }: BaseContext, demand: Demand): Demand {
-  const { source, locks } = demand;
-  if (!locks || source === undefined || !link.standardStrings || !isAsciiSafe(link.encoding)) return demand;
-  const text = withoutExecute(source.text, (name) => backend.statements.definitionOf(name));
-  return text === undefined ? demand : { ...demand, source: { ...source, text } };
 }
 
 /** Returns the scopes that a statement needs, or undefined while the schema or search path has yet to be read. */
@@ -116,7 +108,9 @@ export function takeScopes(context: LeaseContext, demand: Demand): boolean {
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
   if (scopes.some(({ mode }) => mode === 'any')) transaction.schema.newTables.mayChangeAny();
   const claim = transaction.lease.claim ?? transaction.lease.openClaim(claims, leaseRequest(context), context.wake);
-  return claim.take(scopes, (asked) => reportIfWide(context, expanded, scopes, asked));
+  return (
+    claim.take(scopes, (asked) => reportIfWide(context, expanded, scopes, asked)) && endHeadStartsIn(context, scopes)
+  );
 }
 
 /**

@@ -8,7 +8,7 @@ import type { ContextWith, Coroutine } from '../../context.ts';
 import { isReadOnly, mayBeOutdatedRead } from '../../query/route.ts';
 import { waitFor } from '../../wait.ts';
 import { mayHaveBecomeWrite } from '../lease/read-scopes.ts';
-import { expandExecute } from '../lease/scopes.ts';
+import { expandExecute } from '../lease/expand-execute.ts';
 import { readSearchPath } from '../lease/search-path.ts';
 import { needsReadmission, refuseWrite, type ReadmissionContext } from '../membership/readmission.ts';
 import { ANY_SEQUENCE, NO_SEQUENCE } from './sequence-state.ts';
