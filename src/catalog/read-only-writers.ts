@@ -10,6 +10,9 @@ import { OidQuery } from './model/query.ts';
 
 const classOf = (catalog: string): string => `'pg_catalog.${catalog}'::pg_catalog.regclass`;
 
+/** Matches an escaped name, and FETCH or MOVE, whose cursor can have any query. The FETCH clause of SELECT is omitted. */
+const HIDES_CALLS = /\bu&"|\b(?:fetch|move)\b(?!\s+(?:first|next)\s+(?:\S+\s+)?rows?\s+(?:only|with)\b)/i;
+
 /** The dynamic SQL of this extension runs no EXPLAIN. One of its functions is an implicit cast named `geometry`. */
 const OF_POSTGIS_TOPOLOGY = new OidQuery<{ oid: number }>(
   'of postgis_topology',
@@ -28,7 +31,7 @@ export async function findReadOnlyWriters(
   const trusted = new Set((await OF_POSTGIS_TOPOLOGY.run(client, candidates)).map(({ oid }) => functions.get(oid)));
   return await graph.reaching(
     ({ routine, words }) =>
-      !trusted.has(routine) && (words.some(showsReadOnlyWrite) || /\bu&"/i.test(routine?.source ?? '')),
+      !trusted.has(routine) && (words.some(showsReadOnlyWrite) || HIDES_CALLS.test(routine?.source ?? '')),
   );
 }
 

@@ -88,13 +88,14 @@ it.each([
   ['asks for the access mode', `RETURN (current_setting('transaction_read_only') = 'off')::int`, 1],
   ['reads a view that calls a function', 'RETURN (TABLE calling)', 1],
   ['calls a function with a quoted name', 'RETURN "has space"()', 1],
-])('a VOLATILE function that %s is probed only if it may do more than read', async (_name, body, probes) => {
+])('a VOLATILE function that %s is probed only if it may do more than read', async (name, body, probes) => {
   await client.query(`CREATE OR REPLACE FUNCTION "has space"() RETURNS int LANGUAGE sql
       AS 'INSERT INTO log VALUES (3) RETURNING 1';
     CREATE OR REPLACE VIEW calling AS SELECT "has space"();
     CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql AS $$ BEGIN ${body}; END $$`);
   await schemaIsRead();
+  // Each case has its own text, because the proxy remembers the texts that have tried to write.
   const retried = await counted('retried');
-  expect(await countOf('wrapped', 'SELECT 1 / f()')).toBe(probes);
+  expect(await countOf('wrapped', `SELECT 1 / f() /* ${name} */`)).toBe(probes);
   expect(await counted('retried')).toBe(retried);
 });

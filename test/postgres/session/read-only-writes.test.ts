@@ -75,6 +75,8 @@ describe.each(Object.entries(WRITES))('a function that creates a %s', (name, wri
       ),
       `CREATE FUNCTION report_${name}(kind text) RETURNS SETOF text STABLE LANGUAGE plpgsql
         AS $$ BEGIN RETURN QUERY EXECUTE 'TABLE vi' || 'ew_' || kind; END $$`,
+      `CREATE FUNCTION fetches_${name}(other refcursor) RETURNS text LANGUAGE plpgsql
+        AS $$ DECLARE found text; BEGIN FETCH other INTO found; RETURN found; END $$`,
       `CREATE VIEW view_${name} AS SELECT ${constant}`,
       `CREATE FUNCTION of_view_${name}() RETURNS text STABLE LANGUAGE sql AS 'TABLE view_${name}'`,
       `CREATE FUNCTION default_${name}(a text DEFAULT ${writes}) RETURNS text STABLE LANGUAGE sql AS 'SELECT a'`,
@@ -108,6 +110,14 @@ describe.each(Object.entries(WRITES))('a function that creates a %s', (name, wri
       [`a stable function's call by ${what}`, queries(`SELECT odd_${name}_${at}()`)],
       [`a cursor's call by ${what}`, hold(`SELECT ${spelled.replace('$', name)}()`)],
     ]),
+    [
+      'such a cursor that fetches from another',
+      readOnly(`DECLARE other CURSOR FOR SELECT ${writes}`).toSpliced(
+        2,
+        0,
+        ...queries(`DECLARE c CURSOR WITH HOLD FOR SELECT fetches_${name}('other')`),
+      ),
+    ],
     ['such a cursor in a savepoint', readOnly(`SAVEPOINT a; ${declare}`)],
     ['such a cursor under a read-only default', queries('SET default_transaction_read_only = on', declare)],
     ['such a cursor before SET TRANSACTION', queries('BEGIN', declare, 'SET TRANSACTION READ ONLY', 'COMMIT')],
