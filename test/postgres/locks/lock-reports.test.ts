@@ -62,12 +62,13 @@ describe.each(BOTH_VERSIONS)('advisory locks that code takes, on $name', ({ post
        FOR EACH ROW EXECUTE FUNCTION run_later()`;
 
     beforeAll(async () => {
-      // The analysis omits pg_catalog, so from_c() stands for C code.
+      // The analysis omits pg_catalog, so from_c() stands for C code, and reads() for a call that it misses.
       await c.run(`CREATE TABLE work (n int); CREATE TABLE later (sql text); CREATE TABLE fresh (sql text);
         CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END';
         CREATE FUNCTION run_later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE new.sql; RETURN NULL; END';
-        CREATE FUNCTION reads() RETURNS boolean STABLE LANGUAGE sql AS $$SELECT U&"pg_try_\\0061dvisory_lock"(2)$$;
+        CREATE FUNCTION escapes() RETURNS boolean STABLE LANGUAGE sql AS $$SELECT U&"pg_try_\\0061dvisory_lock"(2)$$;
         CREATE FUNCTION pg_catalog.from_c(bigint) RETURNS void LANGUAGE internal AS 'pg_advisory_lock_int8';
+        CREATE FUNCTION pg_catalog.reads() RETURNS boolean STABLE LANGUAGE sql AS 'SELECT pg_try_advisory_lock(2)';
         ${defer('later')}`);
       // While the schema is changing, the proxy expects locks from every statement.
       await waitFor('the schema is analyzed', async () => {
@@ -105,6 +106,8 @@ describe.each(BOTH_VERSIONS)('advisory locks that code takes, on $name', ({ post
       expect([await locksOf(client), notices]).toEqual([1, []]);
       await expect(client.query(later('SELECT pg_advisory_lock(4, -3)'))).rejects.toThrow(UNEXPECTED);
     });
+
+    it('refuses a call by an escaped name', () => expectRefusal(UNEXPECTED, 'SELECT escapes()'));
 
     it('ends the session of a plain read', async () => {
       client.on('error', () => undefined);
