@@ -7,15 +7,15 @@
  * - `host` and `port` need no entry, because the description of their group covers them.
  */
 export const DESCRIPTIONS: Readonly<Record<string, string>> = {
-  node: 'The id of this node in `nodes`. No other setting has to differ between nodes.',
+  node: 'The id of this node in `nodes`.',
 
-  cluster: 'Must be the same on all nodes. One of `secret` and `secret_file` is required.',
-  'cluster.name': 'Part of the names of prepared transactions and replication slots, so it cannot be changed later.',
+  cluster: 'One of `secret` and `secret_file` is required.',
+  'cluster.name': 'It cannot be changed later.',
   'cluster.supersedes': 'Former names of the cluster, whose nodes are fenced. `pgmm force-quorum` sets it.',
   'cluster.secret':
-    'Authenticates the nodes to each other. Anyone who knows it can write to every node. To change it, see ' +
+    'Authenticates the nodes to each other. Anyone who knows it can write to every node. See ' +
     'docs/how-to/secrets.md.',
-  'cluster.secret_file': 'Contains the secret. White space around it is ignored.',
+  'cluster.secret_file': 'Contains the secret.',
 
   data_dir:
     "The proxy's own directory for the decision log and spooled transactions. It must survive a power failure. " +
@@ -24,15 +24,14 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   listen: 'Where applications connect.',
   'listen.socket_directory': 'Where to create a Unix-domain socket, which is named after `port`.',
   'listen.proxy_protocol_from':
-    'The load balancers that must send a PROXY protocol header, and can claim any client address in it. See ' +
-    'docs/how-to/client-access.md.',
+    'The load balancers that must send a PROXY protocol header. See docs/how-to/client-access.md.',
   'listen.tls.cert_file': 'The certificate chain, in PEM format. Without `listen.tls` the proxy offers no TLS.',
   'listen.tls.key_file': 'The private key.',
   'listen.tls.ca_file': 'The authorities of client certificates, for `require-certificate` in `access`.',
 
   peer_listen: 'Where the other nodes connect.',
 
-  peer_tls: 'Certificates for the links between the nodes, which are always encrypted. See docs/security.md.',
+  peer_tls: 'Certificates for the links between the nodes. See docs/security.md.',
   'peer_tls.mode':
     '`require` refuses a node without a valid certificate. `prefer` uses certificates where both nodes have one, ' +
     'and only reports their problems.',
@@ -44,17 +43,15 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'admin.access':
     'What other machines can read without the output of `pgmm token`: with `token`, only health checks; with ' +
     '`metrics`, also `/metrics`; with `open`, everything.',
-  'admin.join':
-    'With `automatic`, `pgmm join` and `pgmm nodes` on other machines can change `nodes` in this file. With ' +
-    '`manual`, they print the command to run here.',
+  'admin.join': 'Whether `pgmm join` and `pgmm nodes` on other machines can change `nodes` in this file.',
   'admin.tls.cert_file': 'The certificate chain. Other machines must then use HTTPS, except for health checks.',
   'admin.tls.key_file': 'The private key.',
 
   postgres: "This node's PostgreSQL server. A Unix-domain socket is fastest.",
-  'postgres.user': "The superuser for the proxy's own connections. Applications use their own roles.",
+  'postgres.user': "The superuser for the proxy's own connections.",
   'postgres.password': 'Its password. If none is set, `PGPASSWORD` or `~/.pgpass` applies.',
   'postgres.password_file': 'Contains the password. See docs/how-to/secrets.md.',
-  'postgres.database': 'The database to connect to for work on shared objects, such as roles.',
+  'postgres.database': 'The database for work on shared objects, such as roles.',
   'postgres.ssl': "TLS for the proxy's own connections. `require` does not verify the certificate.",
   'postgres.session_host': 'Where client sessions connect instead of `postgres.host`, whose socket may require `peer`.',
   'postgres.session_ssl': 'TLS for client sessions, which is off if not set.',
@@ -62,9 +59,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'Lets a server of an untested major version become a node. See docs/reference/support.md.',
   'postgres.ssl_ca_file': "The authority for `verify-full`, instead of the system's authorities.",
 
-  databases:
-    'The existing databases to replicate. Databases created through a proxy are always replicated, and all others ' +
-    'refuse connections through it. See docs/reference/databases.md.',
+  databases: 'The existing databases to replicate. See docs/reference/databases.md.',
 
   nodes: 'All nodes, including this one. Must be the same on all nodes. See docs/how-to/nodes.md.',
   'nodes[].id': 'At most `sequences.stride`. Do not reuse the id of a removed node.',
@@ -72,23 +67,22 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'nodes[].certificate_name': "The name in the node's certificate, if it is not the host of `peer`.",
   'nodes[].witness': 'A witness has no PostgreSQL server and only votes.',
   'nodes[].follower': 'A follower serves reads, and has no vote. See docs/reference/followers.md.',
-  'nodes[].postgres':
-    "Where `pgmm verify` and `pgmm check` reach the node's PostgreSQL server if its proxy cannot serve them.",
-  'nodes[].client': "Where applications reach the node's `listen`. Shown in the status and in hints.",
+  'nodes[].postgres': "Where commands reach the node's server while its proxy cannot serve them.",
+  'nodes[].client': "Where applications and routers reach the node's `listen`.",
 
   referee:
-    'A Redis server that casts the third vote for exactly two nodes. Must be the same on both. `referee: URL` is ' +
-    'short for `url` alone. See docs/how-to/two-nodes.md.',
+    'A Redis server that casts the third vote for two nodes. `referee: URL` is short for `url` alone. See ' +
+    'docs/how-to/two-nodes.md.',
   'referee.url': 'The server.',
   'referee.password_file': 'Contains the password, instead of the URL.',
   'referee.ca_file': "The authority for `rediss://`, instead of the system's authorities.",
   'referee.timeout': 'The limit for connecting and for each command.',
   'referee.trust_settings': 'Accepts a server that denies `CONFIG GET` or `CLIENT LIST`. Verify its settings yourself.',
 
-  'heartbeat.interval': 'How soon a node reports a change. An idle node sends eight heartbeats per `timeout`.',
+  'heartbeat.interval': 'How soon a node reports a change.',
   'heartbeat.timeout':
-    'The longest stall after which a node is still a member. A lower value shortens the pause after a machine fails, ' +
-    'but also excludes nodes that only stalled. At least three times `interval`.',
+    'The longest stall after which a node is still a member, and so the pause after a machine fails. At least ' +
+    'three times `interval`.',
 
   'election.timeout':
     'How long a node waits for a leader before it starts an election, randomized up to twice this value. At least ' +
@@ -98,52 +92,42 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'How long one node must have 90% of the commits before it becomes the leader and the lease holder, which saves ' +
     'it round trips. 0s disables this.',
   'member.vote_timeout':
-    'How long a member can take to vote before it is excluded. The time starts when the whole transaction has been ' +
-    'decoded, and a replay that makes progress is waited for.',
+    'How long a member can take to vote on a decoded transaction before it is excluded. A replay that makes ' +
+    'progress is waited for.',
   'member.exclude_impaired':
-    'Whether a node that is slow, or lacks a link to a member, is excluded. Otherwise it is only reported. See ' +
-    'docs/reference/failures.md.',
+    'Whether a node that is slow, or lacks a link to a member, is excluded. See docs/reference/failures.md.',
   'member.exclude_early':
-    'Whether a silent node is excluded after three eighths of `heartbeat.timeout` if commits wait for it. Writes ' +
-    'then resume sooner after a machine fails, but a short stall ends the transactions and advisory locks of that ' +
-    'node. Needs `exclude_impaired`.',
+    'Whether a silent node is excluded after three eighths of `heartbeat.timeout` if commits wait for it. Needs ' +
+    '`exclude_impaired`. See docs/reference/failures.md.',
   'member.slow_threshold':
     'How long a flush, an empty query or a network round trip can take before a node can count as slow. It must ' +
     'also take five times as long as on the other nodes.',
 
   'commit.decision_timeout':
-    'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +
-    'back, and the silent members are excluded, so keep this above `member.vote_timeout`.',
+    'How long COMMIT waits for a decision before it fails with 08007. Keep this above `member.vote_timeout`.',
   'commit.visible':
     'Where a transaction is committed when COMMIT returns, with `synchronous_commit = on`: on every member, or on ' +
     "the client's node. See docs/reference/reads.md.",
   'commit.order':
-    '`strict` commits in log order. `relaxed` commits several transactions at once, and a reader can briefly see a ' +
-    'later commit before an earlier one. See docs/how-to/tuning.md.',
+    '`strict` commits in log order, and `relaxed` several transactions at once. See docs/how-to/tuning.md.',
   'commit.committers': 'The number of parallel commits with `relaxed`. Each takes one connection per database.',
 
   'reads.level': 'The default of `multimaster.read_level`. See docs/reference/reads.md.',
   'reads.wait_timeout': 'How long a read waits for this node to catch up before it fails with 55P03.',
   'reads.outside_cluster':
-    'Applies while this node is cut off, excluded or catching up. With `refuse`, reads wait for ' +
-    '`session.readmission_timeout`, and then fail with 57P03. `serve` answers them from possibly outdated data, and ' +
-    'warns each session.',
+    'Whether this node answers reads from possibly outdated data while it is cut off, excluded or catching up. ' +
+    'See docs/reference/reads.md.',
 
   'follower.max_lag': 'A follower whose data may be older than this is not ready, and `reads.outside_cluster` applies.',
-  'follower.max_replay_delay':
-    'How long after the arrival of a commit a follower waits for the readers that block it. They then fail with 40001.',
+  'follower.max_replay_delay': 'How long a follower waits for the readers that block a commit.',
 
   advisory_locks:
-    'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. See ' +
+    'Whether advisory locks apply across all nodes, or each node has its own, at no cost. See ' +
     'docs/reference/advisory-locks.md.',
 
-  guard:
-    "With `on`, this node's server refuses writes that bypass the proxy, also those of superusers. With `off`, they " +
-    'succeed on this node alone and are logged. See docs/how-to/guard.md.',
+  guard: "Whether this node's server refuses writes that bypass the proxy. See docs/how-to/guard.md.",
 
-  type_oids:
-    'With `cluster`, a new type gets the same OID on all nodes. With `local`, it keeps the OID that PostgreSQL ' +
-    'assigns. See docs/reference/type-oids.md.',
+  type_oids: 'Whether a new type gets the same OID on all nodes. See docs/reference/type-oids.md.',
 
   'comparison.share':
     'Percentage of the time in which this node compares its data with that of the other members, which read as much ' +
@@ -152,13 +136,11 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'apply.sessions': "Connections per database that replay other nodes' transactions. See docs/how-to/tuning.md.",
   'apply.statement_cache': 'Prepared statements kept on each of these connections.',
-  'apply.conflict_check_after':
-    'How long a replay waits before the proxy checks what blocks it. The interval grows to 50ms while no blocker is ' +
-    'found.',
+  'apply.conflict_check_after': 'How long a replay waits before the proxy first checks what blocks it.',
 
   'lease.enabled':
-    'Whether transactions wait for the write lease instead of failing with 40001. This is the default of the setting ' +
-    '`multimaster.write_lease`. See docs/reference/isolation.md.',
+    'The default of `multimaster.write_lease`: whether transactions wait for other nodes instead of failing. See ' +
+    'docs/reference/isolation.md.',
   'lease.slice':
     'How long a node may start transactions on rows for which another node waits. A longer time raises throughput ' +
     'and latency.',
@@ -173,49 +155,41 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'spool.memory': 'Memory for decoded transactions that await replay. Decoding pauses while it is full.',
   'spool.inline': 'Larger transactions go to a file in `data_dir`. At most `memory`.',
 
-  'sequences.ordered':
-    'Keep the values of sequences in time order across nodes. If this is off, busy sequences get lanes. See ' +
-    'docs/reference/sequences.md.',
+  'sequences.ordered': 'Whether the values of sequences ascend across nodes. See docs/reference/sequences.md.',
   'sequences.strict':
-    'The databases, and the sequences as `database.schema.sequence`, whose values are in order at any rate while a ' +
-    'node has release 0.10. See docs/reference/sequences.md.',
+    'The databases, and the sequences as `database.schema.sequence`, that stay in order while a node has release ' +
+    '0.10.',
   'sequences.stride': 'The highest node id allowed. It cannot be changed later.',
 
   'session.workers': 'Processes that run client sessions. See docs/how-to/tuning.md.',
   'session.max_connections':
-    "Client connections, each of which takes one server connection. `pgmm check` computes what PostgreSQL's " +
-    '`max_connections` and `max_prepared_transactions` must be. Reserved connections are additional.',
+    "Client connections, beside the reserved ones. `pgmm check` computes what PostgreSQL's limits must be for " +
+    'them.',
   'session.max_connections_per_user': 'The same limit for each role, including superusers.',
   'session.max_input':
-    'Unprocessed input of one client, such as one statement. More ends the session with 54000. COPY data is exempt. ' +
-    "If not set, PostgreSQL's limit of 1GB per message applies.",
+    'Unprocessed input of one client, such as one statement, except COPY data. More ends the session with 54000.',
   'session.retry_buffer':
     'How much of a statement and its result the proxy buffers to run it again, as a write or after a conflict. `0B` ' +
     'disables that.',
   'session.statement_retries':
-    'How often the proxy retries a statement outside a transaction block after 40001 or 40P01. Set 0 if functions ' +
-    'have effects outside their transaction, or if notices must not be delayed. See docs/reference/isolation.md.',
+    'How often the proxy runs a statement again after a conflict. With 0, it also never delays notices. See ' +
+    'docs/reference/isolation.md.',
   'session.statement_cache': 'Parsed statements of up to 8 kB kept per database. Ordinary queries are not parsed.',
   'session.startup_timeout': 'How long a client can take to log in.',
-  'session.drain_delay':
-    'How long load balancers need to notice a changed health check. A draining node accepts new clients for this ' +
-    'long.',
-  'session.drain_timeout':
-    'How long pools then get to close their connections, in maintenance and after SIGTERM. ' +
-    'See docs/reference/connections.md.',
+  'session.drain_delay': 'How long a draining node accepts new clients, so that load balancers can notice the drain.',
+  'session.drain_timeout': 'How long pools then get to close their connections. See docs/reference/connections.md.',
   'session.readmission_timeout':
-    'How long a statement waits for this node to rejoin the cluster, before it fails with 57P03. That ends the ' +
-    'session of a writer. With `off`, it fails at once and the session stays. A change applies to new sessions.',
+    'How long a statement waits for this node to rejoin the cluster. With `off`, it fails at once with 57P03, and ' +
+    'the session stays.',
   'session.wal_audit':
     'Which commits are checked against their WAL, and fail if the other nodes would miss a change. `auto` checks ' +
-    'those outside the fast path, such as schema changes and calls of functions. If not set, the environment ' +
-    'variable `PGMM_WAL_AUDIT` applies, or else `auto`. A change applies to new sessions. See docs/internals/audit.md.',
+    'schema changes, calls of functions and the like. The default is `PGMM_WAL_AUDIT`, or else `auto`.',
   'session.stored_transaction_ids':
-    'What happens to a statement that stores a snapshot, or compares transaction IDs by order. With `refuse`, ' +
-    'IDs are unique in the cluster. See docs/how-to/outbox.md.',
+    'What happens to a statement that stores a snapshot, or compares transaction IDs by order. See ' +
+    'docs/how-to/outbox.md.',
   'session.unlisted_clients':
-    'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
-    "password that the proxy's line requires.",
+    'With `password`, a client that matches no line of `pg_hba.conf` can log in with the password that the ' +
+    "proxy's line requires.",
 
   access:
     'Rules that the proxy checks before `pg_hba.conf`. The first match decides, and a client without a match is ' +
@@ -228,12 +202,10 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'raft.segment_size': 'The size of each file of the decision log.',
   'raft.retain_entries':
-    'Log entries kept for absent nodes and for `multimaster.outcome()`. A node that is further behind gets the ' +
-    "missing part from another node's history, within `retention`.",
+    'Log entries kept for `multimaster.outcome()`, and for absent nodes, which get older ones from the history ' +
+    'within `retention`.',
 
-  retention:
-    'History kept for absent nodes, up to whichever limit is reached first. A node that is absent for longer needs ' +
-    '`pgmm reclone`.',
+  retention: 'History kept for absent nodes, up to whichever limit is reached first.',
   'retention.wal': "WAL that this node's server keeps. Leave this much room on its disk.",
   'retention.time': 'How long a commit is kept, in the running time of the proxy.',
 

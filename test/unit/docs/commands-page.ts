@@ -26,13 +26,33 @@ const COMMANDS = positionsOf(program)
     };
   });
 
+const lineOf = ([term, text]: string[]): string => `- \`${term}\`: ${text}`;
+const nameOf = ([term]: string[]): string => term.split(' ')[0];
+
+/** The arguments and options that three commands or more describe alike. Of several descriptions, the commonest. */
+const COMMON = new Map(
+  Map.groupBy(
+    COMMANDS.flatMap(({ items }) => items),
+    lineOf,
+  )
+    .values()
+    .filter((uses) => uses.length >= 3)
+    .toArray()
+    .sort((a, b) => a.length - b.length)
+    .map(([item]) => [nameOf(item), lineOf(item)]),
+);
+
+/** The page describes each common option once, and only names it under a command. The man page repeats them. */
 export function commandsPage(): string {
-  const sections = COMMANDS.flatMap(({ usage, purpose, items }) => [
-    `## \`${usage}\``,
-    purpose,
-    items.map(([term, text]) => `- \`${term}\`: ${text}`).join('\n'),
-  ]);
-  return ['# Commands', `<!-- ${GENERATED} -->`, INTRODUCTION, ...sections].join('\n\n');
+  const isCommon = (item: string[]): boolean => COMMON.get(nameOf(item)) === lineOf(item);
+  const sections = COMMANDS.filter(({ items }) => items.length > 0).flatMap(({ usage, purpose, items }) => {
+    // The heading names the arguments.
+    const common = items.filter((item) => isCommon(item) && item[0].startsWith('--')).map(nameOf);
+    const shared = common.length === 0 ? [] : [`- [Common options](#common-options): \`${common.join('`, `')}\``];
+    return [`## \`${usage}\``, purpose, [...items.filter((item) => !isCommon(item)).map(lineOf), ...shared].join('\n')];
+  });
+  const common = ['## Common options', COMMON.values().toArray().sort().join('\n')];
+  return ['# Commands', `<!-- ${GENERATED} -->`, INTRODUCTION, ...common, ...sections].join('\n\n');
 }
 
 const MAN_SECTIONS = {
