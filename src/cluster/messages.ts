@@ -416,8 +416,9 @@ export interface Heartbeat {
 }
 
 /**
- * A number that increases with each release that fixes a privilege escalation. docs/security.md lists what each level
- * closes. A peer with a lower level causes a warning. Unlike the protocol version, it does not prevent a downgrade.
+ * A number that increases with each release that fixes a privilege escalation. docs/internals/versions.md lists what
+ * each level closes. A peer with a lower level causes a warning. Unlike the protocol version, it does not prevent a
+ * downgrade.
  */
 export const SECURITY_LEVEL = 5;
 

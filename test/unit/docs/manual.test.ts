@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { checkPeerTls } from '../../../src/cli/check/peer-tls.ts';
@@ -66,10 +66,11 @@ describe('the manual', () => {
     expect(broken).toEqual([]);
   });
 
-  it('lists every page in its index', () => {
-    const index = read('docs/README.md');
-    const pages = filesIn('docs', '.md').filter((page) => page !== 'docs/README.md');
-    expect(pages.filter((page) => !index.includes(`](${page.slice('docs/'.length)})`))).toEqual([]);
+  it("lists every page in its index, or in that of the developers' pages", () => {
+    const listed = ['docs/README.md', 'docs/internals/README.md'].flatMap((index) =>
+      [...read(index).matchAll(/\]\(([^)#]+)\)/g)].map(([, link]) => join(dirname(index), link)),
+    );
+    expect(filesIn('docs', '.md').filter((page) => !listed.includes(page))).toEqual([]);
   });
 
   it('has every page that the program, its tests and its example files name', () => {
