@@ -40,8 +40,6 @@ export interface AnalysisRequest {
 
 interface SyntaxFailure {
   readonly type: 'syntax-error';
-  /** See text/unparsed.ts. */
-  readonly mayControl: boolean;
 }
 
 export type Answer =

@@ -8,7 +8,6 @@ import type { KnownNames } from './classify-long.ts';
 import type { Statement } from './classify.ts';
 import { hashNames } from './names.ts';
 import { loadParser } from './text/parser.ts';
-import { mayControl } from './text/unparsed.ts';
 import { showSourcesInStackTraces } from '../runtime/stack-traces.ts';
 
 /** The entry point of the thread that classifies or analyzes long or deeply nested texts; see background.ts. */
@@ -55,11 +54,9 @@ async function handleMessage(message: Message): Promise<void> {
     answer(analyzeRequest(message));
     return;
   }
-  const { text } = message;
   const result = classifyRequest(message);
   if (typeof result === 'string') answer({ type: 'failed', reason: result });
-  else if (result === undefined)
-    answer({ type: 'syntax-error', mayControl: mayControl(Buffer.from(text.buffer, text.byteOffset, text.length)) });
+  else if (result === undefined) answer({ type: 'syntax-error' });
   else {
     for (let at = 0; at < result.length; at += STATEMENTS_PER_REPLY)
       answer({ type: 'some', statements: result.slice(at, at + STATEMENTS_PER_REPLY) });

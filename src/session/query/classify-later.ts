@@ -7,6 +7,7 @@ import { Analysis } from '../analysis.ts';
 import { recordClassification, searchLongText } from './effects.ts';
 import { watchedIn } from './node-state.ts';
 import { readable } from '../../sql/text/reading.ts';
+import { refusalOfUnparsed } from '../../sql/text/unparsed.ts';
 import { MAX_EXAMINED } from '../../sql/background.ts';
 import type { Statement } from '../../sql/classify.ts';
 import type { ClassifyState } from './classify-state.ts';
@@ -42,11 +43,9 @@ export function* classifyLater(
   work.abort();
   if (cancelled !== undefined) return { type: 'refused', error: cancelled };
   const found = parsing.value();
-  if (found.type === 'failed') {
+  if (found.type === 'failed')
     context.hooks.log.warn({ err: found.error, bytes: text.length }, 'could not parse a query');
-    return { type: 'syntax-error', mayControl: true };
-  }
-  if (found.type === 'syntax-error') return found;
+  if (found.type !== 'statements') return { type: 'syntax-error', refusal: refusalOfUnparsed(text) };
   return yield* afterCatalogs(context, state, found.statements, text);
 }
 

@@ -14,11 +14,10 @@ import {
   isPlainWrite,
   mayCommit,
   takesSnapshot,
-  unsupported,
 } from '../../sql/kinds.ts';
 import { asReadOnly } from '../../sql/standby.ts';
 import { readable } from '../../sql/text/reading.ts';
-import { mayControl } from '../../sql/text/unparsed.ts';
+import { refusalOfUnparsed } from '../../sql/text/unparsed.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
 import { refused } from '../context.ts';
 import { watchedIn, withPositions, xidProblem } from './node-state.ts';
@@ -53,11 +52,8 @@ type Outline =
   | { readonly type: 'local'; readonly statement: Statement }
   | { readonly type: 'single'; readonly statement: Statement; readonly text: Buffer }
   | { readonly type: 'several'; readonly statements: readonly Statement[]; readonly text: Buffer }
-  /**
-   * The proxy's parser rejected the text, which a newer server may still accept. With `mayControl`, the text may
-   * contain transaction control, and must not run.
-   */
-  | { readonly type: 'syntax-error'; readonly mayControl: boolean }
+  /** The proxy's parser rejected the text. The client gets the server's syntax error if any, or else `refusal`. */
+  | { readonly type: 'syntax-error'; readonly refusal: PgError }
   | { readonly type: 'refused'; readonly error: PgError }
   /** The text must be parsed in another thread, or after the catalogs have been read; see classify-later.ts. */
   | { readonly type: 'later' };
@@ -113,7 +109,7 @@ function classifyReadable(
   const text = bytes.subarray(start, end);
   const classified = state.classifier.classify(text, state.link);
   if (classified.type === 'later') return classified;
-  if (classified.type === 'syntax-error') return { type: 'syntax-error', mayControl: mayControl(text) };
+  if (classified.type === 'syntax-error') return { type: 'syntax-error', refusal: refusalOfUnparsed(text) };
   if (state.classifier.isIncomplete && watchedIn(state, classified.statements, text).length > 0)
     return { type: 'later' };
   return classifyStatements(state, classified.statements, original ?? text);
@@ -306,30 +302,26 @@ export function asParsed(classification: Classified): ParsedText {
         ...propertiesOf(classification.statement),
         text: classification.text.subarray(classification.statement.start, classification.statement.end),
       };
-    case 'refused': {
-      const { message, hint = '', sqlstate } = classification.error;
-      const kind: StatementKind = { type: 'unsupported', reason: message, hint, sqlstate };
-      return { kind, text: undefined, locks: false, query: false };
-    }
+    case 'refused':
+      return refusedAtExecute(classification.error);
     // PostgreSQL itself refuses a Parse that contains several statements.
     case 'several':
       return { kind: POSSIBLE_WRITE, text: undefined, locks: true, query: false };
     case 'syntax-error':
-      return {
-        kind: classification.mayControl ? UNPARSED : POSSIBLE_WRITE,
-        text: undefined,
-        locks: true,
-        query: false,
-      };
+      return refusedAtExecute(classification.refusal);
   }
 }
 
 const PARSED_READ: ParsedText = { kind: READ, text: undefined, locks: false, query: true };
 
-/**
- * The kind of a prepared statement that the proxy cannot parse. The proxy refuses it only at Execute, so that a real
- * syntax error gets PostgreSQL's own message at Parse.
- */
-const UNPARSED = unsupported('the proxy could not parse the query', 'Send its statements one by one.');
+/** The proxy refuses a prepared statement only at Execute, so a syntax error gets PostgreSQL's own message at Parse. */
+function refusedAtExecute({ message, hint = '', sqlstate }: PgError): ParsedText {
+  return {
+    kind: { type: 'unsupported', reason: message, hint, sqlstate },
+    text: undefined,
+    locks: false,
+    query: false,
+  };
+}
 
 const propertiesOf = ({ kind, locks }: Statement) => ({ kind, locks, query: false });

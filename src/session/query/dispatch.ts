@@ -437,7 +437,7 @@ export class Dispatcher {
       case 'locking':
         return this.#wholeQuery({ type: 'locking' }, route.write);
       case 'check':
-        return checkOnly(context, parseOnly(this.#sql));
+        return checkOnly(context, parseOnly(this.#sql), route.refusal);
       case 'refuse':
         return refuseQuery(context, route.error);
     }

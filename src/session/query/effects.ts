@@ -129,6 +129,6 @@ function mayLock(query: Classified): boolean {
     case 'single':
       return query.statement.locks;
     default:
-      return query.type === 'syntax-error';
+      return false;
   }
 }

@@ -68,8 +68,7 @@ function* runQuery(context: Context, message: Buffer): Coroutine {
     case 'several':
       return yield* new Script(context, text, query.statements).run(true);
     case 'syntax-error':
-      if (!query.mayControl) return yield* runWrapped(context, whole);
-      return yield* fail(context, yield* syntaxErrorOf(context, parseOnly(text)));
+      return yield* fail(context, yield* syntaxErrorOf(context, parseOnly(text), query.refusal));
     case 'refused':
       context.hooks.count('refused');
       return yield* fail(context, errorResponse(query.error));

@@ -51,11 +51,8 @@ export type Route =
   | { readonly type: 'serializable'; readonly statements: readonly Statement[] }
   /** Run the write, and then check for advisory locks that its triggers have taken. */
   | { readonly type: 'locking'; readonly write: Plain }
-  /**
-   * Let the server parse the text without running it. The proxy could not parse the text, which may hide a COMMIT or
-   * other transaction control.
-   */
-  | { readonly type: 'check' }
+  /** Let the server parse a text that the proxy cannot parse. If it is valid there, answer with `refusal`. */
+  | { readonly type: 'check'; readonly refusal: PgError }
   | { readonly type: 'refuse'; readonly error: PgError };
 
 type Repeat = 'never' | 'if repeatable' | 'always';
@@ -65,9 +62,6 @@ const DOUBTFUL_READ: Route = { type: 'doubtful read' };
 const PASS = { type: 'pass', control: false } as const;
 const PASS_CONTROL: Route = { type: 'pass', control: true };
 const COMMIT: Route = { type: 'commit' };
-const CHECK: Route = { type: 'check' };
-/** A text that the proxy cannot parse may do anything. */
-const UNKNOWN_WRITE: Plain = { type: 'plain', certain: false, copyIn: false, locks: true, query: false };
 
 const script = (statements: readonly Statement[], repeat: Repeat = 'never'): Route => ({
   type: 'script',
@@ -96,8 +90,7 @@ export function routeQuery(state: RouteState, query: Classified): Route {
       return script(statements, !inBlock && isTransaction ? 'if repeatable' : 'never');
     }
     case 'syntax-error':
-      if (query.mayControl) return CHECK;
-      return inBlock ? PASS_CONTROL : { type: 'wrap', write: UNKNOWN_WRITE };
+      return { type: 'check', refusal: query.refusal };
     case 'refused':
       return { type: 'refuse', error: query.error };
   }

@@ -1,9 +1,10 @@
+import type { PgError } from '../../runtime/errors.ts';
 import { POSSIBLE_WRITE, READ, WRITE } from '../../sql/kinds.ts';
-import { errorResponse } from '../../wire/backend-messages.ts';
+import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginUnforeseen, confirmUnforeseen } from '../features/advisory-locks/unforeseen.ts';
-import { answered, refused, settled } from '../context.ts';
+import { answered, settled } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
@@ -13,7 +14,7 @@ import { commitImplicit } from '../commit/explicit.ts';
 import { sendProbeAhead } from '../commit/probe.ts';
 import type { Probe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
-import { abortBlock } from './fail.ts';
+import { abortBlock, failTransaction } from './fail.ts';
 import { recordSkippedChecks } from '../features/session-state.ts';
 import { openIfNeeded } from '../features/temporary/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
@@ -159,20 +160,31 @@ export function* withCopyData(context: Context, statement: ClientSegment): Corou
 }
 
 /**
- * Answers a Query that the proxy cannot parse and that may contain a COMMIT. The text must not run: a PostgreSQL that
- * is newer than the proxy's parser might accept it, and commit on this node only. The proxy sends only a Parse message,
- * so that the client still gets PostgreSQL's own message for a real syntax error.
+ * Answers a Query that the proxy cannot parse. The text must not run: a PostgreSQL that is newer than the proxy's
+ * parser might accept it, and commit or change something on this node only. The proxy sends only a Parse message, so
+ * that the client still gets PostgreSQL's own message for a real syntax error.
  */
-export function* checkOnly(context: Context, check: Buffer): Coroutine {
-  context.client.push(yield* syntaxErrorOf(context, check));
+export function* checkOnly(context: Context, check: Buffer, refusal: PgError): Coroutine {
+  const error = yield* syntaxErrorOf(context, check, refusal);
+  yield* failTransaction(context, 'simple');
+  context.client.push(error);
   context.sendReady();
 }
 
 /** Sends the Parse message `check`, and returns the ErrorResponse for the client. */
-export function* syntaxErrorOf(context: Context, check: Buffer): Coroutine<Buffer> {
+export function* syntaxErrorOf(context: Context, check: Buffer, refusal: PgError): Coroutine<Buffer> {
   yield* settled(context);
   const segment = context.link.add(new InjectedSegment(), check);
   yield* answered(segment);
-  if (segment.failed !== undefined) return failureOf(context, segment.failed);
-  return errorResponse(refused('the proxy could not parse the query', 'Send its statements one by one.'));
+  // The client is told of this failure now, so its next statement must get 25P02.
+  const failed = context.link.takeOwnFailure() ?? segment.failed;
+  if (failed !== undefined && !isForSeveralCommands(failed)) return failureOf(context, failed);
+  context.hooks.count('refused');
+  return errorResponse(refusal);
+}
+
+/** Whether the server has refused a Parse message only because its text, which is valid, has several statements. */
+function isForSeveralCommands(error: Buffer): boolean {
+  const { C: sqlstate, R: routine } = readErrorFields(error);
+  return sqlstate === '42601' && routine === 'exec_parse_message';
 }

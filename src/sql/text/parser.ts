@@ -1,7 +1,9 @@
 import { isMainThread } from 'node:worker_threads';
+import type { ParseResult } from '@pgsql/types';
 import { repeatedWords } from '../repeated-words.ts';
 import { Grammar, GrammarFailure } from './grammar.ts';
 import type { Charset, RawToken as Token } from './grammar.ts';
+import { inOlderSyntax } from './newer-syntax.ts';
 import { lenient } from './reading.ts';
 import { statementIn, type StatementNode } from './tree.ts';
 
@@ -61,16 +63,26 @@ export function parseBytes(text: Uint8Array, charset: Charset): RawStatement[] |
   // PostgreSQL accepts a blank query, but libpg-query does not.
   if (text.every((byte) => byte <= 0x20)) return [];
   if (isMainThread && repeatedWords(text) > MAX_DUPLICATED) throw new GrammarFailure('the parse tree is too large');
-  return grammar.parse(text, charset)?.stmts?.map(({ stmt, stmt_location: start = 0, stmt_len: length = 0 }) => {
+  return treeOf(text, charset)?.stmts?.map(({ stmt, stmt_location: start = 0, stmt_len: length = 0 }) => {
     // A length of zero means that the statement extends to the end of the text.
     return { start, end: length === 0 ? text.length : start + length, ...statementIn(stmt) };
   });
 }
 
+function treeOf(text: Uint8Array, charset: Charset): ParseResult | undefined {
+  const tree = grammar.parse(text, charset);
+  const older = tree === undefined ? inOlderSyntax(text) : undefined;
+  if (older === undefined) return tree;
+  const olderTree = grammar.parse(older.text, charset);
+  return olderTree && older.restore(olderTree);
+}
+
 /** Returns false only if a text certainly has a syntax error. A failure of the parser gives true. */
 export function mayBeAccepted(text: Uint8Array): boolean {
   try {
-    return grammar.accepts(text);
+    if (grammar.accepts(text)) return true;
+    const older = inOlderSyntax(text);
+    return older !== undefined && grammar.accepts(older.text);
   } catch (error) {
     if (error instanceof GrammarFailure) return true;
     throw error;

@@ -85,7 +85,7 @@ export function applyRule<Result>(
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null;
 
 /** Yields all nodes, wrappers and lists of a tree, parents first. */
-function* objectsIn(root: object | undefined): Generator<object> {
+export function* objectsIn(root: object | undefined): Generator<object> {
   // Recursion would overflow the stack: an expression with thousands of terms has as many levels.
   const pending = [root];
   for (let next = pending.pop(); next !== undefined; next = pending.pop()) {

@@ -65,12 +65,12 @@ const SCENARIOS: Record<string, { say: Buffer[]; told: string[]; ran: string[]; 
     prepared: 1,
   },
   'an error in the middle of a pipeline': {
-    say: [send.run('INSERT 1'), send.run('nonsense'), send.run('INSERT 2'), send.sync(), send.query('SELECT 1')],
+    say: [send.run('INSERT 1'), send.run('MERGE 1'), send.run('INSERT 2'), send.sync(), send.query('SELECT 1')],
     told: [
       ...['1', '2', 'C INSERT 0 1', '1', '2', 'E ERROR 42601 syntax error', 'Z I'],
       ...[ROW, 'D |value', 'C SELECT 1', 'Z I'],
     ],
-    ran: ['BEGIN READ WRITE', 'INSERT 1', 'nonsense', 'ROLLBACK', 'SELECT 1'],
+    ran: ['BEGIN READ WRITE', 'INSERT 1', 'MERGE 1', 'ROLLBACK', 'SELECT 1'],
     prepared: 0,
   },
   COPY: {
