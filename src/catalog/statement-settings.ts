@@ -1,6 +1,6 @@
 /**
  * The settings that are sent with a schema statement, because they can change its meaning, the objects that it creates
- * or the values that it stores. A test checks that every setting of PostgreSQL 15 to 18 is either sent or deliberately
+ * or the values that it stores. A test checks that every setting of PostgreSQL 15 to 19 is either sent or deliberately
  * left out.
  */
 const SETTINGS: readonly string[] = [

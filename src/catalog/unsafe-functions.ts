@@ -19,6 +19,7 @@ const NAMES = [
   // Indexes and statistics.
   ...['brin_summarize_new_values', 'brin_summarize_range', 'brin_desummarize_range', 'gin_clean_pending_list'],
   ...['pg_clear_attribute_stats', 'pg_clear_relation_stats', 'pg_restore_attribute_stats', 'pg_restore_relation_stats'],
+  ...['pg_clear_extended_stats', 'pg_restore_extended_stats'],
   // Replication slots and origins.
   ...['pg_create_logical_replication_slot', 'pg_create_physical_replication_slot', 'pg_drop_replication_slot'],
   ...['pg_copy_logical_replication_slot', 'pg_copy_physical_replication_slot', 'pg_replication_slot_advance'],

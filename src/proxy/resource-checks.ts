@@ -5,6 +5,7 @@ import type { CheckedEvent, CheckedResource } from '../cluster/core/health/check
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { errorCode } from '../postgres/errors.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { Logger } from '../runtime/log.ts';
 import { Lifecycle } from '../runtime/lifecycle.ts';
@@ -15,6 +16,7 @@ const FLUSHED_FILE = 'flush-check';
 /** The milliseconds for which the processor's check sleeps. */
 const SLEEP = 50;
 const RECONNECT_INTERVAL = 5000;
+const LOCK_NOT_AVAILABLE = '55P03';
 
 /** The number of the WAL segment that has the last flushed byte. */
 const SEGMENT = {
@@ -23,10 +25,13 @@ const SEGMENT = {
     pg_size_bytes(current_setting('wal_segment_size')))::float8 AS n`,
 };
 
+/** PostgreSQL 19 reports the progress of CLUSTER and VACUUM FULL under the name REPACK. */
 const SERVER_WORK = {
   name: 'pgmm_server_work',
   text: `SELECT (pg_current_wal_insert_lsn() - '0/0')::float8 AS wal,
-    EXISTS (SELECT FROM unnest('{CREATE INDEX,CLUSTER,BASEBACKUP}'::text[]) c, pg_stat_get_progress_info(c))
+    EXISTS (SELECT FROM unnest(ARRAY['CREATE INDEX', 'BASEBACKUP',
+      CASE WHEN current_setting('server_version_num')::int >= 190000 THEN 'REPACK' ELSE 'CLUSTER' END]) c,
+      pg_stat_get_progress_info(c))
     OR EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer' AND wait_event_type = 'IO')
     AS bulk`,
 };
@@ -132,8 +137,8 @@ export class ResourceChecks {
 
   #logFailure(step: string, error: unknown): void {
     const { message } = error as Error;
-    // Without the connection, the cluster cannot tell that this server is slow.
-    const level = step === 'connection' ? 'warn' : 'info';
+    // While a check fails, the cluster cannot tell that this node is slow. Only a lock timeout is expected.
+    const level = step !== 'connection' && errorCode(error) === LOCK_NOT_AVAILABLE ? 'info' : 'warn';
     if (this.#failures.get(step) !== message) this.#options.log[level]({ step }, `a latency check failed: ${message}`);
     this.#failures.set(step, message);
   }

@@ -4,7 +4,7 @@ import { PgError } from './errors.ts';
  * The tested major versions of PostgreSQL, each with XLOG_PAGE_MAGIC from its access/xlog_internal.h.
  * docs/internals/postgresql.md lists what to check before a version is added.
  */
-const WAL_MAGIC: Readonly<Record<number, number>> = { 15: 0xd110, 16: 0xd113, 17: 0xd116, 18: 0xd118 };
+const WAL_MAGIC: Readonly<Record<number, number>> = { 15: 0xd110, 16: 0xd113, 17: 0xd116, 18: 0xd118, 19: 0xd122 };
 const KNOWN_WAL_FORMATS = new Set(Object.values(WAL_MAGIC));
 
 export const TESTED_MAJORS: readonly number[] = Object.keys(WAL_MAGIC).map(Number);
@@ -34,3 +34,10 @@ export function checkWalFormat(page: Buffer): void {
   const magic = page.readUInt16LE(0);
   if (!KNOWN_WAL_FORMATS.has(magic)) throw new UnknownWalFormat(magic);
 }
+
+/**
+ * Whether a WAL page has the flag XLP_FIRST_IS_OVERWRITE_CONTRECORD. The previous page then ends with a record that a
+ * crash left incomplete, and that does not continue on this page. The flag has another value before PostgreSQL 19.
+ */
+export const followsAbandonedRecord = (page: Buffer): boolean =>
+  (page.readUInt16LE(2) & (page.readUInt16LE(0) >= WAL_MAGIC[19] ? 0x4 : 0x8)) !== 0;

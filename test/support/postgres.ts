@@ -23,6 +23,16 @@ export const installedBin: string | undefined = has('postgresql-15') ? DEBIAN_BI
  */
 export const testedBin: string = process.env['PGMM_TEST_POSTGRES_BIN'] ?? FROM_NPM;
 
+/** Returns the major version of the programs in `bin`. */
+export const majorOf = async (bin = testedBin): Promise<number> =>
+  (await findBinaries({ bin, user: runUser(), print: console.log })).major;
+
+/**
+ * Returns the programs for a server that must be older than PostgreSQL 19, which releases up to 0.10 refuse: those of
+ * the tests if possible, and otherwise Debian's.
+ */
+export const binBefore19 = async (): Promise<string> => ((await majorOf()) < 19 ? testedBin : DEBIAN_BIN);
+
 /** The default version, and also the oldest supported version if it is installed. */
 export const BOTH_VERSIONS: readonly { readonly name: string; readonly postgresBin: string | undefined }[] = [
   { name: 'the newest PostgreSQL', postgresBin: undefined },

@@ -49,6 +49,9 @@ export const optional = (name: string): string => `(to_jsonb(x) ->> '${name}')`;
 export const added = (name: string, otherwise = 'NULL'): Column[] =>
   computed(name, `coalesce(${optional(name)}, (${otherwise})::text)`);
 
+/** A Boolean column that older versions lack. It is printed only if it is true. */
+export const addedFlag = (name: string): Column[] => computed(name, `nullif(${optional(name)}, 'false')`);
+
 /** Prints the elements `e` of an array: in their order, or sorted if that order has no meaning. */
 export const list = (array: string, element = 'e', isSorted = false): string => `(
   SELECT string_agg((${element})::text, ',' ORDER BY ${isSorted ? `(${element})::text COLLATE "C"` : 'place'})

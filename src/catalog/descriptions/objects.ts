@@ -1,6 +1,7 @@
 // The catalogs of a database's objects other than relations.
 import {
   added,
+  addedFlag,
   columnsOf,
   compared,
   computed,
@@ -110,6 +111,8 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     object('pg_collation', 'rngcollation'),
     object('pg_opclass', 'rngsubopc'),
     routine('rngcanonical rngsubdiff'),
+    local('the constructors are compared as functions', 'rngconstruct2 rngconstruct3'),
+    local('the constructors are compared as functions', 'rngmltconstruct0 rngmltconstruct1 rngmltconstruct2'),
   ),
   // Versions differ in how pg_identify_object() names casts and transforms.
   pg_cast: compared(
@@ -219,6 +222,7 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     privileges('fdwacl', `'F'`, 'x.fdwowner'),
     routine('fdwhandler fdwvalidator'),
     options('fdwoptions'),
+    computed('fdwconnection', identityOf('pg_proc', `${optional('fdwconnection')}::oid`)),
   ),
   pg_foreign_server: compared(
     ITSELF,
@@ -262,6 +266,7 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     role('pubowner'),
     flag('puballtables pubinsert pubupdate pubdelete pubtruncate pubviaroot'),
     added('pubgencols', `'n'`),
+    addedFlag('puballsequences'),
   ),
   pg_publication_namespace: compared(
     { ...partOf('pg_publication', 'pnpubid'), where: isUsersPublication('x.pnpubid') },
@@ -274,6 +279,7 @@ export const OBJECT_CATALOGS: Readonly<Record<string, Catalog>> = {
     object('pg_class', 'prrelid'),
     columnsOf('x.prrelid', 'prattrs'),
     expression('x.prrelid', 'prqual'),
+    addedFlag('prexcept'),
   ),
   pg_description: compared(about('comment'), included('objoid classoid objsubid'), plain('description')),
   pg_seclabel: compared(about('security label'), included('objoid classoid objsubid'), plain('provider label')),

@@ -100,8 +100,9 @@ export class PostgresServer extends Service {
       const major = readFileSync(join(dataDir, 'PG_VERSION'), 'utf8').trim();
       if (major === String(binaries.major)) return;
       throw new DevError(
-        `${dataDir} was initialized by PostgreSQL ${major}, but this is ${binaries.version}: use the same version ` +
-          '(--postgres-bin), or another --dir',
+        `${dataDir} was initialized by PostgreSQL ${major}, but this is ${binaries.version}. The data is unchanged. ` +
+          `To open it, install PostgreSQL ${major} and specify its programs with --postgres-bin. ` +
+          'To start an empty playground, specify another --dir',
       );
     }
     const unfinished = `${dataDir}.unfinished`;

@@ -3,15 +3,10 @@ import { join } from 'node:path';
 import { WAL_PAGE, WalReader } from '../../replication/row-locks/wal-reader.ts';
 import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { dataOf } from './description.ts';
-import { UnknownWalFormat } from '../../runtime/postgres-versions.ts';
+import { followsAbandonedRecord, UnknownWalFormat } from '../../runtime/postgres-versions.ts';
 
 /** Field offsets in XLogLongPageHeaderData (access/xlog_internal.h), the header at the start of a WAL segment. */
-const HEADER = { flags: 2, address: 8, system: 24, segmentSize: 32, length: 40 } as const;
-/**
- * The page flag XLP_FIRST_IS_OVERWRITE_CONTRECORD. It means that the previous page ends with a WAL record that a crash
- * left incomplete. PostgreSQL discarded that record, so it does not continue on this page.
- */
-const AFTER_CRASH = 0x8;
+const HEADER = { address: 8, system: 24, segmentSize: 32, length: 40 } as const;
 const SEGMENT_NAME = /^[0-9A-F]{24}$/;
 
 /**
@@ -47,10 +42,10 @@ export class ArchivedWal {
       const segment = this.#read(name);
       const address = segment.readBigUInt64LE(HEADER.address);
       for (let at = 0; at < segment.length; at += WAL_PAGE) {
-        if (reader === undefined || (segment.readUInt16LE(at + HEADER.flags) & AFTER_CRASH) !== 0)
-          reader = new WalReader(address + BigInt(at));
+        const page = segment.subarray(at, at + WAL_PAGE);
+        if (reader === undefined || followsAbandonedRecord(page)) reader = new WalReader(address + BigInt(at));
         try {
-          yield* reader.push(segment.subarray(at, at + WAL_PAGE));
+          yield* reader.push(page);
         } catch (error) {
           const state = error instanceof UnknownWalFormat ? 'damaged, or from an untested PostgreSQL' : 'damaged';
           throw new Error(`WAL segment ${name} is ${state}: ${(error as Error).message}`, { cause: error });

@@ -131,6 +131,12 @@ export class SubscriptionCommand {
     const { session, statement } = this.#options;
     for (const name of await publisher.missingPublications())
       this.#sendNotice('WARNING', `publication "${name}" does not exist on the publisher`);
+    const ofSequences = (await publisher.publicationsOfSequences()).at(0);
+    if (ofSequences !== undefined)
+      throw new PgError('0A000', 'logical replication of sequences is not supported in a coordinated database', {
+        detail: `Publication "${ofSequences}" is defined FOR ALL SEQUENCES.`,
+        hint: 'Subscribe to a publication of tables only, and copy the values of the sequences with setval().',
+      });
     const names = (await publisher.tables()).map(({ name }) => name);
     await session.run('SELECT pg_catalog.unnest($1::pg_catalog.text[])::pg_catalog.regclass', [names]);
     const parts = names.map((name, i) => [name, statement.copiesData === true ? `${this.#key}/${i}` : null]);

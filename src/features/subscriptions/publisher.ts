@@ -96,6 +96,13 @@ export class Publisher {
     return this.#definition.publications.filter((name) => !found.includes(name));
   }
 
+  /** Returns the subscription's publications that are FOR ALL SEQUENCES, which exists from PostgreSQL 19 on. */
+  async publicationsOfSequences(): Promise<string[]> {
+    const sql = `SELECT pubname FROM pg_publication p WHERE to_jsonb(p) ->> 'puballsequences' = 'true'`;
+    const found = (await this.connection.query(sql)).flat();
+    return this.#definition.publications.filter((name) => found.includes(name));
+  }
+
   async createSlot(slot: string, hasFailover: boolean): Promise<void> {
     const options = hasFailover ? `(SNAPSHOT 'nothing', FAILOVER)` : 'NOEXPORT_SNAPSHOT';
     await this.connection.query(`CREATE_REPLICATION_SLOT ${quote(slot)} LOGICAL pgoutput ${options}`);

@@ -2,8 +2,8 @@ import type { DataType, Relation } from '../pgoutput/messages.ts';
 
 /** The OIDs of the object identifier types such as regclass, of aclitem, and of their arrays. */
 const NAMING_TYPES: ReadonlySet<number> = new Set([
-  ...[24, 1033, 2202, 2203, 2204, 2205, 2206, 3734, 3769, 4089, 4096, 4191],
-  ...[1008, 1034, 2207, 2208, 2209, 2210, 2211, 3735, 3770, 4090, 4097, 4192],
+  ...[24, 1033, 2202, 2203, 2204, 2205, 2206, 3734, 3769, 4089, 4096, 4191, 6490],
+  ...[1008, 1034, 2207, 2208, 2209, 2210, 2211, 3735, 3770, 4090, 4097, 4192, 6491],
 ]);
 
 /** Whether a TYPE message describes a domain over one of those types. It has the name of the domain's base type. */

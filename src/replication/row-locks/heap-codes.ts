@@ -1,4 +1,4 @@
-// Constants from PostgreSQL's access/rmgrlist.h and heapam_xlog.h, unchanged from version 15 to 18.
+// Constants from PostgreSQL's access/rmgrlist.h and heapam_xlog.h, unchanged from version 15 to 19.
 
 export const HEAP2 = 9;
 export const HEAP = 10;

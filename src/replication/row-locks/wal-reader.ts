@@ -1,7 +1,7 @@
-import { checkWalFormat } from '../../runtime/postgres-versions.ts';
+import { checkWalFormat, followsAbandonedRecord } from '../../runtime/postgres-versions.ts';
 
 /**
- * Constants from access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18. The WAL uses the
+ * Constants from access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 19. The WAL uses the
  * server's byte order.
  */
 export const WAL_PAGE = 8192;
@@ -9,8 +9,6 @@ export const SHORT_HEADER = 24;
 export const LONG_HEADER = 40;
 const FIRST_IS_CONTRECORD = 0x1;
 const HAS_LONG_HEADER = 0x2;
-/** Marks the page at which crash recovery has abandoned an incomplete record. */
-const OVERWRITES_CONTRECORD = 0x8;
 const RECORD_HEADER = 24;
 const XLOG_RESOURCE_MANAGER = 0;
 const XLOG_SWITCH = 0x40;
@@ -77,7 +75,7 @@ export class WalReader {
         `could not find the WAL page at ${address.toString(16)}; only little-endian servers are supported`,
       );
     checkWalFormat(page);
-    if (this.#pageOffset > 0 && (flags & OVERWRITES_CONTRECORD) === 0) return;
+    if (this.#pageOffset > 0 && !followsAbandonedRecord(page)) return;
     this.#parts = undefined;
     this.#missing = (flags & FIRST_IS_CONTRECORD) === 0 ? 0 : page.readUInt32LE(16);
   }

@@ -6,6 +6,7 @@ import { PROTOCOL_VERSION } from '../../../src/commit/core/protocol-version.ts';
 import { errorCode } from '../../../src/postgres/errors.ts';
 import { Inserters } from '../../support/inserters.ts';
 import { Machine, startAll } from '../../support/machine.ts';
+import { binBefore19 } from '../../support/postgres.ts';
 import { queryOnce } from '../../support/query-once.ts';
 import { RELEASES, type Release } from '../../support/releases.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
@@ -69,7 +70,8 @@ class Installation {
       archive_mode: 'on',
       archive_command: `cp %p ${archive}/new && mv ${archive}/new ${archive}/%f`,
     };
-    await Promise.all(all.map((machine) => machine.install(undefined, machine === all[0] ? archiving : {})));
+    const bin = await binBefore19();
+    await Promise.all(all.map((machine) => machine.install(bin, machine === all[0] ? archiving : {})));
     for (const machine of all) machine.main = main;
     installation.configure(['postgres']);
     await startAll(all);

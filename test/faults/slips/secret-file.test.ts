@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildCommit } from '../../support/builds.ts';
 import { Machine, SECRET, startAll } from '../../support/machine.ts';
+import { binBefore19 } from '../../support/postgres.ts';
 import { has } from '../../support/programs.ts';
 
 /** Release 0.10.0, for which a byte order mark and a last space were part of the secret. */
@@ -18,7 +19,7 @@ it.runIf(has('all releases in git'))(
     const main = await buildCommit(RELEASE, all[0].directory('release'));
     for (const machine of all) {
       machine.main = main;
-      await machine.install();
+      await machine.install(await binBefore19());
       writeFileSync(join(machine.dir, 'secret'), `\uFEFF${SECRET} \r\n`);
       machine.configure(all, { cluster: { name: 'test', secret_file: 'secret' } });
     }

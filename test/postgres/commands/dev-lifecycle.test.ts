@@ -20,7 +20,7 @@ import { runUser } from '../../../src/cli/dev/run-user.ts';
 import { startCluster } from '../../support/cluster.ts';
 import type { ClusterOptions, TestCluster } from '../../support/cluster.ts';
 import { freeFirstPort, occupy } from '../../support/free-ports.ts';
-import { installedBin, startPostgres } from '../../support/postgres.ts';
+import { majorOf, installedBin, startPostgres } from '../../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { openClient } from '../../support/clients.ts';
@@ -176,7 +176,8 @@ describe('the life of a playground', () => {
       await installed.end();
       const other = await start({ dir });
       expect(await other.ended()).toBe(1);
-      expect(other.output).toContain('was initialized by PostgreSQL 15, but this is 18');
+      expect(other.output).toContain(`was initialized by PostgreSQL 15, but this is ${await majorOf()}`);
+      expect(other.output).toContain('install PostgreSQL 15');
     },
   );
 

@@ -23,6 +23,24 @@ it('does not parse WAL of an unknown format', async () => {
 });
 
 it.each([
+  [0xd118, 0x8, 1],
+  [0xd122, 0x4, 1],
+  // Before PostgreSQL 19, this flag is XLP_BKP_REMOVABLE.
+  [0xd118, 0x4, 0],
+])('a WAL page of format %i with the flag %i ends %i abandoned records', (magic, flag, abandoned) => {
+  const pages = [0, 1].map((number) => {
+    const page = Buffer.alloc(number === 0 ? 8192 : 48);
+    page.writeUInt16LE(magic);
+    page.writeUInt16LE(number * flag, 2);
+    page.writeBigUInt64LE(BigInt(8192 * number), 8);
+    page.writeUInt32LE(number === 0 ? 20_000 : 24, 24);
+    return page;
+  });
+  const reader = new WalReader(0n);
+  expect(pages.flatMap((page) => [...reader.push(page)])).toHaveLength(abandoned);
+});
+
+it.each([
   ['99beta1', true, undefined, 'set postgres.allow_untested_version'],
   ['99.1', true, true, 'admitted'],
   ['99.1', false, undefined, 'admitted'],

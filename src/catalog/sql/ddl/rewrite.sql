@@ -20,7 +20,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT CASE
     WHEN expression ~ '\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
     -- The listed types are regclass and the other OID alias types, whose values differ between nodes.
-    WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191) '
+    WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191|6490) '
       OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
     ELSE 'i'
   END::"char"

@@ -168,7 +168,7 @@ $function$;
 
 -- @define can_renumber_types
 -- Whether renumbering has been tested on this major version. Another version may store type OIDs in further places.
-(current_setting('server_version_num')::integer / 10000 BETWEEN 15 AND 18)
+(current_setting('server_version_num')::integer / 10000 BETWEEN 15 AND 19)
 
 -- @define dependents_in(catalog, types)
 -- An array with the OIDs of a catalog's objects that depend on one of an array of types. The casts keep the planner

@@ -108,8 +108,8 @@ BEGIN
       CASE kind WHEN 0 THEN 'null' WHEN 21 THEN '[*]' WHEN 22 THEN '.*' WHEN 26 THEN '@' WHEN 27 THEN '$'
         WHEN 40 THEN 'last' END,
       format('.%s(%s)', ({{jsonpath_methods}})[kind], concat_ws(',',
-        CASE WHEN kind IN (37, 46, 50, 51, 52, 53) THEN {{linked_item(0)}} END,
-        CASE WHEN kind = 46 THEN {{linked_item(1)}} END)))
+        CASE WHEN kind IN (37, 46, 50, 51, 52, 53, 54, 57, 58, 59, 61) THEN {{linked_item(0)}} END,
+        CASE WHEN kind IN (46, 54, 61) THEN {{linked_item(1)}} END)))
   END, following);
 END
 $function$;
@@ -157,5 +157,5 @@ to_json(convert_from(substr(bytes, fields + 4 * {{number}} + 5, {{stored_field({
   getdatabaseencoding()))::text
 
 -- @define jsonpath_methods
-'[31:53]={type,size,abs,floor,ceiling,double,datetime,keyvalue,"","","","",bigint,boolean,date,decimal,integer,number,'
-'string,time,time_tz,timestamp,timestamp_tz}'::text[]
+'[31:61]={type,size,abs,floor,ceiling,double,datetime,keyvalue,"","","","",bigint,boolean,date,decimal,integer,number,'
+'string,time,time_tz,timestamp,timestamp_tz,replace,lower,upper,ltrim,rtrim,btrim,initcap,split_part}'::text[]

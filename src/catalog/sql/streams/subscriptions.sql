@@ -172,6 +172,14 @@ BEGIN
       USING ERRCODE = 'feature_not_supported',
       HINT = 'Send it through a proxy as a separate statement.';
   END IF;
+  -- Only PostgreSQL's apply worker advances the slot that retains the rows, so VACUUM would never remove any.
+  IF EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c JOIN pg_subscription s ON s.oid = c.objid
+    WHERE to_jsonb(s) ->> 'subretaindeadtuples' = 'true'
+  ) THEN
+    RAISE feature_not_supported USING MESSAGE = 'retain_dead_tuples is not supported in a coordinated database',
+      HINT = 'Set retain_dead_tuples = false for the subscription.';
+  END IF;
 END
 $function$;
 
