@@ -6,14 +6,14 @@ const oneOf = (patterns: string): RegExp => new RegExp(`^(?:${patterns.split(/\s
 
 /** Addresses, paths, and a server's part in archiving and physical replication. They are expected to differ. */
 const INDIVIDUAL = oneOf(`port listen_addresses unix_socket_.* bonjour.* cluster_name event_source syslog_ident
-  (config|hba|ident|external_pid|promote_trigger)_file (data|log)_directory (dynamic_library|extension_control)_path
+  (config|hba|hosts|ident|external_pid|promote_trigger)_file (data|log)_directory (dynamic_library|extension_control)_path
   krb_server_keyfile ssl_\\w+_(file|dir) ssl_passphrase_command.* archive_(mode|command|library|timeout|cleanup_command)
   primary_(conninfo|slot_name) restore_command recovery_(target.*|end_command|min_apply_delay)
   synchronous_standby_names synchronized_standby_slots`);
 
 /** Whether a server starts with a value of these depends on its certificates, its TLS library or its kernel. */
-const MACHINE_DEPENDENT = oneOf(`ssl ssl_(ciphers|tls13_ciphers|groups|ecdh_curve) io_method huge_page_size
-  (dynamic_)?shared_memory_type`);
+const MACHINE_DEPENDENT = oneOf(`ssl ssl_(ciphers|tls13_ciphers|groups|ecdh_curve|sni) io_method huge_page_size
+  (dynamic_)?shared_memory_type timing_clock_source`);
 
 /** The name of a setting that PostgreSQL itself does not define has a dot. */
 export const isCustom = (name: string): boolean => name.includes('.');

@@ -2,6 +2,9 @@ import type pg from 'pg';
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { describe as lines, RawClient, send } from '../postgres/session/session-raw.ts';
 import { useDatabase } from '../support/fixture.ts';
+import { hasNonstandardStrings } from '../support/postgres.ts';
+
+const allowsOff = await hasNonstandardStrings();
 
 describe('the settings and calls of an ordinary role', () => {
   const c = useDatabase({ asSuperuser: true });
@@ -23,7 +26,7 @@ describe('the settings and calls of an ordinary role', () => {
   }
 
   it.each([
-    ['strings', 'standard_conforming_strings = off'],
+    ...(allowsOff ? [['strings', 'standard_conforming_strings = off']] : []),
     ['quoted', 'quote_all_identifiers = on'],
     ['checked', 'plpgsql.extra_errors = too_many_rows'],
   ])('do not change how the functions of the proxy work: %s', async (name, setting) => {
@@ -38,21 +41,24 @@ describe('the settings and calls of an ordinary role', () => {
     expect(await c.rows(`SELECT v FROM ${name}`)).toEqual([['1']]);
   });
 
-  it('give a backslash the same meaning on all nodes with standard_conforming_strings = off', async () => {
-    await run(
-      String.raw`CREATE TEMP TABLE model (v text DEFAULT 'a\b')`,
-      'SET standard_conforming_strings = off',
-      'CREATE TABLE described (LIKE model INCLUDING DEFAULTS)',
-      'CREATE TABLE parent (v text) PARTITION BY LIST (v)',
-      `CREATE TABLE part PARTITION OF parent FOR VALUES IN ('a' || chr(92) || 'b')`,
-    );
-    expect(await c.rows(`SELECT pg_get_expr(adbin, 0) FROM pg_attrdef WHERE adrelid = 'described'::regclass`)).toEqual([
-      [String.raw`'a\b'::text`],
-    ]);
-    expect(await c.rows(`SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = 'part'::regclass`)).toEqual([
-      [String.raw`FOR VALUES IN ('a\b')`],
-    ]);
-  });
+  it.runIf(allowsOff)(
+    'give a backslash the same meaning on all nodes with standard_conforming_strings = off',
+    async () => {
+      await run(
+        String.raw`CREATE TEMP TABLE model (v text DEFAULT 'a\b')`,
+        'SET standard_conforming_strings = off',
+        'CREATE TABLE described (LIKE model INCLUDING DEFAULTS)',
+        'CREATE TABLE parent (v text) PARTITION BY LIST (v)',
+        `CREATE TABLE part PARTITION OF parent FOR VALUES IN ('a' || chr(92) || 'b')`,
+      );
+      expect(
+        await c.rows(`SELECT pg_get_expr(adbin, 0) FROM pg_attrdef WHERE adrelid = 'described'::regclass`),
+      ).toEqual([[String.raw`'a\b'::text`]]);
+      expect(await c.rows(`SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = 'part'::regclass`)).toEqual([
+        [String.raw`FOR VALUES IN ('a\b')`],
+      ]);
+    },
+  );
 
   it('do not keep a table from the other nodes by multimaster.ddl', async () => {
     await run(

@@ -144,6 +144,18 @@ describe.runIf(is19)('SQL of PostgreSQL 19 that is supported', () => {
     await c.expectSame();
   });
 
+  it('the new column of pg_get_sequence_data()', async () => {
+    await c.each('CREATE SEQUENCE q', `SELECT nextval('q')`);
+    const sql = `SELECT last_value, is_called, page_lsn IS NOT NULL FROM pg_get_sequence_data('q')`;
+    expect(await c.rows(sql)).toEqual([['1', 't', 't']]);
+  });
+
+  it('UNLISTEN, whose commit has the same trace as that of NOTIFY', async () => {
+    const client = await c.connect(1);
+    for (const sql of ['LISTEN a', 'UNLISTEN a', 'UNLISTEN *'])
+      await expect(client.query(sql)).resolves.toHaveProperty('command', sql.split(' ')[0]);
+  });
+
   it('ALTER CONSTRAINT ENFORCED for a check constraint', async () => {
     await c.each(
       'CREATE TABLE checked (n int CONSTRAINT k CHECK (n > 0) NOT ENFORCED)',

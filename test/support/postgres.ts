@@ -27,6 +27,9 @@ export const testedBin: string = process.env['PGMM_TEST_POSTGRES_BIN'] ?? FROM_N
 export const majorOf = async (bin = testedBin): Promise<number> =>
   (await findBinaries({ bin, user: runUser(), print: console.log })).major;
 
+/** Whether the default version allows `standard_conforming_strings = off`, as those before PostgreSQL 19 do. */
+export const hasNonstandardStrings = async (): Promise<boolean> => (await majorOf()) < 19;
+
 /**
  * Returns the programs for a server that must be older than PostgreSQL 19, which releases up to 0.10 refuse: those of
  * the tests if possible, and otherwise Debian's.

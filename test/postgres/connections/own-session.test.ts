@@ -15,7 +15,7 @@ it('no timeout setting of the server ends a connection of the proxy', async () =
     const values = `SELECT setting FROM pg_settings WHERE name ~ '^(idle_.*|statement|transaction|tcp_user)_timeout$' AND context = 'user'`;
     await client.query(`ALTER ROLE postgres SET lock_timeout = '1ms'; ALTER ROLE postgres SET lc_messages = 'POSIX'`);
     await client.query(`ALTER ROLE postgres SET wal_sender_timeout = '1ms'`);
-    await client.query('ALTER ROLE postgres SET standard_conforming_strings = off');
+    if (server.major < 19) await client.query('ALTER ROLE postgres SET standard_conforming_strings = off');
     const options = { host: server.host, port: server.port, user: 'postgres', database: 'postgres' };
     const connection = await ServerConnection.connect({ ...options, applicationName: 'pgmm test' });
     const control = new ControlClient({ ...options, applicationName: 'pgmm test' });

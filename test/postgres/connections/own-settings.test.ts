@@ -11,7 +11,7 @@ const HARMLESS: Readonly<Record<string, string>> = {
   'chooses among plans with the same result': `enable_* geqo* jit_* cpu_* min_parallel_* parallel_* *_page_cost
     *_collapse_limit constraint_exclusion cursor_tuple_fraction default_statistics_target plan_cache_mode
     recursive_worktable_factor effective_cache_size force_parallel_mode debug_parallel_query optimize_bounded_sort
-    synchronize_seqscans`,
+    synchronize_seqscans min_eager_agg_group_size`,
   'limits resources': `*work_mem max_parallel_* *_io_concurrency hash_mem_multiplier temp_buffers temp_tablespaces
     backend_flush_after io_combine_limit file_copy_method gin_pending_list_limit commit_siblings wal_skip_threshold
     default_toast_compression`,
@@ -20,6 +20,8 @@ const HARMLESS: Readonly<Record<string, string>> = {
     escape_string_warning md5_password_warnings`,
   'is a parameter of the startup packet': 'application_name client_encoding',
   'is pinned for a walsender': 'wal_sender_timeout',
+  'limits a wait at shutdown, after which the slot still has the changes': 'wal_sender_shutdown_timeout',
+  'is read only by WAL receivers and apply workers': 'wal_receiver_timeout',
   'is never off, and any other value flushes': 'synchronous_commit',
   'is reset by every transaction': 'transaction_deferrable transaction_isolation transaction_read_only',
   'does not apply to a superuser': 'row_security createrole_self_grant',
@@ -76,6 +78,10 @@ const OTHER: Readonly<Record<keyof typeof PINNED_SETTINGS | keyof typeof NEWER_P
   stats_fetch_consistency: 'snapshot',
 };
 
+/** From PostgreSQL 19 on, standard_conforming_strings has only one value. */
+const otherOn = ({ major }: TestPostgres, name: keyof typeof OTHER): string =>
+  name === 'standard_conforming_strings' && major >= 19 ? 'on' : OTHER[name];
+
 describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgresBin: bin }) => {
   let server: TestPostgres;
 
@@ -120,14 +126,14 @@ describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgres
     };
     const before = await settings();
     await admin.query('SET ROLE keeper; ALTER DATABASE kept SET synchronous_commit = off');
-    for (const name of names) await admin.query(`ALTER DATABASE kept SET ${name} = '${OTHER[name]}'`);
+    for (const name of names) await admin.query(`ALTER DATABASE kept SET ${name} = '${otherOn(server, name)}'`);
     expect(await settings()).toEqual(before);
   });
 
   it("apply the settings of a job's client only under the client's role", async () => {
     await (await server.connect()).query('CREATE ROLE builder');
     const names = STATEMENT_SETTINGS.filter((name) => name in PINNED_SETTINGS) as (keyof typeof PINNED_SETTINGS)[];
-    const settings = Object.fromEntries(names.map((name) => [name, OTHER[name]]));
+    const settings = Object.fromEntries(names.map((name) => [name, otherOn(server, name)]));
     settings['default_table_access_method'] = 'heap';
     const { host, port } = server;
     const session = await WorkSession.open({
@@ -140,7 +146,11 @@ describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgres
     const before = await session.run(show);
     expect(before).toMatchObject([{ current_user: 'postgres', search_path: 'pg_catalog, pg_temp' }]);
     expect(await session.runAsClient(show)).toMatchObject([
-      { current_user: 'builder', search_path: 'public, pg_catalog', standard_conforming_strings: 'off' },
+      {
+        current_user: 'builder',
+        search_path: 'public, pg_catalog',
+        standard_conforming_strings: otherOn(server, 'standard_conforming_strings'),
+      },
     ]);
     await expect(session.runAsClient('SELECT 1 / 0')).rejects.toMatchObject({ sqlstate: '22012' });
     expect(await session.run(show)).toEqual(before);

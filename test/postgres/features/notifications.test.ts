@@ -4,6 +4,9 @@ import { RULE_COLUMN } from '../../../src/sql/notifications/notify.ts';
 import { TestCluster } from '../../support/cluster.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { openClient } from '../../support/clients.ts';
+import { hasNonstandardStrings } from '../../support/postgres.ts';
+
+const allowsOff = await hasNonstandardStrings();
 
 describe('notifications', () => {
   let cluster: TestCluster;
@@ -301,7 +304,7 @@ describe('notifications', () => {
     await all(['jobs simple', 'jobs extended', 'jobs in a block']);
   });
 
-  it('are refused rather than garbled where a backslash escapes in ordinary strings', async () => {
+  it.runIf(allowsOff)('are refused rather than garbled where a backslash escapes in ordinary strings', async () => {
     await nodes[0].query('SET standard_conforming_strings = off');
     await expect(nodes[0].query(String.raw`NOTIFY jobs, 'a\tb'`)).rejects.toMatchObject({ code: '0A000' });
     await nodes[0].query(String.raw`NOTIFY jobs, E'a\tb'`);

@@ -7,6 +7,9 @@ import { targetsOfPlayground, verify } from '../../../src/cli/verify.ts';
 import { formatReport } from '../../../src/cli/verify/report.ts';
 import { WITH_WORKERS } from '../../support/cluster.ts';
 import { useCluster } from '../../support/fixture.ts';
+import { hasNonstandardStrings } from '../../support/postgres.ts';
+
+const allowsOff = await hasNonstandardStrings();
 
 /** A part of every password in this file. */
 const SECRET = 'Zq7xKw9vJ';
@@ -52,8 +55,10 @@ describe('the password of a role', () => {
   });
 
   it('follows the settings of the session', async () => {
-    await c.on(1, 'SET LOCAL standard_conforming_strings = off', `ALTER ROLE ann PASSWORD '${SECRET}\\''`);
-    await expectPassword('ann', `${SECRET}'`);
+    if (allowsOff) {
+      await c.on(1, 'SET LOCAL standard_conforming_strings = off', `ALTER ROLE ann PASSWORD '${SECRET}\\''`);
+      await expectPassword('ann', `${SECRET}'`);
+    }
     await c.on(1, 'SET LOCAL client_encoding = LATIN1', `ALTER ROLE ann PASSWORD '${SECRET}ä'`);
     await expectPassword('ann', Buffer.from(`${SECRET}ä`).toString('latin1'));
     const iterations = `SELECT set_config(name, '77', true) FROM pg_settings WHERE name = 'scram_iterations'`;
@@ -115,7 +120,7 @@ describe('the password of a role', () => {
     await c.rows(`SELECT obj_description('t'::regclass), pg_get_functiondef(to_regproc('p'))`);
   });
 
-  it('is removed from a string whatever standard_conforming_strings is', async () => {
+  it.runIf(allowsOff)('is removed from a string whatever standard_conforming_strings is', async () => {
     const run = (sql: string): string => `DO $$ BEGIN EXECUTE $sql$${sql}$sql$; END $$`;
     const off = 'SET LOCAL standard_conforming_strings = off';
     await c.on(1, off, run(`ALTER ROLE ann PASSWORD '\\';${SECRET}'; CREATE TABLE s1 ()`));

@@ -143,17 +143,26 @@ LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
   WHERE p.is_called
 $function$;
 
--- pg_dump calls the built-in function of this name, which exists since PostgreSQL 18.
+-- pg_dump calls the built-in function of this name, which exists since PostgreSQL 18. Version 19 adds a column.
+DO $do$
+DECLARE
+  has_lsn boolean := current_setting('server_version_num')::integer >= 190000;
+BEGIN
+  EXECUTE format($create$
 CREATE OR REPLACE FUNCTION multimaster.pg_get_sequence_data(
-  sequence_oid regclass, OUT last_value bigint, OUT is_called boolean
+  sequence_oid regclass, OUT last_value bigint, OUT is_called boolean%s
 ) LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  SELECT p.* INTO last_value, is_called
+  SELECT p.*%s INTO last_value, is_called%s
   FROM pg_get_sequence_data(sequence_oid) here,
     multimaster.cluster_position(sequence_oid, here.last_value, here.is_called) p
   WHERE here.last_value IS NOT NULL;
 END
-$function$;
+$function$
+    $create$, VARIADIC CASE WHEN has_lsn THEN ARRAY[', OUT page_lsn pg_lsn', ', here.page_lsn', ', page_lsn']
+      ELSE ARRAY['', '', ''] END);
+END
+$do$;
 
 SELECT multimaster.define_view('multimaster.pg_sequences', $view$
   SELECT n.nspname AS schemaname, c.relname AS sequencename, pg_catalog.pg_get_userbyid(c.relowner) AS sequenceowner,

@@ -9,13 +9,18 @@ const STAYED_LOCAL = new PgError('0A000', 'NOTIFY has reached only the listeners
   hint: 'Use pg_notify().',
 });
 
-const IS_LISTENING = 'SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels())';
+const LISTENING = `SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels()),
+  pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.<) 190000`;
 
 /** Returns the error for a transaction that wrote nothing and has just committed, if it has sent notifications. */
 export function* localNotifyError(context: BaseContext, style: Style): Coroutine<PgError | undefined> {
-  if (!context.link.notifyTrace.take()) return undefined;
-  // LISTEN has the same trace as NOTIFY, if the session has listened before.
-  const query = context.injectFixed(style, IS_LISTENING);
+  const { notifyTrace } = context.link;
+  if (!notifyTrace.take()) return undefined;
+  const query = context.injectFixed(style, LISTENING);
   yield* answered(query);
-  return query.error ?? (query.rows[0][0] === 'f' ? STAYED_LOCAL : undefined);
+  if (query.error !== undefined) return query.error;
+  // If the session has listened before, LISTEN has the same trace as NOTIFY. From PostgreSQL 19 on, so has UNLISTEN.
+  const [isListening, tracesUnlisten] = query.rows[0].map((value) => value === 't');
+  const mayHaveUnlistened = !tracesUnlisten && (context.backend.mayListen || notifyTrace.hasListened);
+  return isListening || mayHaveUnlistened ? undefined : STAYED_LOCAL;
 }

@@ -35,6 +35,12 @@ export class Senders {
 /** Receives the messages of trace_notify (local-notify.ts). */
 export class NotifyTrace {
   #mayHaveNotified = false;
+  #hasListened = false;
+
+  /** Whether PostgreSQL 19 or later has reported a LISTEN of this session. */
+  get hasListened(): boolean {
+    return this.#hasListened;
+  }
 
   /** Returns false if the notice is not such a message. */
   read(notice: Buffer): boolean {
@@ -42,6 +48,7 @@ export class NotifyTrace {
     const { V: severity, R: routine = '' } = readErrorFields(notice);
     if (severity !== 'DEBUG') return false;
     if (routine === 'PreCommit_Notify') this.#mayHaveNotified = true;
+    else if (routine === 'BecomeRegisteredListener') this.#hasListened = true;
     else if (routine.startsWith('Exec_')) this.#mayHaveNotified = false;
     return true;
   }
