@@ -79,6 +79,8 @@ export class Scene {
   async advance(): Promise<void> {
     for (const machine of this.all) await this.write(machine);
     const { committed } = (await askStatus(this.three.admin)).log;
+    // A server's position passes an entry that is no transaction, such as an election, only with a later commit.
+    await this.write(this.three);
     const positions = (): (number | undefined)[] =>
       this.all.flatMap(({ dataDir }, at) => {
         const { postgres, peers = {} } = new IdentityFile(dataDir).current!;
