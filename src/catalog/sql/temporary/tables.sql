@@ -323,13 +323,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
-  RETURN EXISTS (
-    SELECT FROM pg_trigger t
-    WHERE t.tgrelid = ANY (ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid()
-      AND l.mode = 'RowExclusiveLock'))
-      AND t.tgdeferrable AND NOT {{is_final_check}}
-      AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
-        WHERE c.oid = t.tgrelid LIMIT 1) = pg_my_temp_schema()));
+  RETURN {{has_deferrable_triggers(pg_locks)}};
 END
 $function$;
 
@@ -344,14 +338,18 @@ CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 BEGIN
   IF NOT {{has_had_temporary}} THEN RETURN false; END IF;
-  RETURN {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
-    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = '{{message_mark}}'::regclass
-      OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
-        AND l.relation <> 'multimaster.sequence_move'::regclass
-        AND pg_table_is_visible(l.relation) IS NOT NULL
-        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%'))
-  ) AND NOT multimaster.has_pending_triggers();
+  IF {{LARGE_OBJECT_ROWS}} <> 0 THEN RETURN false; END IF;
+  RETURN (
+    WITH own AS MATERIALIZED (
+      SELECT l.pid, l.relation, l.mode FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation')
+    SELECT NOT EXISTS (
+      SELECT FROM own l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
+      WHERE l.relation = '{{message_mark}}'::regclass
+        OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+          AND l.relation <> 'multimaster.sequence_move'::regclass
+          AND pg_table_is_visible(l.relation) IS NOT NULL
+          AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%')
+    ) AND NOT {{has_deferrable_triggers(own)}});
 END
 $function$;
 
@@ -389,6 +387,16 @@ GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
+
+-- @define has_deferrable_triggers(locks)
+-- The result of has_pending_triggers(). `locks` is pg_locks or a copy, because each reading scans the whole lock table.
+EXISTS (
+  SELECT FROM pg_trigger t
+  WHERE t.tgrelid = ANY (ARRAY(
+      SELECT l.relation FROM {{locks}} l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
+    AND t.tgdeferrable AND NOT {{is_final_check}}
+    AND (NOT t.tgisinternal
+      OR (SELECT c.relnamespace FROM pg_class c WHERE c.oid = t.tgrelid LIMIT 1) = pg_my_temp_schema()))
 
 -- @define temporary_relations
 -- A FROM item with the pg_class rows `c` of the session's temporary relations, except indexes. They are found through

@@ -106,6 +106,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   relation oid;
 BEGIN
+  IF NOT EXISTS (SELECT FROM multimaster.sequence_run) THEN RETURN false; END IF;
   FOREACH relation IN ARRAY coalesce(candidates, multimaster.touched_sequences()) LOOP
     -- touched_sequences() also finds the uses that no counter shows, such as that of a cached value.
     CONTINUE WHEN candidates IS NOT NULL AND pg_stat_get_xact_blocks_fetched(relation) = 0;
