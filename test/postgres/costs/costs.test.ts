@@ -9,7 +9,8 @@ let clients: pg.Client[];
 beforeAll(async () => {
   const settings = { election: { follow_writer: '200ms' } };
   const env = { PGMM_WAL_AUDIT: 'auto' };
-  const counting = ['shared_preload_libraries = pg_stat_statements', 'pg_stat_statements.track = all'];
+  const tracking = ['track = all', 'track_planning = on'].map((setting) => `pg_stat_statements.${setting}`);
+  const counting = ['shared_preload_libraries = pg_stat_statements', ...tracking];
   const serverSettings = ['autovacuum = off', ...counting];
   cluster = await (await startCluster({ relays: false, settings, env, serverSettings })).ready();
   clients = await Promise.all(NODES.map((node) => connect(cluster.node(node).uri)));
@@ -81,22 +82,28 @@ it.each([
   },
 );
 
-// These counts include those of the statements inside the proxy's functions. Some of those that name pg_locks read it
-// only under a condition.
-it.each([
-  ['CREATE TABLE with a serial key', (n: number) => `CREATE TABLE t${n} (id bigserial PRIMARY KEY, v text)`, 272, 16],
-  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 110, 9],
-])('%s in a migration costs a fixed number of nested statements', async (_name, statement, nested, namingLocks) => {
-  const server = await connect(cluster.node(1).postgresUri.replace(/\w+$/, 'template1'));
-  onTestFinished(() => server.end());
-  await server.query('CREATE EXTENSION IF NOT EXISTS pg_stat_statements');
-  let runs = 0;
-  const count = async () => {
-    await server.query('SELECT pg_stat_statements_reset()');
-    await clients[0].query(statement(runs++));
-    const sums = `SELECT sum(calls)::int AS nested, sum(calls) FILTER (WHERE query ~ 'pg_locks')::int AS "namingLocks"
-      FROM pg_stat_statements WHERE NOT toplevel`;
-    return (await server.query<object>(sums)).rows[0];
-  };
-  await expect.poll(count).toEqual({ nested, namingLocks });
-});
+// These counts are of the statements inside the proxy's functions, and of their plans. Some of those that name pg_locks
+// read it only under a condition.
+it.each<[string, (n: number) => string, number, number, number]>([
+  ['CREATE TABLE with a serial key', (n) => `CREATE TABLE t${n} (id bigserial PRIMARY KEY, v text)`, 272, 16, 8],
+  ['CREATE INDEX', () => 'CREATE INDEX ON cart (n)', 110, 9, 2],
+  ['ADD COLUMN', (n) => `ALTER TABLE account ADD c${n} int`, 144, 8, 3],
+  ['COMMENT', (n) => `COMMENT ON TABLE cart IS '${n}'`, 85, 8, 1],
+  ['a skipped CREATE TABLE', () => 'CREATE TABLE IF NOT EXISTS cart ()', 60, 2, 0],
+])(
+  '%s in a migration costs a fixed number of nested statements',
+  async (_name, statement, nested, namingLocks, plans) => {
+    const server = await connect(cluster.node(1).postgresUri.replace(/\w+$/, 'template1'));
+    onTestFinished(() => server.end());
+    await server.query('CREATE EXTENSION IF NOT EXISTS pg_stat_statements');
+    let runs = 0;
+    const count = async () => {
+      await server.query('SELECT pg_stat_statements_reset()');
+      await clients[0].query(statement(runs++));
+      const sums = `SELECT sum(calls)::int AS nested, sum(calls) FILTER (WHERE query ~ 'pg_locks')::int AS "namingLocks",
+      sum(plans)::int AS plans FROM pg_stat_statements WHERE NOT toplevel`;
+      return (await server.query<object>(sums)).rows[0];
+    };
+    await expect.poll(count).toEqual({ nested, namingLocks, plans });
+  },
+);

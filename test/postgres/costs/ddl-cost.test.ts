@@ -114,6 +114,15 @@ for (const [version, postgresBin] of [['the tested version'], ['PostgreSQL 15', 
       ).toBe('ddd');
     });
 
+    it("find the users of a locked row type without reading other types' dependencies", async () => {
+      const read = `SELECT sum(pg_stat_get_xact_tuples_returned(r) + pg_stat_get_xact_tuples_fetched(r))::int
+        FROM unnest('{pg_depend,pg_depend_reference_index,pg_class,pg_class_oid_index}'::regclass[]) r`;
+      await client.query('BEGIN; ALTER TABLE other ADD extra int');
+      // The first calls fill the caches, and use custom plans.
+      for (let call = 0; call < 7; call++) await client.query('SELECT multimaster.refuse_locked_types()');
+      expect(await increase(read, 'SELECT multimaster.refuse_locked_types()')).toBeLessThan(30);
+    });
+
     it('keep the cached plans of the session', async () => {
       await client.query('BEGIN; PREPARE cached AS SELECT planned(); EXECUTE cached');
       expect(await increase(callsOf('planned'), 'CREATE TABLE keyless (n int); EXECUTE cached')).toBe(0);

@@ -12,6 +12,11 @@ SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 SET enable_seqscan = on SET enable_hashjoin = on SET enable_mergejoin = on SET enable_material = on
 SET plan_cache_mode = auto
 
+-- @define small_hash_tables
+-- A SET clause for a recursive query of which the planner expects far too many rows. Each execution would clear a hash
+-- table of several megabytes.
+SET work_mem = '128kB'
+
 -- @define relations_in_use
 -- An array with the OIDs of the relations that the transaction may have written, created or altered.
 ARRAY(SELECT l.relation FROM pg_locks l WHERE {{is_in_use(l)}})

@@ -11,7 +11,7 @@
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off
-{{plan_by_key}} AS $function$
+{{plan_once}} AS $function$
 DECLARE
   kept record;
   is_used boolean;
@@ -26,18 +26,16 @@ BEGIN
       WHERE c.reltype <> 0
       UNION
       SELECT coalesce(c.reltype, d.objid), t.locked
-      FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid
-        LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid
-          AND c.reltype <> 0
+      FROM types t CROSS JOIN {{users_of_type}} LEFT JOIN {{row_with_oid(pg_class, d.objid)}} c
+        ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.reltype <> 0
       WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
     )
     SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname,
       t.locked::regclass::text AS type, jsonb_build_object(a.attname, a.atttypid) AS types
-    FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid
-      AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
-      JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
-      JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
-    WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
+    FROM types t, {{users_of_type}}, {{row_with_oid(pg_class, d.objid)}} c,
+      LATERAL (SELECT x.* FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = d.objsubid OFFSET 0) a
+    WHERE d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.relkind = 'r' AND c.relpersistence = 'p'
+      AND pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
     is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
       $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND {{may_be_own_row(r)}})$sql$);
@@ -65,3 +63,7 @@ IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249
 THEN
   PERFORM multimaster.refuse_locked_types();
 END IF;
+
+-- @define users_of_type
+-- A FROM item with the rows `d` of pg_depend that refer to the type `t`. A join could read all rows about types.
+LATERAL (SELECT x.* FROM pg_depend x WHERE x.refclassid = 'pg_type'::regclass AND x.refobjid = t.oid OFFSET 0) d

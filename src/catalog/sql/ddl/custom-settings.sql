@@ -9,7 +9,7 @@
 -- Returns the values of the settings in `known`, and of those that the statement reads, also through the functions and
 -- domains that it names. Other settings stay out of the WAL, because they can hold secrets.
 CREATE OR REPLACE FUNCTION multimaster.custom_settings(statement text, known text[]) RETURNS jsonb
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_once}} {{small_hash_tables}} AS $function$
 DECLARE
   setting text;
   found_values jsonb;

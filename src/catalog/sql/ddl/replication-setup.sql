@@ -103,7 +103,7 @@ BEGIN
       -- The probe finds the sequences that need a key by the reads of their pages (sequences/touched.sql).
       ELSIF multimaster.is_origin() THEN PERFORM pg_sequence_last_value(touched.relation);
       END IF;
-    ELSE
+    ELSIF tg_tag NOT IN ('COMMENT', 'SECURITY LABEL') THEN
       IF touched.relkind = 'r' THEN
         PERFORM multimaster.fix_unreadable(touched.relation);
         PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);

@@ -139,8 +139,9 @@ BEGIN
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
     AND {{is_own_row(a)}}
     AND (a.atthasmissing OR NOT only_stored OR {{may_be_added(a)}})
-    AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
-      OR CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
+    AND (a.attidentity <> '' OR CASE WHEN e.expression = '' THEN false
+        WHEN multimaster.expression_volatility(e.expression) <> 'i' THEN true
+        WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
       -- If one statement has both ADD COLUMN and SET DEFAULT, the new default may have replaced the default that filled
       -- the existing rows. So check the text of the statement too.
       OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M'

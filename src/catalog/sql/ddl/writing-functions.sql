@@ -7,6 +7,7 @@ CREATE OR REPLACE FUNCTION multimaster.on_writing_function() RETURNS event_trigg
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
   made record;
+  trees text[];
   writer text;
 BEGIN
   {{return_if_unobserved}}
@@ -20,9 +21,14 @@ BEGIN
     CONTINUE WHEN tg_tag <> 'ALTER DOMAIN' AND NOT EXISTS (
       SELECT FROM pg_class c WHERE c.oid = made.oid AND c.relpersistence = 'p' AND c.relkind IN ('r', 'p', 'm')
         AND (c.relhassubclass OR pg_relation_size(c.oid) > 0));
-    writer := {{writer_among(SELECT k.conbin::text FROM pg_constraint k
-      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND {{is_own_row(k)}}
-      UNION ALL {{computed_with(made.oid)}})}};
+    trees := ARRAY(
+      SELECT e.tree FROM (
+        SELECT k.conbin::text FROM pg_constraint k
+        WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND {{is_own_row(k)}}
+        UNION ALL {{computed_with(made.oid)}}
+      ) e (tree) WHERE strpos(e.tree, 'funcid ') > 0);
+    CONTINUE WHEN trees = '{}';
+    writer := {{writer_among(SELECT unnest(trees))}};
     IF writer IS NOT NULL AND multimaster.is_active() THEN
       RAISE EXCEPTION 'existing rows cannot be checked or indexed by function %, which writes rows', writer
         USING ERRCODE = 'feature_not_supported', DETAIL = '{{WRITER_DETAIL}}',

@@ -26,9 +26,10 @@ BEGIN
     RETURN;
   END IF;
   GET DIAGNOSTICS stack = PG_CONTEXT;
+  stack := pg_catalog.concat(stack, ';', pg_catalog.current_query_here());
+  IF stack COLLATE pg_catalog."C" OPERATOR(pg_catalog.!~~*) '%trigger%' THEN RETURN; END IF;
   PERFORM multimaster.show_own_triggers(pg_catalog.to_regclass(m[1]))
-  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query_here()),
-    $pattern${{all_triggers_pattern}}$pattern$, 'gi') m;
+  FROM pg_catalog.regexp_matches(stack, $pattern${{all_triggers_pattern}}$pattern$, 'gi') m;
 END
 $function$;
 
