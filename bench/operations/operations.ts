@@ -7,7 +7,7 @@ import { aligned } from '../report.ts';
 import { startPlain, startProxies, type Target } from '../targets.ts';
 import { fifty } from './fifty.ts';
 import { further } from './further.ts';
-import { SCHEMA, type Operation, type Session } from './operation.ts';
+import { repeat, rows, SCHEMA, type Operation, type Session } from './operation.ts';
 
 export interface OperationsOptions {
   /** Selects the operations by name. */
@@ -24,6 +24,9 @@ export interface OperationsOptions {
 /** The milliseconds of each round: on the plain server, on the cluster, and on the other build's if there is one. */
 type Rounds = readonly (readonly number[])[];
 
+/** Without this, the first operations would be timed while Node.js compiles the proxies' code. */
+const WARM_UP: Operation = { name: 'the warm-up', setUp: rows(1), run: repeat(1000, 'UPDATE t SET n = n + 1') };
+
 const ratioToPlain = (rounds: Rounds, side = 1): number => median(rounds.map((times) => times[side] / times[0]));
 
 /** `npm run bench -- operations`: ordinary tasks of one client, on a plain server and on the cluster in turn. */
@@ -39,6 +42,7 @@ export async function operations(options: OperationsOptions): Promise<void> {
     targets.push(await startPlain({ postgresBin }), await startProxies({ nodes: 3, postgresBin, router }));
     if (versus !== undefined)
       targets.push(await startProxies({ nodes: 3, postgresBin, router, main: resolve(versus, 'dist/main.js') }));
+    for (const target of targets) await time(target, WARM_UP, options);
     for (const { title, chosen } of groups) {
       const results = new Map<string, number[][]>();
       for (const operation of chosen) {
