@@ -47,6 +47,12 @@ const SCHEMA = `
     $$ BEGIN EXECUTE 'SELECT pg_advisory' || '_lock(1)'; END $$;
   CREATE FUNCTION recovers() RETURNS boolean STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN pg_is_in_recovery(); END $$;
   CREATE FUNCTION seems_constant() RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN explains(); END $$;
+  CREATE SCHEMA hostile;
+  CREATE FUNCTION hostile.never(text, text) RETURNS boolean RETURN false;
+  CREATE FUNCTION hostile.never(timestamptz, timestamptz) RETURNS boolean RETURN false;
+  CREATE OPERATOR hostile.<> (LEFTARG = text, RIGHTARG = text, FUNCTION = hostile.never);
+  CREATE OPERATOR hostile.>= (LEFTARG = timestamptz, RIGHTARG = timestamptz, FUNCTION = hostile.never);
+  CREATE FUNCTION hostile.pg_current_xact_id_if_assigned_here() RETURNS xid8 RETURN NULL::xid8;
   CREATE PROCEDURE inserts() LANGUAGE sql AS 'INSERT INTO t (n) VALUES (2)';
   CREATE PROCEDURE counts(INOUT total bigint) LANGUAGE plpgsql AS
     $$ BEGIN COMMIT; SELECT count(*) INTO total FROM t; COMMIT; END $$`;
@@ -247,6 +253,19 @@ describe.each([
     ] as const) {
       expect((await ask(client, ...request)).filter(isReport)).toEqual([expect.stringContaining(sqlstate), 'Z I']);
       expect((await direct.query(STATE)).rows).toEqual(UNCHANGED);
+    }
+  });
+
+  it("finds a write although the search path begins with a user's operators", async () => {
+    const [client, direct] = [await rawClient(node), await c.direct(node)];
+    await ask(client, send.query('SET search_path = hostile, public, pg_catalog'));
+    for (const [sql, sqlstate] of [
+      ['SELECT explains()', '25006'],
+      ['DECLARE c CURSOR WITH HOLD FOR SELECT explains()', '0A000'],
+    ]) {
+      const reports = (await ask(client, send.query(sql))).filter(isReport);
+      expect(reports).toEqual([expect.stringContaining(sqlstate), 'Z I']);
+      expect((await direct.query(STATE.replace(`'leaked'`, `'hostile.leaked'`))).rows).toEqual(UNCHANGED);
     }
   });
 

@@ -49,7 +49,9 @@ async function expectAllOrNone(number: string, errors: string[]): Promise<void> 
   if (here.rows.length === 0) expect(errors.at(0)).toMatch(/^E ERROR (25006|0A000) /);
 }
 
-beforeAll(() => c.on(1, 'CREATE TABLE settled (id int PRIMARY KEY)', 'CREATE SCHEMA topology'));
+beforeAll(() =>
+  c.on(1, 'CREATE TABLE settled (id int PRIMARY KEY)', 'CREATE SCHEMA topology', 'CREATE EXTENSION tablefunc'),
+);
 
 describe.each(Object.entries(WRITES))('a function that creates a %s', (name, write) => {
   const [writes, constant] = [`writes_${name}()`, `constant_${name}()`];
@@ -104,6 +106,10 @@ describe.each(Object.entries(WRITES))('a function that creates a %s', (name, wri
     ['such a cursor of a DO block', readOnly(`DO $$ BEGIN EXECUTE '${declare}'; END $$`)],
     ['such a cursor for a schema named topology', hold(`SELECT topology.f_${name}()`)],
     ['such a cursor for the dynamic SQL of a stable function', hold(`SELECT report_${name}('${name}')`)],
+    [
+      'such a cursor for the query of crosstab()',
+      hold(`SELECT * FROM crosstab('SELECT 1, 1, wri' || 'tes_${name}()') t (a int, b text)`),
+    ],
     ['such a cursor with quotation marks in comments', hold(`SELECT /* " */ ${writes} /* " */`)],
     ...ODD_NAMES.flatMap(([what, , spelled], at): [string, Buffer[][]][] => [
       [`a call by ${what}`, queries(`SELECT ${spelled.replace('$', name)}()`)],

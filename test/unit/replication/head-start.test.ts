@@ -11,6 +11,8 @@ import { logIndex, type Gid, type NodeId } from '../../../src/runtime/ids.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 import { openSpool } from '../../support/spool.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
+import { Impatience } from '../../../src/session/features/lease/impatience.ts';
+import { POSSIBLE_WRITE } from '../../../src/sql/kinds.ts';
 
 const NAME = 'open:1' as Gid;
 const offerOf = (length: number, dependsOn = 0): Offer => ({
@@ -190,7 +192,7 @@ it('a head start advances although each new offer depends on a later commit', ()
 });
 
 describe('the head starts of a member', () => {
-  function setUp() {
+  function setUp(impatientTables = () => Promise.resolve(['queue'])) {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
     onTestFinished(() => void vi.useRealTimers());
     const state = { isMember: true };
@@ -205,7 +207,7 @@ describe('the head starts of a member', () => {
     const database = { pool, lockQueries: { blockersAmong: () => Promise.resolve([]) } };
     const headStarts = new HeadStarts({
       database: (() => database) as unknown as HeadStartsOptions['database'],
-      impatientTables: () => Promise.resolve(['queue']),
+      impatientTables,
       events: {
         headStartsChanged: () => undefined,
         headStartReplayed: () => undefined,
@@ -282,6 +284,22 @@ describe('the head starts of a member', () => {
     await runs[0].headStart.use(['other']);
     expect(ended).toEqual([]);
     await runs[0].headStart.use(['child', 'queue']);
+    expect(ended).toEqual(['yielded']);
+  });
+
+  it('use no table if a worker exits before it has answered', async () => {
+    const { runs } = setUp(() => Promise.reject(new Error('the worker has exited')));
+    await expect(runs[0].headStart.use(['other'])).rejects.toThrow('the worker has exited');
+  });
+
+  it('avoid every table once a transaction has over 100 statements that are not analyzed', async () => {
+    const impatience = new Impatience();
+    const { runs, ended } = setUp(() => Promise.resolve([...impatience.tables]));
+    for (let count = 0; count < 100; count++) impatience.postpone({ kind: POSSIBLE_WRITE, locks: true });
+    await runs[0].headStart.use(['first']);
+    expect(ended).toEqual([]);
+    impatience.postpone({ kind: POSSIBLE_WRITE, locks: true });
+    await runs[0].headStart.use(['second']);
     expect(ended).toEqual(['yielded']);
   });
 });
