@@ -77,7 +77,7 @@ it('a group counts as committed only after its last transaction, whatever a cras
   await committer.commit([entry(7, [members[2]])], ...report);
   expect(done).toEqual([7]);
   expect(single).toEqual(['a', 'b']);
-  expect(await position()).toEqual({ position: '0/7' });
+  expect(await position()).toEqual({ position: expect.stringMatching(/^0\/0*7$/) as string });
 });
 
 it("a group's transactions are committed by idle apply sessions, all at the time of the decision", async () => {

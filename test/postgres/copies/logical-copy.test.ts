@@ -262,7 +262,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     expect(next).toBeGreaterThan(1001);
     expect(
       await ask(`SELECT pg_replication_origin_progress(roname, true)::text AS v FROM pg_replication_origin`),
-    ).toEqual(['0/1267']);
+    ).toEqual([expect.stringMatching(/^0\/0*1267$/)]);
     expect(await ask(`SELECT node AS v FROM multimaster.membership`)).toEqual([1]);
     expect(await ask(`SELECT rolname AS v FROM pg_roles WHERE rolname ~ '^former' AND NOT rolcanlogin`)).toEqual([
       `former_pgmm_old_${TIME}`,
