@@ -100,8 +100,8 @@ it.each<[string, (n: number) => string, number, number, number]>([
     const count = async () => {
       await server.query('SELECT pg_stat_statements_reset()');
       await clients[0].query(statement(runs++));
-      const sums = `SELECT sum(calls)::int AS nested, sum(calls) FILTER (WHERE query ~ 'pg_locks')::int AS "namingLocks",
-      sum(plans)::int AS plans FROM pg_stat_statements WHERE NOT toplevel`;
+      const sums = `SELECT sum(calls)::int AS nested, sum(plans)::int AS plans,
+        sum(calls) FILTER (WHERE query ~ 'pg_locks')::int AS "namingLocks" FROM pg_stat_statements WHERE NOT toplevel`;
       return (await server.query<object>(sums)).rows[0];
     };
     await expect.poll(count).toEqual({ nested, namingLocks, plans });
