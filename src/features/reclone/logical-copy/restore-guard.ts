@@ -58,22 +58,25 @@ export function* guardPostData(texts: Iterable<string>, database: string, owner:
     yield* properties.splice(0);
   }
   for (const [statement, text] of parseAll(texts)) {
-    const kind = kindOf(statement);
+    const kind = statement === undefined ? 'other' : kindOf(statement);
     if (kind === 'other') yield* flush();
     if (kind === 'build') builds.push(withDatabaseOwner(text, database, owner));
     else if (kind === 'property') properties.push(text);
-    else yield `${text}\n${withoutCheck(statement)}`;
+    else yield `${text}\n${statement === undefined ? '' : withoutCheck(statement)}`;
   }
   yield* flush();
 }
 
-/** Yields each statement with its text. One of `texts` can contain several, because splitting is a heuristic. */
-function* parseAll(texts: Iterable<string>): Generator<[RawStatement, string]> {
+/**
+ * Yields each statement with its text. One of `texts` can contain several, because splitting is a heuristic. A text in
+ * the syntax of a newer PostgreSQL, such as a publication's EXCEPT, has no statement and runs with functions blocked.
+ */
+function* parseAll(texts: Iterable<string>): Generator<[RawStatement | undefined, string]> {
   for (const text of texts) {
     const bytes = Buffer.from(text);
     const statements = parseBytes(bytes, 'utf8');
-    if (statements === undefined) throw new Error('could not parse the schema that the donor has sent');
-    for (const statement of statements) yield [statement, bytes.toString('utf8', statement.start, statement.end)];
+    if (statements === undefined) yield [undefined, text];
+    else for (const statement of statements) yield [statement, bytes.toString('utf8', statement.start, statement.end)];
   }
 }
 

@@ -25,3 +25,8 @@ it('accepts names that look like the start of a function body', () => {
   const script = 'CREATE POLICY p ON a USING (EXISTS (SELECT FROM public.begin atomic)); CREATE INDEX b ON a (i);';
   expect(steps(script)).toEqual(['CREATE POLICY', 'unblock', 'CREATE INDEX', 'block']);
 });
+
+it('runs a statement that the parser lacks with the functions blocked', () => {
+  const script = 'CREATE INDEX b ON a (i); CREATE PUBLICATION p FOR ALL TABLES EXCEPT (TABLE ONLY a);';
+  expect(steps(script)).toEqual(['unblock', 'CREATE INDEX', 'block', 'CREATE PUBLICATION']);
+});
