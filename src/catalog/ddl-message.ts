@@ -5,7 +5,7 @@ import { readSequenceScheme, SEQUENCES } from '../upgrade/readers/sequence-schem
 import { beginEffects } from './effects.ts';
 import { signed, verified } from './signature.ts';
 import { SLOT } from './sql/constants.ts';
-import { NEWER_SETTINGS } from './statement-settings.ts';
+import { acceptedValue, NEWER_SETTINGS } from './statement-settings.ts';
 
 /** A schema statement, with the roles and settings that a peer needs to run it as the origin did. */
 export interface DdlStatement {
@@ -108,7 +108,8 @@ export function replayStatements(ddl: DdlStatement, facts: ReplayFacts): string[
     `SELECT pg_catalog.set_config('${SEQUENCES}', '${scheme}', true), ${beginEffects(ddl, facts.type)}`,
     // The WHERE clause skips settings that this server's version does not have, and those that already have the value.
     // Setting timezone_abbreviations, for example, reads and parses a file.
-    `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting)
+    `SELECT pg_catalog.set_config(v.name, ${acceptedValue('v.name', 'v.setting')}, true)
+     FROM (VALUES ${values}) v (name, setting)
      WHERE pg_catalog.current_setting(v.name, true) OPERATOR(pg_catalog.<>) v.setting`,
     ...(facts.storesRole ? unrestricted(ddl, path) : restricted(ddl, path, facts.boundsPreparations)),
     // A null value resets a setting to the value that it had at the start of the session.

@@ -1,5 +1,6 @@
 import { PgError } from '../runtime/errors.ts';
 import { analyze } from '../sql/analyses.ts';
+import { withEscapeStrings } from '../sql/text/escape-strings.ts';
 import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
@@ -10,6 +11,7 @@ import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 export async function readNestedStatement(body: string, isDecided: boolean): Promise<DdlStatement> {
   const found = await analyze('nestedText', [body, isDecided, STATEMENT_SETTINGS]);
   if ('sqlstate' in found) throw new PgError(found.sqlstate, found.message, found);
-  const { statement, role, settings, custom } = found;
+  const { role, settings, custom } = found;
+  const statement = withEscapeStrings(found.statement, settings);
   return { statement, role, sessionRole: role, settings: withoutDefaults(settings), custom: custom ?? undefined };
 }

@@ -39,3 +39,13 @@ export const STATEMENT_SETTINGS: readonly string[] = [...SETTINGS, ...Object.key
 /** Returns the settings to send, omitting each of NEWER_SETTINGS that has its default value. */
 export const withoutDefaults = (settings: Readonly<Record<string, string>>): Record<string, string> =>
   Object.fromEntries(Object.entries(settings).filter(([name, value]) => NEWER_SETTINGS[name] !== value));
+
+/**
+ * Returns an SQL expression for the value that this server gives to a setting from another node. Both arguments are SQL
+ * expressions. PostgreSQL 19 cannot turn standard_conforming_strings off, so the statement's own text does not depend
+ * on it (sql/text/escape-strings.ts).
+ */
+export const acceptedValue = (name: string, value: string): string =>
+  `CASE WHEN ${name} OPERATOR(pg_catalog.=) 'standard_conforming_strings'
+    AND pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 190000
+    THEN 'on' ELSE ${value} END`;

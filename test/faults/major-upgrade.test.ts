@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, beforeAll, describe, expect, it, onTestFailed } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import { FROM_NPM } from '../../src/cli/dev/binaries.ts';
 import { Inserters } from '../support/inserters.ts';
 import { Machine, startAll } from '../support/machine.ts';
@@ -104,6 +104,26 @@ describe.runIf(canRun)('an upgrade to PostgreSQL 19 under writes', { timeout: 60
       ])
         await machine.values(sql);
     await members[0].values('INSERT INTO added1 VALUES (1, 1, 0) ON CONFLICT (id) DO SELECT FOR UPDATE RETURNING id');
+    await expectIntact();
+  });
+
+  it('replicates the schema changes of a session in which standard_conforming_strings is off', async () => {
+    const client = await members[1].connect();
+    onTestFinished(() => client.end());
+    await client.query('SET standard_conforming_strings = off');
+    for (const sql of [
+      String.raw`CREATE TABLE escaped (a text DEFAULT 'a\\b\'c', b text DEFAULT N'\x41' CHECK (b <> text'\t'))`,
+      String.raw`DO $$ BEGIN ALTER TABLE escaped ADD c text DEFAULT '\102'; END $$`,
+      String.raw`CREATE INDEX CONCURRENTLY ON escaped ((a || '\\'))`,
+      `ALTER TABLE escaped OWNER TO reader`,
+      String.raw`CREATE INDEX CONCURRENTLY ON escaped ((b || '\\'))`,
+      `GRANT CREATE ON SCHEMA public TO reader; SET ROLE reader`,
+      String.raw`CREATE INDEX CONCURRENTLY ON escaped ((c || '\\'))`,
+      'VACUUM ANALYZE escaped',
+    ])
+      await client.query(sql);
+    const sql = `INSERT INTO escaped DEFAULT VALUES RETURNING a || b || c`;
+    expect(await members[0].values(sql)).toEqual([String.raw`a\b'cAB`]);
     await expectIntact();
   });
 

@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import type pg from 'pg';
+import { acceptedValue } from '../../catalog/statement-settings.ts';
 import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { asPgError } from '../../postgres/errors.ts';
 import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../../postgres/own-session.ts';
@@ -46,7 +47,8 @@ export async function runRestricted(run: Run, client: JobClient, statement: stri
   const { search_path: path = OWN_SEARCH_PATH } = client.settings;
   const settings = Object.entries(client.settings)
     .filter(([name]) => isSetInside(name))
-    .map(([name, value]) => `pg_catalog.set_config(${plainLiteral(name)}, ${plainLiteral(value)}, true)`);
+    .map((setting) => setting.map(plainLiteral))
+    .map(([name, value]) => `pg_catalog.set_config(${name}, ${acceptedValue(name, value)}, true)`);
   try {
     await run('SELECT FROM multimaster.run_as($1, $2, session_role => $3, path => $4)', [
       client.role,

@@ -1,5 +1,6 @@
 import type pg from 'pg';
 import { SET_JOB_GUARD_SQL, TAKE_JOB_LOCK_SQL } from '../../catalog/sql/fragments.ts';
+import { acceptedValue } from '../../catalog/statement-settings.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { asPgError } from '../../postgres/errors.ts';
 import { NO_TIMEOUTS, OWN_SEARCH_PATH, PINNED_SETTINGS } from '../../postgres/own-session.ts';
@@ -35,7 +36,7 @@ type Guard = { readonly table: string } & ({ readonly types: readonly string[] }
 
 const CANCELED = '57014';
 
-const SET_ALL = `SELECT pg_catalog.set_config(name, value, false)
+const SET_ALL = `SELECT pg_catalog.set_config(name, ${acceptedValue('name', 'value')}, false)
 FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)`;
 
 const RESET_TO_PROXY_ROLE = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
