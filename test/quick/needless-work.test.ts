@@ -1,6 +1,7 @@
 /** Statements that change nothing need no commit, and those that only read need no probe. */
 import type pg from 'pg';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { describe as lines, RawClient, send } from '../postgres/session/session-raw.ts';
 import { openClient } from '../support/clients.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -18,11 +19,13 @@ afterAll(async () => {
   await cluster.stop();
 });
 
+const REFUSED = 'ALTER EVENT TRIGGER multimaster_10_start DISABLE';
+const beRefused = (): Promise<void> => expect(client.query(REFUSED)).rejects.toMatchObject({ code: '42501' });
+
 /** Workers report their counters periodically. Once a refusal is counted, so are the session's earlier statements. */
-async function counted(kind: string): Promise<number> {
+async function counted(kind: string, refusal = beRefused): Promise<number> {
   const refused = await cluster.intercepted(1, 'refused');
-  const refusal = client.query('ALTER EVENT TRIGGER multimaster_10_start DISABLE');
-  await expect(refusal).rejects.toMatchObject({ code: '42501' });
+  await refusal();
   await waitFor('the refusal is counted', async () => (await cluster.intercepted(1, 'refused')) > refused);
   return await cluster.intercepted(1, kind);
 }
@@ -49,6 +52,31 @@ it.each([
 ])('%s takes %i commits', async (sql, commits) => {
   await schemaIsRead();
   expect(await countOf('committed', sql)).toBe(commits);
+});
+
+const DROP = 'DROP TABLE IF EXISTS absent';
+
+it.each([
+  ['a skipped statement', [send.run(DROP)], 0],
+  ['two of them', [send.run(DROP), send.run('ALTER TABLE t ADD IF NOT EXISTS id int')], 0],
+  ['a statement that is not skipped', [send.run(DROP), send.run('CREATE TABLE IF NOT EXISTS third ()')], 1],
+  ['a write', [send.run('INSERT INTO t VALUES (3)'), send.run(DROP)], 1],
+  ['a statement that is only bound', [send.run(DROP), send.parse('SELECT $1::int'), send.bind(['1'])], 1],
+  ['an analyzed query', [send.run('CREATE TABLE IF NOT EXISTS t AS SELECT 1')], 1],
+])('a batch with %s', async (_name, messages, commits) => {
+  await schemaIsRead();
+  const raw = await RawClient.connect(Number(new URL(cluster.node(1).uri).port), { database: cluster.database });
+  onTestFinished(() => raw.destroy());
+  const before = await counted('committed');
+  raw.send(...messages, send.sync());
+  const replies = lines(await raw.ready());
+  expect(replies.filter((line) => /^[EZ]/.test(line))).toEqual(['Z I']);
+  expect(replies).toContain(messages.some((one) => one.includes(DROP)) ? 'C DROP TABLE' : 'C CREATE TABLE AS');
+  const after = await counted('committed', async () => {
+    raw.send(send.query(REFUSED));
+    expect(lines(await raw.ready())[0]).toContain('42501');
+  });
+  expect(after - before).toBe(commits);
 });
 
 it('sends the notice and the tag of a skipped statement, and keeps a SET beside it', async () => {

@@ -5,11 +5,12 @@ import { readBind, readExecute, readParse, readStatementName } from '../../wire/
 import { answered, settled, awaitOwnCancel } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { reconcileLocks } from '../features/advisory-locks/taking.ts';
+import { endIfSkipped, SchemaBatch } from '../features/schema/skipped.ts';
 import { registerParseOrWait } from './parse-message.ts';
 import type { Segment } from '../backend/segments.ts';
 import { BatchSender } from './batch-sender.ts';
 import type { Repetition } from './batch-sender.ts';
-import { boundDemand } from '../backend/statements.ts';
+import { boundDemand, type Prepared } from '../backend/statements.ts';
 import { Block } from './block.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { sendProbeAhead } from '../commit/probe.ts';
@@ -38,6 +39,7 @@ export class Batch {
   readonly #block: Block;
   readonly #sender: BatchSender;
   readonly #executor: BatchExecutor;
+  readonly #schema: SchemaBatch;
   #over = false;
   /** The portal of the last Bind, until a message runs a portal or may drop a prepared statement. */
   #newPortal: string | undefined;
@@ -54,6 +56,7 @@ export class Batch {
     this.#repetition = repetition;
     this.#recorded = recorded;
     this.#hasOnlyPrepared = open === undefined;
+    this.#schema = new SchemaBatch(open === undefined);
     const fail = (error: Buffer): void => {
       context.client.push(error);
       this.#fail();
@@ -142,23 +145,26 @@ export class Batch {
         const names = readBind(bytes, start, end);
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#executor.beforeBlock();
-        yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bytes.subarray(start, end)));
+        const bind = bytes.subarray(start, end);
+        yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bind));
         if (this.#needsCurrentData(prepared.kind)) yield* this.#executor.awaitCurrentData();
         if (this.#sender.failed) return;
         if (this.#block.state !== 'none')
           this.#context.willBind(prepared.locks, isSetting(prepared.kind), prepared.words);
-        this.#context.transaction.willAnalyze(prepared.kind);
+        this.#willAnalyze(prepared, bind);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         if (this.#repetition === undefined) this.#newPortal = names?.portal;
         break;
       }
       case Frontend.execute: {
         const portal = readExecute(bytes, start, end);
-        return yield* this.#executor.execute(statements.portal(portal), bytes, start, end, portal === newPortal);
+        const prepared = statements.portal(portal);
+        this.#schema.willExecute(prepared);
+        return yield* this.#executor.execute(prepared, bytes, start, end, portal === newPortal);
       }
       case Frontend.describe: {
         const name = readStatementName(bytes, start, end);
-        if (name !== undefined) this.#context.transaction.willAnalyze(statements.find(name).kind);
+        if (name !== undefined) this.#willAnalyze(statements.find(name));
         break;
       }
       case Frontend.close: {
@@ -172,6 +178,11 @@ export class Batch {
     }
     this.#sender.forward(bytes, start, end);
     this.#sender.setFlushing(type === Frontend.flush);
+  }
+
+  #willAnalyze(prepared: Prepared, bind?: Buffer): void {
+    this.#context.transaction.willAnalyze(prepared.kind);
+    this.#schema.willAnalyze(prepared, bind);
   }
 
   /** Without a transaction, the statement reads no data. */
@@ -199,7 +210,7 @@ export class Batch {
       this.#context.backend.statements.withdraw(prepared);
       return;
     }
-    this.#context.transaction.willAnalyze(prepared.kind);
+    this.#willAnalyze(prepared);
     this.#sender.open().parses.push(prepared);
     if (replacement === undefined) this.#sender.forward(bytes, start, end);
     else this.#context.link.toServer.push(replacement);
@@ -220,7 +231,9 @@ export class Batch {
     // The probe is sent together with the client's Sync. If the batch turns out to have failed, the probe fails too.
     const commits = this.#block.state === 'implicit' && !this.#sender.failed;
     if (commits) context.transaction.endedBy = null;
-    const probe = commits ? sendProbeAhead(context, 'extended') : undefined;
+    const { statements } = this.#schema;
+    const isSkipped = commits && statements > 0 && statements === context.transaction.schema.skipped;
+    const probe = commits && !isSkipped ? sendProbeAhead(context, 'extended') : undefined;
     if (segment !== undefined) {
       yield* answered(segment);
       this.#sender.finished(segment);
@@ -230,7 +243,8 @@ export class Batch {
       if (this.#block.state === 'implicit') yield* rollBack(context, 'extended');
       return;
     }
-    if (commits) {
+    const hasEnded = isSkipped && (yield* endIfSkipped(context, 'extended', statements));
+    if (commits && !hasEnded) {
       if (endsRequest) context.router?.willReply(this.#sender.buffered);
       const error = yield* commitImplicit(context, 'extended', probe);
       // When a deferred constraint fails at Sync, PostgreSQL sends CommandComplete before the error. Do the same.

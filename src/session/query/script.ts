@@ -200,7 +200,7 @@ export class Script {
       yield* reconcileLocks(context, 'simple');
       return;
     }
-    const isSkipped = !isBlockOpen && (yield* endIfSkipped(context, this.#parts.length));
+    const isSkipped = !isBlockOpen && (yield* endIfSkipped(context, 'simple', this.#parts.length));
     const error = isSkipped ? undefined : yield* this.#commitImplicit();
     yield* reconcileLocks(context, 'simple');
     if (error === undefined) this.#last?.release();

@@ -11,6 +11,7 @@ import { IN_BLOCKS } from '../../../upgrade/readers/sequence-scheme.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { TextSearch } from '../../../runtime/text-search.ts';
+import { withEscapeStrings } from '../../../sql/text/escape-strings.ts';
 import { GrammarFailure } from '../../../sql/text/grammar.ts';
 import { Words } from '../../../sql/text/words.ts';
 import type { StatementFacts } from '../../../sql/schema/statement-facts.ts';
@@ -83,7 +84,7 @@ export function* describeDdl(
     const value = values[i];
     if (value !== null) settings[name] = value;
   });
-  let statement = known ? bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
+  let statement = withEscapeStrings(known ? bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? ''), settings);
   const parts = yield* analyzeText(context, 'sessionValues', statement, STATEMENT_SETTINGS);
   if (parts instanceof PgError) return errorResponse(parts);
   for (const { start, end, expression } of parts.reverse()) {
@@ -319,7 +320,10 @@ function* endDdl(context: DdlContext, style: Style): Coroutine<Buffer | undefine
   context.transaction.schema.sharedObjectsSent(ended.sharedRows ?? undefined);
   let failed = settled?.failed ?? verifiers?.failed ?? query.failed;
   if (running !== undefined) recordNewTable(context, running.statement);
-  if (ended.noEffect === 'true' && running?.facts.isConditional === true) context.transaction.schema.wasSkipped();
+  // A Parse message analyzes the query of CREATE TABLE AS, which can call functions that `noEffect` does not cover.
+  const mayHaveCalled = style === 'extended' && running?.facts.type === 'CreateTableAsStmt';
+  if (ended.noEffect === 'true' && running?.facts.isConditional === true && !mayHaveCalled)
+    context.transaction.schema.wasSkipped();
   const changedRoles = running !== undefined && running.roleRows !== ended.roleRows;
   if (changedRoles)
     failed ??= yield* (running.facts.replaysRoleChanges ? recordSentRoles : sendSharedObjects)(context, style);

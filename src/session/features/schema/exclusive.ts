@@ -123,7 +123,7 @@ function* runAsWrite(
 }
 
 function* commit(context: Context, segment: ClientSegment): Coroutine<Attempt> {
-  if (yield* endIfSkipped(context, 1)) {
+  if (yield* endIfSkipped(context, 'simple', 1)) {
     segment.release();
     return { done: true };
   }
