@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { BOTH_VERSIONS } from '../../support/postgres.ts';
+import { BOTH_VERSIONS, majorOf } from '../../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../../support/programs.ts';
 import { useCluster } from '../../support/fixture.ts';
 import { makeTempDir } from '../../support/temp-dir.ts';
@@ -11,6 +11,9 @@ import { openClient } from '../../support/clients.ts';
 
 const NODES = [1, 2, 3];
 const STRIDE = 16;
+/** An extension whose update adds types. PostgreSQL 19 installs no old version of btree_gist. */
+const UPDATED =
+  (await majorOf()) >= 19 ? { name: 'pg_stat_statements', from: '1.4' } : { name: 'btree_gist', from: '1.2' };
 
 const EXTENSION = {
   'typed.control': `default_version = '1'`,
@@ -84,7 +87,11 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
     ['an unprepared transaction', 'DO $$ BEGIN CREATE TEMP TABLE t (); CREATE TYPE j AS (n int); END $$'],
     ['a procedure that commits', 'DO $$ BEGIN CREATE TYPE k AS ENUM (); COMMIT; CREATE DOMAIN l AS k; END $$'],
     ['nested extensions', 'DO $$ BEGIN CREATE EXTENSION earthdistance CASCADE; CREATE DOMAIN m AS earth; END $$'],
-    ['an update', `CREATE EXTENSION btree_gist VERSION '1.2'`, 'ALTER EXTENSION btree_gist UPDATE'],
+    [
+      'an update',
+      `CREATE EXTENSION ${UPDATED.name} VERSION '${UPDATED.from}'`,
+      `ALTER EXTENSION ${UPDATED.name} UPDATE`,
+    ],
     ['RESET ALL', 'CREATE TYPE n AS (n int)', 'RESET ALL', 'SET synchronous_commit = remote_apply'],
     ['CLUSTER', 'DO $$ BEGIN CREATE TYPE o AS (n int); CLUSTER stored USING stored_pkey; END $$'],
     ['DISCARD TEMP', 'CREATE TEMP TABLE u (n int CHECK (n > 0))', 'CREATE DOMAIN p int CHECK (true)', 'DISCARD TEMP'],
