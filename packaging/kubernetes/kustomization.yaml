@@ -2,7 +2,7 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [pgmm.yaml, rollout.yaml, role.yaml, archive.yaml, backup.yaml]
-images: [{ name: pg-multimaster, newTag: 0.10.0 }]
+images: [{ name: pg-multimaster, newTag: 0.11.0 }]
 configMapGenerator:
   - name: pgmm
     files:

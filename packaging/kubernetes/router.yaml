@@ -11,7 +11,7 @@ spec:
       initContainers:
         - name: router
           restartPolicy: Always
-          image: pg-multimaster:0.10.0
+          image: pg-multimaster:0.11.0
           args:
             - router
             - --metrics=[$(POD_IP)]:6435

@@ -14,7 +14,7 @@ const COMMIT_FILE = new URL('../commit.txt', import.meta.url);
 
 export const BUILD = {
   /** This must match package.json. */
-  version: '0.10.0',
+  version: '0.11.0',
   commit: existsSync(COMMIT_FILE) ? readFileSync(COMMIT_FILE, 'utf8').trim() : 'unknown',
   protocolVersion: PROTOCOL_VERSION,
 } as const satisfies Build;
