@@ -4,6 +4,9 @@ import { fragment } from '../../../catalog/sql/library.ts';
 import { literal, quote } from '../../../runtime/sql-text.ts';
 import { parseBytes, type RawStatement } from '../../../sql/text/parser.ts';
 import { descendants, fieldsOf, stringsOf } from '../../../sql/text/tree.ts';
+import { Words } from '../../../sql/text/words.ts';
+
+const SEMICOLON = 0x3b;
 
 /**
  * Keeps the code of ordinary roles from running while a superuser restores a logical copy. Only index builds and
@@ -68,15 +71,26 @@ export function* guardPostData(texts: Iterable<string>, database: string, owner:
 }
 
 /**
- * Yields each statement with its text. One of `texts` can contain several, because splitting is a heuristic. A text in
- * the syntax of a newer PostgreSQL, such as a publication's EXCEPT, has no statement and runs with functions blocked.
+ * Whether a text is one statement that creates a publication or subscription. Those have syntax in PostgreSQL 19 that
+ * the parser lacks, and evaluate no expression on a table's rows.
  */
+function createsReplicationObject(bytes: Buffer): boolean {
+  const words = new Words(bytes, 0, bytes.length);
+  if (!words.next() || !words.is('create') || !words.next()) return false;
+  if (!words.is('publication') && !words.is('subscription')) return false;
+  while (words.next()) if (words.isSign(SEMICOLON)) return false;
+  return true;
+}
+
+/** Yields each statement with its text. One of `texts` can contain several, because splitting is a heuristic. */
 function* parseAll(texts: Iterable<string>): Generator<[RawStatement | undefined, string]> {
   for (const text of texts) {
     const bytes = Buffer.from(text);
     const statements = parseBytes(bytes, 'utf8');
-    if (statements === undefined) yield [undefined, text];
-    else for (const statement of statements) yield [statement, bytes.toString('utf8', statement.start, statement.end)];
+    if (statements !== undefined)
+      for (const statement of statements) yield [statement, bytes.toString('utf8', statement.start, statement.end)];
+    else if (createsReplicationObject(bytes)) yield [undefined, text];
+    else throw new Error('could not parse the schema that the donor has sent');
   }
 }
 

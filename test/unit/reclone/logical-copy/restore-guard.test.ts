@@ -26,7 +26,17 @@ it('accepts names that look like the start of a function body', () => {
   expect(steps(script)).toEqual(['CREATE POLICY', 'unblock', 'CREATE INDEX', 'block']);
 });
 
-it('runs a statement that the parser lacks with the functions blocked', () => {
+it('creates a publication in syntax that the parser lacks with the functions blocked', () => {
   const script = 'CREATE INDEX b ON a (i); CREATE PUBLICATION p FOR ALL TABLES EXCEPT (TABLE ONLY a);';
   expect(steps(script)).toEqual(['unblock', 'CREATE INDEX', 'block', 'CREATE PUBLICATION']);
+});
+
+it.each([
+  'ALTER TABLE a ADD CONSTRAINT c CHECK (f(a) NEWER SYNTAX);',
+  'CREATE INDEX b ON a (i) NEWER SYNTAX;',
+  'CREATE "publication" p NEWER SYNTAX;',
+  // The names keep the two statements in one text.
+  'CREATE PUBLICATION p FOR ALL TABLES EXCEPT (TABLE begin atomic); ALTER TABLE a ADD CHECK (f(a));',
+])('refuses any other text that the parser rejects: %s', (script) => {
+  expect(() => steps(script)).toThrow('could not parse the schema');
 });
