@@ -12,8 +12,8 @@ import { confirmLocks } from '../features/advisory-locks/unforeseen.ts';
 import { staysUnprepared, beginUnprepared } from '../features/transactions/unprepared.ts';
 import type { UnpreparedInSession } from '../features/transactions/unprepared.ts';
 import { allocateLateSequences } from '../features/transactions/final-check.ts';
-import { dueListening, listenAndDeliver } from '../features/notifications/listening.ts';
-import { localNotifyError } from '../features/notifications/local-notify.ts';
+import { dueListening, listen, listenAndDeliver } from '../features/notifications/listening.ts';
+import { commitAndFindNotify } from '../features/notifications/local-notify.ts';
 import { clientPrepareRefusal } from '../features/transactions/client-prepare-refusal.ts';
 import { cursorRefusal } from '../features/transactions/read-only-cursors.ts';
 import { reportToken } from '../features/reads/reads.ts';
@@ -180,19 +180,17 @@ function* commitRead(context: Context, style: Style): Coroutine<CommitError> {
   if (Buffer.isBuffer(due)) return yield* abortWith(context, style, failureOf(context, due));
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   context.router?.willCommitRead();
-  const listening = due.map((sql) => context.inject(style, sql));
-  const commit = injectOnBehalf(context, style, 'COMMIT');
-  yield* answered(...listening, commit);
-  const failed = listening.find((segment) => segment.failed !== undefined)?.failed;
-  if (failed !== undefined) return yield* abortWith(context, style, failed);
+  const sendCommit = (): InjectedSegment => injectOnBehalf(context, style, 'COMMIT');
+  const { commit, stayedLocal } = yield* commitAndFindNotify(context, style, sendCommit);
   if (commit.failed === undefined) {
     context.link.keepReadOnly();
     if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
   }
-  const stayedLocal = yield* localNotifyError(context, style);
+  // These follow the COMMIT, because their trace would hide that of a NOTIFY.
+  const error = commit.failed === undefined ? ((yield* listen(context, style, due)) ?? stayedLocal) : undefined;
   context.resetTransaction();
   context.hooks.count('read_only');
-  return commit.failed === undefined ? stayedLocal && errorResponse(stayedLocal) : failureOf(context, commit.failed);
+  return commit.failed === undefined ? error && errorResponse(error) : failureOf(context, commit.failed);
 }
 
 const WITH_HOLDABLE_CURSOR = refused(

@@ -233,6 +233,7 @@ describe('notifications', () => {
         AS $$ BEGIN EXECUTE command; END $$; CREATE TABLE commands AS SELECT 'NOTIFY unheard' AS command`);
     });
     const HIDDEN = 'SELECT run(command) FROM commands';
+    const COMMITTING = 'DO $$ BEGIN PERFORM run(command) FROM commands; COMMIT; PERFORM 1; END $$';
 
     it.each([
       ['alone', [HIDDEN]],
@@ -241,7 +242,17 @@ describe('notifications', () => {
       ['after a savepoint', ['BEGIN ISOLATION LEVEL SERIALIZABLE', 'SAVEPOINT s', HIDDEN, 'COMMIT AND CHAIN']],
       ['beside a temporary table', ['CREATE TEMP TABLE t (a int)', `INSERT INTO t VALUES (1); ${HIDDEN}`]],
       ['in a cursor', ['BEGIN', 'DECLARE c CURSOR WITH HOLD FOR SELECT run(command)::text FROM commands', 'COMMIT']],
-      ['in a block that commits', ['DO $$ BEGIN PERFORM run(command) FROM commands; COMMIT; PERFORM 1; END $$']],
+      ['in a block that commits', [COMMITTING]],
+      ['in a session that listens', ['LISTEN a', HIDDEN]],
+      ['in a session that has listened', ['LISTEN a', 'UNLISTEN *', HIDDEN]],
+      [
+        'after the LISTEN of a function',
+        [`SELECT run('LISTEN a')`, 'BEGIN ISOLATION LEVEL REPEATABLE READ', HIDDEN, 'END'],
+      ],
+      ['beside LISTEN', [`LISTEN a; ${HIDDEN}`]],
+      ['beside UNLISTEN', ['LISTEN a', `UNLISTEN a; ${HIDDEN}`]],
+      ['with a parameter, in a session that listens', ['LISTEN a', { text: 'SELECT run($1)', values: ['NOTIFY a'] }]],
+      ['in a block that commits, in a session that listens', ['LISTEN a', COMMITTING]],
       ['beside a write', [`INSERT INTO jobs VALUES (-1); ${HIDDEN}`]],
     ])('are an error %s', async (_, statements) => {
       const client = await openClient(cluster.node(1).uri);

@@ -1,4 +1,5 @@
 import { SENDER_CHANNEL } from '../../../catalog/sql/constants.ts';
+import type { PgError } from '../../../runtime/errors.ts';
 import type { Gid } from '../../../runtime/ids.ts';
 import { quote } from '../../../runtime/sql-text.ts';
 import type { Rewrite, StatementKind } from '../../../sql/kinds.ts';
@@ -52,19 +53,26 @@ export function* listenAndDeliver(
   statements: readonly string[],
 ): Coroutine {
   if (statements.length > 0) {
-    yield* listen(context, style, statements);
+    const err = yield* listen(context, style, statements);
+    if (err !== undefined) context.hooks.log.warn({ err }, 'could not run LISTEN or UNLISTEN for a client');
     const delivery = context.commits.releaseNotifications?.(context.database, gid);
     if (delivery !== undefined) yield* waitForResult(context, 'notification delivery', delivery);
   }
   if (context.gate === undefined) yield* answeredOrLost(context, context.link.add(new InjectedSegment(), SYNC));
 }
 
-/** Runs the statements and logs their errors. A lost connection is ignored, because it ends all listening anyway. */
-function* listen(context: BaseContext, style: Style, statements: readonly string[]): Coroutine {
+/** Runs the statements, and returns the first error. A lost connection is ignored, because it ends all listening. */
+export function* listen(
+  context: BaseContext,
+  style: Style,
+  statements: readonly string[],
+): Coroutine<PgError | undefined> {
+  let error: PgError | undefined;
   for (const sql of statements) {
+    context.link.notifyTrace.hasListened ||= sql.startsWith('LISTEN');
     const segment = context.inject(style, sql);
     yield* answeredOrLost(context, segment);
-    if (segment.error !== undefined)
-      context.hooks.log.warn({ err: segment.error }, `could not run ${sql} for a client`);
+    error ??= segment.error;
   }
+  return error;
 }

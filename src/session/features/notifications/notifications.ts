@@ -34,29 +34,24 @@ export class Senders {
 
 /** Receives the messages of trace_notify (local-notify.ts). */
 export class NotifyTrace {
-  #mayHaveNotified = false;
-  #hasListened = false;
-
-  /** Whether PostgreSQL 19 or later has reported a LISTEN of this session. */
-  get hasListened(): boolean {
-    return this.#hasListened;
-  }
+  /** Whether the backend is known to have run LISTEN. */
+  hasListened = false;
+  #hasWork = false;
 
   /** Returns false if the notice is not such a message. */
   read(notice: Buffer): boolean {
     if (!notice.includes('\0Fasync.c\0')) return false;
     const { V: severity, R: routine = '' } = readErrorFields(notice);
     if (severity !== 'DEBUG') return false;
-    if (routine === 'PreCommit_Notify') this.#mayHaveNotified = true;
-    else if (routine === 'BecomeRegisteredListener') this.#hasListened = true;
-    else if (routine.startsWith('Exec_')) this.#mayHaveNotified = false;
+    if (routine === 'PreCommit_Notify') this.#hasWork = true;
+    else if (routine === 'BecomeRegisteredListener' || routine.startsWith('Exec_')) this.hasListened = true;
     return true;
   }
 
-  /** Whether a commit since the last call had work for notifications, and did not report that as LISTEN or UNLISTEN. */
+  /** Whether a commit since the last call had a NOTIFY, LISTEN or UNLISTEN to carry out. */
   take(): boolean {
-    const mayHaveNotified = this.#mayHaveNotified;
-    this.#mayHaveNotified = false;
-    return mayHaveNotified;
+    const hasWork = this.#hasWork;
+    this.#hasWork = false;
+    return hasWork;
   }
 }
