@@ -9,6 +9,8 @@ export const appUri = (hosts: readonly Host[], port = 6432): string =>
  * error.
  */
 const PGBENCH = 'pgbench --no-vacuum --builtin simple-update --connect --time 2 --max-tries 100';
+/** The manual prescribes this for a list of hosts. Without it, libpq also chooses a node that is catching up. */
+const WRITABLE_HOST = 'PGTARGETSESSIONATTRS=read-write';
 
 /** Runs pgbench continuously on a test host. Each client tries the nodes in a different order. */
 export class Application {
@@ -27,7 +29,7 @@ export class Application {
     while (!this.#isOver) {
       const first = n % this.nodes.length;
       const uri = appUri([...this.nodes.slice(first), ...this.nodes.slice(0, first)]);
-      const report = await client.run(`${PGBENCH} --rate ${rate} ${uri}`);
+      const report = await client.run(`${WRITABLE_HOST} ${PGBENCH} --rate ${rate} ${uri}`);
       if (!report.includes('failed transactions: 0 ')) throw new Error(report);
       this.#commits += Number(/actually processed: (\d+)/.exec(report)?.[1]);
     }
