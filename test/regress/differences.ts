@@ -1,5 +1,5 @@
 /** A test whose output is known to differ through a proxy. */
-export interface Expected {
+interface Expected {
   /**
    * The most lines that may be added or removed. A further difference in the same test exceeds this. A test without
    * this limit ends only by timeouts, and is omitted unless it is named.
@@ -8,6 +8,19 @@ export interface Expected {
   /** Whether timing decides where the test's notices appear. Moved notices are not counted, and the test may pass. */
   readonly varies?: boolean;
   readonly cause: string;
+}
+
+/** An entry of expected.yaml, whose limits are by major version. */
+export type Listed = Omit<Expected, 'lines'> & { readonly lines?: Readonly<Partial<Record<string, number>>> };
+
+/** Returns the entries that apply to a major version. */
+export function forVersion(listed: Readonly<Record<string, Listed>>, major: string): Record<string, Expected> {
+  const entries = Object.entries(listed).flatMap(([name, { lines, ...rest }]): [string, Expected][] => {
+    if (lines === undefined) return [[name, rest]];
+    const limit = lines[major];
+    return limit === undefined ? [] : [[name, { ...rest, lines: limit }]];
+  });
+  return Object.fromEntries(entries);
 }
 
 /** The lines of psql's \d about the publication and the replica identity that the proxy gives to tables. */

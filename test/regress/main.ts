@@ -8,7 +8,7 @@ import { DEBIAN_BIN } from '../support/programs.ts';
 import { inDatabase, queryOnce } from '../support/query-once.ts';
 import type { ClusterNode } from '../support/running-cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
-import { countDifferences, surprises, type Expected } from './differences.ts';
+import { countDifferences, forVersion, surprises, type Listed } from './differences.ts';
 import { pgConfig, prepareSuites, runSuite, scheduledTests, SUITES, type Suite } from './suites.ts';
 
 const command = new Command('regress')
@@ -26,10 +26,9 @@ const unknown = named.filter((name) => ![...scheduled.values()].flat().includes(
 if (unknown.length > 0) command.error(`error: no schedule has the test ${unknown.join(', ')}`);
 
 const major = /\d+/.exec(pgConfig(bin, '--version'))![0];
-const list = `test/regress/expected-${major}.yaml`;
-const expected = (existsSync(list) ? parse(readFileSync(list, 'utf8')) : {}) as Partial<
-  Record<Suite, Record<string, Expected>>
->;
+const list = 'test/regress/expected.yaml';
+const listed = parse(readFileSync(list, 'utf8')) as Record<Suite, Record<string, Listed>>;
+const expected = { regress: forVersion(listed.regress, major), isolation: forVersion(listed.isolation, major) };
 
 /** Returns the differences between the nodes that `pgmm verify` finds, if any. */
 function verify({ dir }: TestCluster): string[] {
@@ -54,33 +53,32 @@ async function check(suite: Suite, tests: readonly string[], directory: string):
   try {
     await cluster.ready();
     const diffs = await runSuite({ suite, tests, bin, directory, uri: cluster.node(1).uri });
-    writeFileSync(`test-logs/${suite}.diffs`, diffs);
+    writeFileSync(`test-logs/${suite}-${major}.diffs`, diffs);
     const counts = countDifferences(diffs, expected[suite]);
-    console.log(`${suite}: ${tests.length - counts.size} of ${tests.length} pass; see test-logs/${suite}.diffs`);
+    console.log(
+      `${suite}: ${tests.length - counts.size} of ${tests.length} pass; see test-logs/${suite}-${major}.diffs`,
+    );
     await rollBackPrepared(cluster.node(1));
-    return [...surprises(tests, counts, expected[suite] ?? {}), ...verify(cluster)];
+    return [...surprises(tests, counts, expected[suite]), ...verify(cluster)];
   } finally {
     await cluster.stop();
   }
 }
 
 const directory = makeTempDir('regress');
-const problems: string[] = [];
 try {
   mkdirSync('test-logs', { recursive: true });
   prepareSuites(tree, bin, directory);
   for (const [suite, all] of scheduled) {
-    const omitted = Object.entries(expected[suite] ?? {}).flatMap(([name, { lines }]) =>
-      lines === undefined ? name : [],
-    );
+    const omitted = Object.entries(expected[suite]).flatMap(([name, { lines }]) => (lines === undefined ? name : []));
     const tests = all.filter((name) => (named.length === 0 ? !omitted.includes(name) : named.includes(name)));
     if (named.length === 0 && omitted.length > 0) console.log(`${suite}: omitting ${omitted.join(', ')}`);
-    if (tests.length > 0) problems.push(...(await check(suite, tests, directory)));
+    if (tests.length === 0) continue;
+    const problems = await check(suite, tests, directory);
+    const verdict = problems.length === 0 ? 'all differences are in' : 'not as in';
+    console.log([`${suite}: ${verdict} ${list}`, ...problems].join('\n  '));
+    if (problems.length > 0) process.exitCode = 1;
   }
 } finally {
   removeTempDir(directory);
 }
-console.log(
-  problems.length === 0 ? `all differences are in ${list}` : [`not as in ${list}:`, ...problems].join('\n  '),
-);
-process.exitCode = problems.length === 0 ? 0 : 1;

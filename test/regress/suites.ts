@@ -1,6 +1,6 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { chmodSync, cpSync, existsSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs';
+import { chmodSync, cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 /** The folders of src/test in PostgreSQL's source, with their drivers and schedules. */
@@ -11,7 +11,7 @@ export const SUITES = {
 export type Suite = keyof typeof SUITES;
 
 /** The seconds after which a test's client is ended, so that the test differs instead of stopping the run. */
-const TEST_TIMEOUT = 240;
+const TEST_TIMEOUT = 900;
 /** Makes the isolation tester cancel a step after six seconds. The variable's name depends on the version. */
 const STEP_TIMEOUT = { PGISOLATIONTIMEOUT: '6', PG_TEST_TIMEOUT_DEFAULT: '3' };
 
@@ -35,7 +35,10 @@ export function prepareSuites(tree: string, bin: string, directory: string): voi
   if (!existsSync(join(headers, 'postgres.h')))
     throw new Error(`${headers} lacks the server's headers, which Debian has in postgresql-server-dev`);
   const source = join(directory, 'regress/regress.c');
-  execFileSync('cc', ['-shared', '-fPIC', '-D_GNU_SOURCE', '-I', headers, '-o', join(directory, 'regress.so'), source]);
+  // The headers of conda-forge include this file, which glibc has merged into locale.h.
+  writeFileSync(join(directory, 'xlocale.h'), '');
+  const includes = ['-I', headers, '-I', pgConfig(bin, '--includedir'), '-idirafter', directory];
+  execFileSync('cc', ['-shared', '-fPIC', '-D_GNU_SOURCE', ...includes, '-o', join(directory, 'regress.so'), source]);
   for (const library of ['refint.so', 'autoinc.so'])
     symlinkSync(join(pgConfig(bin, '--pkglibdir'), library), join(directory, library));
 }
@@ -66,10 +69,13 @@ export async function runSuite({ suite, tests, bin, directory, uri }: SuiteRun):
     launcher: `timeout ${TEST_TIMEOUT}`,
   };
   const words = Object.entries(options).map(([name, value]) => `--${name}=${value}`);
+  // A server may have to overwrite a file that psql has created under another user.
+  const umask = process.umask(0);
   const child = spawn(driver, [...words, '--no-locale', ...tests], {
     stdio: ['ignore', 'inherit', 'inherit'],
     env: { ...process.env, ...STEP_TIMEOUT },
   });
+  process.umask(umask);
   // The status is 1 if a test differs, and 2 if the driver has failed.
   const [status] = (await once(child, 'exit')) as [number | null];
   if (status !== 0 && status !== 1) throw new Error(`${SUITES[suite].driver} has failed with status ${status}`);

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { countDifferences, surprises } from '../regress/differences.ts';
+import { countDifferences, forVersion, surprises } from '../regress/differences.ts';
 
 const section = (name: string, ...lines: string[]): string =>
   [
@@ -46,4 +46,13 @@ it('lets a test pass whose difference varies, but still limits its lines', () =>
   expect(surprises(['equal', 'larger'], new Map([['larger', 3]]), { equal: entry, larger: entry })).toEqual([
     'larger: 3 lines differ, and at most 2 are expected',
   ]);
+});
+
+it('takes the limits of one major version, and omits a test without limits on every version', () => {
+  const listed = {
+    both: { lines: { 15: 2, 18: 4 }, cause: '' },
+    older: { lines: { 15: 2 }, cause: '' },
+    omitted: { cause: '' },
+  };
+  expect(forVersion(listed, '18')).toEqual({ both: { lines: 4, cause: '' }, omitted: { cause: '' } });
 });
