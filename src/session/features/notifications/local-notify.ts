@@ -17,7 +17,8 @@ const CHANNELS = 'SELECT pg_catalog.count(*) FROM pg_catalog.pg_listening_channe
 /** The second column is the lowest transaction ID that this transaction can get, modulo 2^32. */
 const BEFORE = `SELECT (${CHANNELS}), pg_catalog.age('3'::pg_catalog.xid)::pg_catalog.int8 OPERATOR(pg_catalog.+) 3`;
 /** The second column follows the highest ID of any transaction that has ended. */
-const AFTER = `SELECT (${CHANNELS}), pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot_here())::pg_catalog.xid`;
+const AFTER = `SELECT (${CHANNELS}),
+  pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot_here())::pg_catalog.xid`;
 
 interface CheckedCommit {
   readonly commit: InjectedSegment;
