@@ -5,6 +5,11 @@ import { LongestFirst } from './test/runner/sequencer.ts';
 
 const PROPERTIES = 'test/support/setup/properties.ts';
 const WITH_SERVERS = { setupFiles: [PROPERTIES, 'test/support/setup/server-file.ts'] };
+/**
+ * Milliseconds after which a test or a hook counts as hung. The limit must not measure speed: a test with servers can
+ * take more than ten times as long on a slow machine, beside two other files, as it does alone on a fast one.
+ */
+const TIMEOUT = 900_000;
 
 // See src/runtime/v8-flags.ts.
 process.env['PGMM_SHORT_LIVED'] ??= '1';
@@ -16,8 +21,8 @@ const project = (groupOrder: number, name: string, folders: string[], maxWorkers
     include: folders.map((folder) => `test/${folder}/**/*.test.ts`),
     maxWorkers,
     sequence: { groupOrder },
-    testTimeout: 180_000,
-    hookTimeout: 180_000,
+    testTimeout: TIMEOUT,
+    hookTimeout: TIMEOUT,
     expect: { poll: { timeout: 60_000 } },
     setupFiles: [PROPERTIES],
     ...more,

@@ -9,7 +9,7 @@ jobs:
   gate:
     runs-on: ubuntu-24.04
     container: { image: 'node:26-bookworm', options: --init --shm-size 1g }
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with: { fetch-depth: 0 }

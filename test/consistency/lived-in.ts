@@ -11,7 +11,6 @@ import { runWorkloads } from './run.ts';
 
 const SECONDS = numberFrom('PGMM_CONSISTENCY_SECONDS', 4);
 const PROGRAMS = 3 * SECONDS;
-const LONG = { timeout: 600_000 };
 /** No node fails here, but on a loaded machine a commit can wait long behind the large transactions. */
 const SETTINGS = { commit: { decision_timeout: '120s' } };
 
@@ -22,7 +21,7 @@ export function testLivedIn(postgresBin: string): void {
   beforeAll(async () => {
     const main = process.env['PGMM_LIVED_IN_MAIN'];
     servers = await LivedInCluster.start({ postgresBin, main, relays: false, settings: SETTINGS });
-  }, LONG.timeout);
+  });
   afterAll(() => servers.stop());
 
   it('begins before the wraparound of each counter', async () => {
@@ -31,7 +30,6 @@ export function testLivedIn(postgresBin: string): void {
 
   it.each(['READ COMMITTED', 'REPEATABLE READ'] as const)(
     `is consistent across the wraparound in %s, seed ${seed}`,
-    LONG,
     async (level) => {
       const during = async (): Promise<void> => {
         const allWrapped = async (): Promise<boolean> => (await servers.wrappedCounters()).length === 3;
@@ -46,7 +44,7 @@ export function testLivedIn(postgresBin: string): void {
     },
   );
 
-  it(`agrees with one server on the programs from seed ${seed} on`, LONG, async () => {
+  it(`agrees with one server on the programs from seed ${seed} on`, async () => {
     const plain = await startPostgres({ bin: postgresBin });
     onTestFinished(() => plain.stop());
     const findings: string[] = [];

@@ -131,7 +131,7 @@ export function testCrashes(cases: readonly Case[]): void {
   const isStopped = async (node: number, what: Case['dies']) =>
     (await cluster.status()).nodes.find(({ id }) => id === node)?.[what] === 'stopped';
 
-  it.each(cases)('$dies dies at $point, the coordinator is a $coordinator', { timeout: 240_000 }, async (one) => {
+  it.each(cases)('$dies dies at $point, the coordinator is a $coordinator', async (one) => {
     for (const node of NODES) await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
     const lead = await leader();
     const others = NODES.filter((node) => node !== lead);

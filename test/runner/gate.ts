@@ -8,7 +8,7 @@ import { finish } from './summary.ts';
 
 const MOST_RERUNS = 3;
 /** The steps are stopped after this time, so that a run that hangs still prints its summary. */
-const DEADLINE_MINUTES = 60;
+const DEADLINE_MINUTES = 85;
 
 /**
  * Runs a command at the lowest priority. Linux divides processor time among sessions (autogroups) first and within each

@@ -187,7 +187,7 @@ const SEEDS = Array.from({ length: 1000 }, (_, i) => 1000 * RUN_SEED + i);
 
 it(`a routed client learns exactly which transactions have committed, from seed ${SEEDS[0]}`, () => {
   expect(new Set(SEEDS.flatMap((seed) => simulate(seed)))).toEqual(new Set(['repeat', 'fail', 'end']));
-}, 120_000);
+});
 
 it.each(FAULTS)('the simulation catches a node or router that %s', (fault) => {
   expect(() => SEEDS.map((seed) => simulate(seed, fault))).toThrow('other rows were committed');

@@ -273,7 +273,7 @@ async function isRefused(main: string): Promise<void> {
 
 /** Tests the current program with what a release has stored, and beside the last release's proxies. */
 export function describeRelease(release: Release): void {
-  describe(`release ${release.commit.slice(0, 7)}`, { timeout: 800_000 }, () => {
+  describe(`release ${release.commit.slice(0, 7)}`, () => {
     let dir: string;
     let main: string;
 

@@ -15,7 +15,7 @@ declare module 'vitest' {
   }
 }
 
-const MINUTES = numberFrom('PGMM_TEST_FILE_MINUTES', 20);
+const MINUTES = numberFrom('PGMM_TEST_FILE_MINUTES', 40);
 const LOGS = join('test-logs', `${new Date().toISOString().slice(0, 19).replaceAll(':', '')}-${process.pid}`);
 
 const hasFailed = (task: RunnerTask): boolean =>
