@@ -61,6 +61,7 @@ export interface Sequences {
 export interface SequenceNeed {
   readonly sequences: readonly NamedSequence[];
   readonly isAll: boolean;
+  readonly takesAny: boolean;
   readonly isExact: boolean;
   readonly isBulk: boolean;
 }

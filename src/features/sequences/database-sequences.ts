@@ -97,8 +97,9 @@ export class DatabaseSequences {
     this.#step(() => this.#turns.changed(names));
   }
 
-  beginTurn({ sequences, isAll, isExact, isBulk }: SequenceNeed): SequenceWait {
-    const need = { oids: sequences.map(({ oid }) => oid), isAll, isExact, isBulk };
+  beginTurn({ sequences, isAll, takesAny, isExact, isBulk }: SequenceNeed): SequenceWait {
+    const onlyRead = new Set(sequences.filter(({ isOnlyRead }) => isOnlyRead).map(({ oid }) => oid));
+    const need = { oids: sequences.map(({ oid }) => oid), onlyRead, isAll, takesAny, isExact, isBulk };
     return this.#wait((answer) => this.#turns.begin(need, () => answer(this.#isClosed ? { isVoid: true } : GRANTED)));
   }
 

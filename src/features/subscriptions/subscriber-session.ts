@@ -118,7 +118,7 @@ export class SubscriberSession implements ConflictVictim {
   async begin(): Promise<void> {
     this.#end.signal.throwIfAborted();
     if (USES_SEQUENCES.get(this.#node)?.has(this.#database) === true) {
-      const need = { sequences: [], isAll: true, isExact: true, isBulk: true };
+      const need = { sequences: [], isAll: true, takesAny: true, isExact: true, isBulk: true };
       await this.#awaitSequences(this.#node.sequenceMover.beginTurn(this.#database, need));
     }
     this.#begunAt = performance.now();

@@ -17,6 +17,8 @@ export interface NamedSequence {
   readonly isWeak?: boolean;
   /** Set if the position may be read. It is `redirected` if that is all, and sql/sequences/last-value.ts applies. */
   readonly isRead?: true | 'redirected' | undefined;
+  /** True if the statement is not known to take a value or to set the position. */
+  readonly isOnlyRead?: boolean;
 }
 
 interface UsedSequence extends NamedSequence {
@@ -168,8 +170,9 @@ export class SequenceUses {
     const sequences = [...new Set([...all.#found.keys(), ...this.#read.keys()])].flatMap((oid): UsedSequence[] => {
       const relation = this.#database.tables.get(oid)?.relation;
       if (relation?.isSequence !== true) return [];
-      const isRead = all.#found.has(oid) ? this.#read.has(oid) || undefined : this.#read.get(oid);
-      return [{ oid, name: `${relation.schema}.${relation.name}`, isDeferred: all.#found.get(oid) === true, isRead }];
+      const [name, isOnlyRead] = [`${relation.schema}.${relation.name}`, !all.#found.has(oid)];
+      const isRead = isOnlyRead ? this.#read.get(oid) : this.#read.has(oid) || undefined;
+      return [{ oid, name, isDeferred: all.#found.get(oid) === true, isRead, isOnlyRead }];
     });
     return {
       sequences,

@@ -295,6 +295,32 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, options: at === 
       expect(stdout).toContain(`setval('public.s', ${last}, true)`);
     });
 
+    it.each([
+      ['by its name', 'SELECT last_value FROM s WHERE o IS NOT NULL', 'QUERY'],
+      ['in a view', 'SELECT last_value FROM one WHERE o IS NOT NULL', 'QUERY'],
+      ['in a function', 'SELECT seen(o)', 'QUERY'],
+      ['in pg_sequences', `SELECT last_value FROM pg_sequences WHERE sequencename = 's' AND o IS NOT NULL`, 'QUERY'],
+      ['with pg_sequence_last_value()', `SELECT pg_sequence_last_value('s') WHERE o IS NOT NULL`, 'QUERY'],
+      ['in a cursor', 'SELECT seen(o)', 'BEGIN; DECLARE c CURSOR FOR QUERY; FETCH c; COMMIT'],
+      ["beside another sequence's value", 'SELECT seen(o)', 'INSERT INTO t (v) QUERY RETURNING v'],
+    ])('show a long statement only positions that they have had, if it reads one %s', async (_, read, statement) => {
+      await nodes[0].query(`CREATE SEQUENCE s; CREATE TABLE done (); CREATE VIEW one AS SELECT last_value FROM s;
+        ${routine('FUNCTION seen(bool) RETURNS bigint', 'RETURN (SELECT last_value FROM s)')};
+        ${routine('FUNCTION is_over(bigint) RETURNS bool', 'PERFORM pg_sleep(0.005); RETURN EXISTS (TABLE done)')}`);
+      await nodes[0].query(NEXT);
+      const query = `(WITH RECURSIVE r (position, was_last) AS (
+        SELECT 0::bigint, false UNION ALL SELECT (${read}), o FROM r, is_over(position) o WHERE NOT was_last)
+        SELECT max(position) FROM r)`;
+      const highest = take(nodes[0], statement.replace('QUERY', query));
+      const direct = await openClient(cluster.node(1).postgresUri);
+      const sleepers = `SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'`;
+      await waitFor('the statement runs', async () => (await direct.query(sleepers)).rowCount === 1);
+      const last = await take(nodes[1], `SELECT max(nextval('s')) FROM generate_series(1, 70)`);
+      await waitFor('its server follows', async () => (await take(direct, 'SELECT last_value FROM s')) >= last);
+      await nodes[2].query('INSERT INTO done DEFAULT VALUES');
+      expect([await highest, await take(nodes[2], NEXT)]).toEqual([71, 72]);
+    });
+
     it('move idle servers past the committed values, for their own dumps and standbys', async () => {
       await nodes[0].query('INSERT INTO t (v) SELECT 0 FROM generate_series(1, 500)');
       const position = async (): Promise<number> =>

@@ -2,19 +2,20 @@ import type { Statement } from '../../../src/features/sequences/core/turns.ts';
 import type { Need, Position } from '../../../src/features/sequences/core/types.ts';
 import { Rng } from '../rng.ts';
 import { Cluster, type Node } from './cluster.ts';
-import { CACHED, OIDS } from './server.ts';
+import { CACHED, FIRST, OIDS } from './server.ts';
 
 /**
  * - calm: short statements. No value may be skipped or repeated, even after a rollback.
  * - quiet: as calm, but with long pauses, so that the last values need no new reservation.
+ * - reading: as quiet, but some statements read positions for long. They may see only those of values taken.
  * - blocked: some statements run for long, but take few values. No commit may fail.
  * - bulk: long statements take many values, and some statements are unforeseen.
  * - faults: as bulk, with crashes, lost messages, failed reservations and locked sequences.
  */
-export const SCENES = ['calm', 'quiet', 'blocked', 'bulk', 'faults'] as const;
+export const SCENES = ['calm', 'quiet', 'reading', 'blocked', 'bulk', 'faults'] as const;
 type Scene = (typeof SCENES)[number];
 
-export const isCalm = (scene: Scene): boolean => scene === 'calm' || scene === 'quiet';
+export const isCalm = (scene: Scene): boolean => scene === 'calm' || scene === 'quiet' || scene === 'reading';
 
 const [DURATION, GRACE] = [2500, 30_000];
 
@@ -80,11 +81,29 @@ class Run {
   #begin(node: Node): void {
     const { loop } = this.cluster;
     if (loop.now > DURATION) return void this.active.set(node, this.active.get(node)! - 1);
-    node.after(this.#rng.wait(this.#scene === 'quiet' ? 1000 : 4), () => {
+    node.after(this.#rng.wait(this.#scene === 'quiet' || this.#scene === 'reading' ? 1000 : 4), () => {
+      if (this.#scene === 'reading' && this.#rng.chance(0.4)) return this.#read(node);
       const transaction: Transaction = { since: loop.now, locks: new Set(), values: [] };
       node.server.locks.add(transaction.locks);
       this.#statement(node, transaction);
     });
+  }
+
+  #read(node: Node): void {
+    const [oid, isAll] = [this.#rng.pick(OIDS.filter((one) => one !== CACHED)), this.#rng.chance(0.3)];
+    const oids = isAll ? [] : [oid];
+    const least = this.highest.get(oid)!;
+    const step = (left: number): void =>
+      node.after(this.#rng.wait(20), () => {
+        const position = node.server.positions.get(oid)!;
+        if (position < least || (position !== FIRST && !this.taken.get(oid)!.includes(position)))
+          throw new Error(`position: ${position} of sequence ${oid} was read after ${least} had committed`);
+        if (left > 1) return step(left - 1);
+        node.turns.end(statement);
+        this.#begin(node);
+      });
+    const need: Need = { oids, onlyRead: new Set(oids), isAll, takesAny: false, isExact: true, isBulk: false };
+    const statement = node.turns.begin(need, () => step(60));
   }
 
   #statement(node: Node, transaction: Transaction): void {
@@ -95,7 +114,9 @@ class Run {
     const isAll = !isUnforeseen && rng.chance(0.05);
     const need: Need = {
       oids: isAll || isUnforeseen ? [] : oids,
+      onlyRead: new Set(),
       isAll,
+      takesAny: isAll,
       isExact: isAll || isMany,
       isBulk: isMany && rng.chance(0.3),
     };

@@ -3,7 +3,8 @@ import type { Description, Move, Moved, Position, Reservation } from '../../../s
 /** The OIDs of the sequences. The last one has a cache, so its order is not kept. */
 export const OIDS = [1, 2, 3];
 export const CACHED = 3;
-const [FIRST, LAST] = [2n, 2n ** 40n + 1n];
+export const FIRST = 2n;
+const LAST = 2n ** 40n + 1n;
 
 export const isLater = (a: Reservation, b: Reservation | undefined): boolean =>
   b === undefined || a.era > b.era || (a.era === b.era && a.position > b.position);

@@ -17,10 +17,19 @@ export interface MoverEffects {
   move(moves: readonly Move[], answer: (moved: readonly Moved[] | undefined) => void): void;
 }
 
+/** The running statements that may use a sequence. */
+interface Running {
+  /** When the latest of them began. */
+  readonly since: number;
+  /** Whether one may take a value: from this sequence, which it names, or from any. */
+  readonly takes: 'named' | 'any' | 'none';
+  /** Whether one reads the position, and so must see only those that the cluster has had. */
+  readonly isRead: boolean;
+}
+
 /** What the mover needs to know of the statements on its node, and tells them. */
 export interface MoverUsers {
-  /** When the latest running statement that may use the sequence began. `isNamed` if any of them names it. */
-  running(): (sequence: LocalSequence) => { readonly since: number; readonly isNamed: boolean } | undefined;
+  running(): (sequence: LocalSequence) => Running | undefined;
   /** Whether a statement or commit is waiting. */
   readonly hasWaiters: () => boolean;
   /** Called whenever a waiting statement or commit may be able to proceed, before any turn leaves again. */
@@ -224,8 +233,8 @@ export class TurnMover {
   }
 
   /** Returns the recalled turns that no recent statement uses, each with whether an older one may still use it. */
-  #releasable(now: number): Map<LocalSequence, ReturnType<ReturnType<MoverUsers['running']>>> {
-    const releasable = new Map<LocalSequence, ReturnType<ReturnType<MoverUsers['running']>>>();
+  #releasable(now: number): Map<LocalSequence, Running | undefined> {
+    const releasable = new Map<LocalSequence, Running | undefined>();
     this.#releaseAt = Infinity;
     if (this.recalled.size === 0) return releasable;
     const runningAt = this.#users.running();
@@ -238,13 +247,13 @@ export class TurnMover {
     return releasable;
   }
 
-  *#release(releasable: ReadonlyMap<LocalSequence, { readonly isNamed: boolean } | undefined>): Work {
-    const unnamed = [...releasable].flatMap(([sequence, running]) => (running?.isNamed === false ? sequence : []));
+  *#release(releasable: ReadonlyMap<LocalSequence, Running | undefined>): Work {
+    const unnamed = [...releasable].flatMap(([sequence, running]) => (running?.takes === 'any' ? sequence : []));
     const contended = new Set(unnamed.sort((a, b) => b.contendedAt - a.contendedAt || 0).slice(0, MAX_PARKED));
     const moves = new Map<LocalSequence, Move>();
     for (const [sequence, running] of releasable) {
       if (running !== undefined) sequence.mayHaveMoved();
-      const move = sequence.beginReleasing(running?.isNamed === true || contended.has(sequence));
+      const move = sequence.beginReleasing(running?.takes === 'named' || contended.has(sequence));
       if (move !== undefined) moves.set(sequence, move);
     }
     for (const sequence of releasable.keys()) this.moving.add(sequence);
@@ -281,7 +290,8 @@ export class TurnMover {
 
   *#follow(): Work {
     const moves = new Map<LocalSequence, Move>();
-    const now = this.#node.now();
+    const unfinished: LocalSequence[] = [];
+    const [now, runningAt] = [this.#node.now(), this.#users.running()];
     this.#followAt = Infinity;
     for (const [sequence, at] of this.#toFollow) {
       if (at > now) {
@@ -290,9 +300,13 @@ export class TurnMover {
       }
       this.#toFollow.delete(sequence);
       const move = this.#catalog.byKey(sequence.key) === sequence ? sequence.beginFollowing() : undefined;
-      if (move !== undefined) moves.set(sequence, move);
+      if (move === undefined) continue;
+      // A reader would see the reservation. The turn also brings the server past the committed values.
+      if (runningAt(sequence)?.isRead === true) {
+        this.want([sequence]);
+        unfinished.push(sequence);
+      } else moves.set(sequence, move);
     }
-    const unfinished: LocalSequence[] = [];
     for (const [sequence, moved] of yield* this.#move(moves))
       if (moved === undefined || !sequence.followed(moved)) unfinished.push(sequence);
     this.#followLater(unfinished);

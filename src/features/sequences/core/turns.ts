@@ -185,15 +185,23 @@ export class DatabaseTurns {
 
   #runningAt(): ReturnType<MoverUsers['running']> {
     const named = new Map<number, number>();
-    let anySince = -Infinity;
+    const [taken, read] = [new Set<number>(), new Set<number>()];
+    let [anySince, takesAny, readsAny] = [-Infinity, false, false];
     // The statements are in the order in which they began.
     for (const { need, since } of this.#running) {
       if (need.isAll) anySince = since;
-      for (const oid of need.oids) named.set(oid, since);
+      takesAny ||= need.takesAny;
+      readsAny ||= need.isAll && !need.takesAny;
+      for (const oid of need.oids) {
+        named.set(oid, since);
+        (need.onlyRead.has(oid) ? read : taken).add(oid);
+      }
     }
     return ({ oid }) => {
       const since = Math.max(anySince, named.get(oid) ?? -Infinity);
-      return since === -Infinity ? undefined : { since, isNamed: named.has(oid) };
+      if (since === -Infinity) return undefined;
+      const isTaken = taken.has(oid) || (takesAny && named.has(oid));
+      return { since, takes: isTaken ? 'named' : takesAny ? 'any' : 'none', isRead: readsAny || read.has(oid) };
     };
   }
 

@@ -98,8 +98,11 @@ export const TURN_TIMES = {
 /** What a statement needs before it runs. */
 export interface Need {
   readonly oids: readonly number[];
-  /** Whether it may use any sequence of the database. */
+  /** Those of `oids` whose position it reads, and from which it is not known to take a value. */
+  readonly onlyRead: ReadonlySet<number>;
+  /** Whether it may use any sequence of the database. Without `takesAny`, it only reads those that it does not name. */
   readonly isAll: boolean;
+  readonly takesAny: boolean;
   /** Whether a lane is not enough, because it may read or set a position, or take many values. */
   readonly isExact: boolean;
   /** Whether it may take so many values that a parked node must leave room for them. */

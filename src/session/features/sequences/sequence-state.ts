@@ -1,8 +1,14 @@
 import type { SequenceGrant, SequenceNeed, SequenceUse, SequenceWait } from '../../../ports/schema.ts';
 import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
 
-export const NO_SEQUENCE: SequenceNeed = { sequences: [], isAll: false, isExact: false, isBulk: false };
-export const ANY_SEQUENCE: SequenceNeed = { ...NO_SEQUENCE, isAll: true, isExact: true };
+export const NO_SEQUENCE: SequenceNeed = {
+  sequences: [],
+  isAll: false,
+  takesAny: false,
+  isExact: false,
+  isBulk: false,
+};
+export const ANY_SEQUENCE: SequenceNeed = { ...NO_SEQUENCE, isAll: true, takesAny: true, isExact: true };
 
 interface TableName {
   readonly schema: string;
@@ -88,11 +94,20 @@ export class SequenceTurnState {
     return this.#next?.grant?.refused;
   }
 
-  defer(more: readonly NamedSequence[], isAll: boolean): void {
+  defer(more: readonly NamedSequence[], takesAny: boolean, isAll = takesAny): void {
     if (more.length === 0 && !isAll) return;
-    const known = this.#deferred.sequences;
-    const sequences = [...known, ...more.filter(({ oid }) => !known.some((one) => one.oid === oid))];
-    this.#deferred = { ...ANY_SEQUENCE, sequences, isAll: isAll || this.#deferred.isAll };
+    const known = this.#deferred;
+    const sequences = new Map(known.sequences.map((one) => [one.oid, one]));
+    for (const one of more) {
+      const first = sequences.get(one.oid) ?? one;
+      sequences.set(one.oid, one.isOnlyRead === true ? first : { ...first, isOnlyRead: false });
+    }
+    this.#deferred = {
+      ...ANY_SEQUENCE,
+      sequences: [...sequences.values()],
+      isAll: isAll || known.isAll,
+      takesAny: takesAny || known.takesAny,
+    };
   }
 
   /** Returns true if the answer is known. Otherwise `wake` is called when it is, or the request is void. */

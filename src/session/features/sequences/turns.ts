@@ -74,10 +74,11 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
     .map((one) => (analysis.analyzer!.privileges.mayUseSequence(one.oid, link.user) ? one : { ...one, isWeak: true }));
   // The analysis cannot see this transaction's schema changes, or has failed to foresee a value that was lost.
   const isBlind = transaction.schema.changesDefinitions || context.sequenceFailures.isCautious;
-  const isAll = found.readsAny || (!isReading && (found.takesAny || isBlind || kind.type === 'ddl'));
+  const takesAny = !isReading && (found.takesAny || isBlind || kind.type === 'ddl');
+  const isAll = found.readsAny || takesAny;
   if (sequences.length === 0 && !isAll) return NO_SEQUENCE;
   if (declaresCursor(demand)) {
-    sequenceTurn.defer(sequences, isAll);
+    sequenceTurn.defer(sequences, takesAny, isAll);
     return sequenceTurn.deferred;
   }
   const defersAny = found.defersAny || (isBlind && classifier.defersTriggers !== false);
@@ -89,7 +90,7 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
   const head = source.text.toString('latin1', 0, SHORT_STATEMENT);
   const isBulk = COPIES.test(head) || context.sequenceFailures.isCautious;
   const isExact = found.isExact || isBulk || head.length === SHORT_STATEMENT || TAKES_MANY.test(head);
-  return { sequences, isAll, isExact, isBulk };
+  return { sequences, isAll, takesAny, isExact, isBulk };
 }
 
 /** Requests a statement's turn at its sequences (docs/internals/sequences.md). Returns true once it has the answer. */
