@@ -262,7 +262,9 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, options: at === 
       await nodes[1].query(`BEGIN; ${NEXT}`);
       expect(await take(nodes[0], NEXT)).toBe(2);
       // The proxy cannot tell which of its server's sessions has taken this value.
-      await queryOnce(cluster.node(2).postgresUri, NEXT);
+      const direct = await take(await openClient(cluster.node(2).postgresUri), NEXT);
+      // The value is above 2 if that server has already followed the reservation.
+      await nodes[0].query(`${NEXT} FROM generate_series(3, ${direct})`);
       expect(await endOf(nodes[1].query('COMMIT'))).toBe('40001');
     });
 
