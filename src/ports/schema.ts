@@ -60,8 +60,8 @@ export interface Sequences {
 /** What a statement needs before it runs; see the type `Need` in features/sequences/core/types.ts. */
 export interface SequenceNeed {
   readonly sequences: readonly NamedSequence[];
-  readonly isAll: boolean;
   readonly takesAny: boolean;
+  readonly readsAny: boolean;
   readonly isExact: boolean;
   readonly isBulk: boolean;
 }
@@ -78,6 +78,7 @@ export interface SequenceCommit {
   readonly uses: readonly SequenceUse[];
   /** The OIDs of the existing sequences that the transaction has altered or restarted. */
   readonly altered: readonly number[];
+  readonly hasRead: boolean;
   /** When the transaction began, and when its session last had no cached values, by performance.now(). */
   readonly since: number;
   readonly cachedSince: number;

@@ -78,7 +78,7 @@ export class ClusterSequences implements SequenceMover {
   }
 
   check(database: string, commit: SequenceCommit): SequenceWait {
-    return this.#of(database)?.check(commit) ?? noWait(String(commit.uses.at(0)?.oid ?? commit.altered[0]));
+    return this.#of(database)?.check(commit) ?? noWait((commit.uses.at(0)?.oid ?? commit.altered.at(0))?.toString());
   }
 
   changed(database: string, names?: readonly string[]): void {

@@ -97,9 +97,10 @@ export class DatabaseSequences {
     this.#step(() => this.#turns.changed(names));
   }
 
-  beginTurn({ sequences, isAll, takesAny, isExact, isBulk }: SequenceNeed): SequenceWait {
-    const onlyRead = new Set(sequences.filter(({ isOnlyRead }) => isOnlyRead).map(({ oid }) => oid));
-    const need = { oids: sequences.map(({ oid }) => oid), onlyRead, isAll, takesAny, isExact, isBulk };
+  beginTurn({ sequences, takesAny, readsAny, isExact, isBulk }: SequenceNeed): SequenceWait {
+    const read = new Map<number, boolean>();
+    for (const { oid, isRead, isOnlyRead } of sequences) if (isRead !== undefined) read.set(oid, isOnlyRead !== true);
+    const need = { oids: sequences.map(({ oid }) => oid), read, takesAny, readsAny, isExact, isBulk };
     return this.#wait((answer) => this.#turns.begin(need, () => answer(this.#isClosed ? { isVoid: true } : GRANTED)));
   }
 

@@ -118,7 +118,7 @@ export class SubscriberSession implements ConflictVictim {
   async begin(): Promise<void> {
     this.#end.signal.throwIfAborted();
     if (USES_SEQUENCES.get(this.#node)?.has(this.#database) === true) {
-      const need = { sequences: [], isAll: true, takesAny: true, isExact: true, isBulk: true };
+      const need = { sequences: [], takesAny: true, readsAny: false, isExact: true, isBulk: true };
       await this.#awaitSequences(this.#node.sequenceMover.beginTurn(this.#database, need));
     }
     this.#begunAt = performance.now();
@@ -158,7 +158,7 @@ export class SubscriberSession implements ConflictVictim {
     const uses = readSequenceUses(positions ?? '');
     if (uses.length > 0) {
       USES_SEQUENCES.getOrInsert(this.#node, new Set()).add(this.#database);
-      const commit = { uses, altered: [], since: this.#begunAt, cachedSince: this.#connectedAt };
+      const commit = { uses, altered: [], hasRead: false, since: this.#begunAt, cachedSince: this.#connectedAt };
       await this.#awaitSequences(this.#node.sequenceMover.check(this.#database, commit));
     }
     this.#turn?.end();

@@ -64,7 +64,8 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
     if (needsReadmission(context)) return yield* abortUntilReadmitted(context, style);
     return yield* refuse(context, style, refuseWrite(context) ?? WAS_OUTSIDE_CLUSTER);
   }
-  const lost = result.sequences.length === 0 ? undefined : yield* checkValues(context, style, result.sequences);
+  const hasUses = result.sequences.length > 0 || context.transaction.sequenceTurn.hasRead;
+  const lost = hasUses ? yield* checkValues(context, style, result.sequences) : undefined;
   if (lost !== undefined) return lost;
   if (result.type === 'written') {
     if (result.isFastPath) context.hooks.count('confined');

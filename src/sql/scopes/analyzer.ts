@@ -138,8 +138,8 @@ export class ScopeAnalyzer {
       const shape = this.#shapeOf(text, reading);
       const plan = shape && this.#planOf(shape.text, charsetOf(reading), path);
       if (shape !== undefined && plan !== undefined && plan.reason !== 'too_complex') {
-        const { isEmpty, takesAny, defersAny, readsAny } = plan.sequences;
-        if (isEmpty) return { sequences: [], takesAny, defersAny, readsAny, isExact: false };
+        const { isEmpty, takesAny, defersAny, readsAny, namesPosition } = plan.sequences;
+        if (isEmpty) return { sequences: [], takesAny, defersAny, readsAny, namesPosition, isExact: false };
         const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
         return plan.sequences.with(new Values(shape, parameters, reading, this.#database.kinds), path);
       }

@@ -33,6 +33,8 @@ export interface StatementSequences {
   readonly defersAny: boolean;
   /** Whether it may read the position of any sequence. */
   readonly readsAny: boolean;
+  /** Whether one of its texts has a word for a position, which then may be read where the analysis cannot follow. */
+  readonly namesPosition: boolean;
   /** Whether it may read or set a position. */
   readonly isExact: boolean;
 }
@@ -53,6 +55,8 @@ const FEW = 32;
 const readsAnyPosition = (text: string): boolean =>
   READS_ANY.test(text) || (READS_COMPUTED.test(text) && /\bexecute\b/i.test(text));
 
+export const namesPosition = (text: string): boolean => READS_ANY.test(text) || READS_COMPUTED.test(text);
+
 const namesIn = (text: string): string[] => (text.match(NAME) ?? []).map(readName);
 
 /** Returns the expression that names a sequence or, in pg_get_serial_sequence(), its table. */
@@ -68,6 +72,7 @@ export class SequenceUses {
   /** Counts the places at which the analysis could not follow the statement. */
   unknowns = 0;
   readsAny = false;
+  namesPosition = false;
   takesAny = false;
   defersAny = false;
   setsPosition = false;
@@ -102,6 +107,7 @@ export class SequenceUses {
   /** Records what the words of a statement or of a routine's body show. */
   addText(text: string): void {
     this.readsAny ||= readsAnyPosition(text);
+    this.namesPosition ||= namesPosition(text);
     this.takesAny ||= RESTARTS.test(text);
     this.usesDefaults ||= USES_DEFAULTS.test(text);
   }
@@ -138,6 +144,7 @@ export class SequenceUses {
   /** Adds the sequences of all objects that a text names. Blocks are handed over only for these; see SINCE_0_11. */
   guess(text: string, manner: Manner): void {
     if ((this.#searched += text.length) > MAX_SEARCHED) return;
+    this.namesPosition ||= namesPosition(text);
     const takesValues = TAKES_VALUES.test(text);
     for (const name of new Set(namesIn(text))) {
       if (takesValues) for (const table of this.#resolve('', name, manner)) this.#guessTable(table, manner);
@@ -179,6 +186,7 @@ export class SequenceUses {
       takesAny: this.takesAny || all.takesAny,
       defersAny: this.defersAny || all.defersAny,
       readsAny: this.readsAny,
+      namesPosition: this.namesPosition || all.namesPosition,
       isExact: this.setsPosition || this.#read.size > 0,
     };
   }

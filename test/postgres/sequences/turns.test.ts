@@ -323,6 +323,43 @@ describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, options: at === 
       expect([await highest, await take(nodes[2], NEXT)]).toEqual([71, 72]);
     });
 
+    it.each([
+      ['beside a waiting INSERT', 'SELECT last_value FROM s WHERE o IS NOT NULL', 'QUERY', true],
+      ['in pg_sequences', `SELECT max(last_value) FROM pg_sequences WHERE o IS NOT NULL`, 'QUERY', true],
+      ['in a read-only block', 'SELECT last_value FROM s WHERE o IS NOT NULL', 'BEGIN READ ONLY; QUERY; END', true],
+      ['and is rolled back', 'SELECT last_value FROM s WHERE o IS NOT NULL', 'BEGIN; QUERY; ROLLBACK', true],
+      ['and may take a value', `SELECT coalesce(last_value, nextval('s')) FROM s WHERE o IS NOT NULL`, 'QUERY', false],
+      ['in dynamic SQL', `SELECT run('SELECT last_value FROM s', o)`, 'QUERY', false],
+      [
+        'after a schema change',
+        'SELECT last_value FROM v WHERE o IS NOT NULL',
+        'CREATE VIEW v AS TABLE s; QUERY',
+        false,
+      ],
+    ])('continue after the position that a parked node has read %s', async (_, read, statement, hasWriter) => {
+      await nodes[0].query(`CREATE SEQUENCE s; ALTER TABLE t ALTER id SET DEFAULT nextval('s');
+        ${routine('FUNCTION run(text, bool, OUT r bigint)', 'EXECUTE $1 INTO r')};
+        ${routine('FUNCTION pause(bigint) RETURNS bool', 'PERFORM pg_sleep(0.005); RETURN true')}`);
+      await nodes[1].query(NEXT);
+      const writer = hasWriter ? await delayed(0) : undefined;
+      const query = `(WITH RECURSIVE r (position) AS (
+        SELECT 0::bigint UNION ALL SELECT (${read}) FROM r, pause(position) o WHERE position < 256)
+        SELECT max(position) FROM r)`;
+      let seen = 0;
+      const reading = take(nodes[0], statement.replace('QUERY', query)).then((position) => (seen = position));
+      const direct = await openClient(cluster.node(1).postgresUri);
+      const sleepers = `SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'`;
+      await waitFor('the statement runs', async () => (await direct.query(sleepers)).rowCount === 1);
+      await waitFor('it has seen the spot', async () => seen > 0 || (await take(nodes[1], NEXT)) > 256);
+      await reading;
+      // Only a COMMIT waits for the cluster.
+      if (statement.endsWith('ROLLBACK'))
+        await waitFor('the cluster follows', async () => (await take(nodes[2], 'SELECT last_value FROM s')) >= seen);
+      expect(await take(nodes[2], NEXT)).toBeGreaterThan(seen);
+      expect(await take(nodes[2], NEXT)).toBeLessThan(1000);
+      await writer?.proceed();
+    });
+
     it('move idle servers past the committed values, for their own dumps and standbys', async () => {
       await nodes[0].query('INSERT INTO t (v) SELECT 0 FROM generate_series(1, 500)');
       const position = async (): Promise<number> =>

@@ -8,11 +8,12 @@ import { CACHED, FIRST, OIDS } from './server.ts';
  * - calm: short statements. No value may be skipped or repeated, even after a rollback.
  * - quiet: as calm, but with long pauses, so that the last values need no new reservation.
  * - reading: as quiet, but some statements read positions for long. They may see only those of values taken.
+ * - watched: as blocked, with long readers. A statement that begins after one has ended gets values above what it saw.
  * - blocked: some statements run for long, but take few values. No commit may fail.
  * - bulk: long statements take many values, and some statements are unforeseen.
  * - faults: as bulk, with crashes, lost messages, failed reservations and locked sequences.
  */
-export const SCENES = ['calm', 'quiet', 'reading', 'blocked', 'bulk', 'faults'] as const;
+export const SCENES = ['calm', 'quiet', 'reading', 'blocked', 'watched', 'bulk', 'faults'] as const;
 type Scene = (typeof SCENES)[number];
 
 export const isCalm = (scene: Scene): boolean => scene === 'calm' || scene === 'quiet' || scene === 'reading';
@@ -34,6 +35,8 @@ class Run {
   readonly active = new Map<Node, number>();
   /** The highest committed position of each sequence. */
   readonly highest = new Map(OIDS.map((oid) => [oid, 0n]));
+  /** The highest position of each sequence that a committed transaction has read. */
+  readonly read = new Map(OIDS.map((oid) => [oid, 0n]));
   readonly #scene: Scene;
   readonly #rng: Rng;
 
@@ -83,6 +86,7 @@ class Run {
     if (loop.now > DURATION) return void this.active.set(node, this.active.get(node)! - 1);
     node.after(this.#rng.wait(this.#scene === 'quiet' || this.#scene === 'reading' ? 1000 : 4), () => {
       if (this.#scene === 'reading' && this.#rng.chance(0.4)) return this.#read(node);
+      if ((this.#scene === 'watched' || this.#scene === 'faults') && this.#rng.chance(0.005)) return this.#read(node);
       const transaction: Transaction = { since: loop.now, locks: new Set(), values: [] };
       node.server.locks.add(transaction.locks);
       this.#statement(node, transaction);
@@ -92,18 +96,25 @@ class Run {
   #read(node: Node): void {
     const [oid, isAll] = [this.#rng.pick(OIDS.filter((one) => one !== CACHED)), this.#rng.chance(0.3)];
     const oids = isAll ? [] : [oid];
-    const least = this.highest.get(oid)!;
+    const [least, since] = [this.highest.get(oid)!, this.cluster.loop.now];
+    const isExact = this.#scene === 'reading';
+    let seen = 0n;
     const step = (left: number): void =>
       node.after(this.#rng.wait(20), () => {
         const position = node.server.positions.get(oid)!;
-        if (position < least || (position !== FIRST && !this.taken.get(oid)!.includes(position)))
+        if (isExact && (position < least || (position !== FIRST && !this.taken.get(oid)!.includes(position))))
           throw new Error(`position: ${position} of sequence ${oid} was read after ${least} had committed`);
+        if (position > seen) seen = position;
         if (left > 1) return step(left - 1);
+        node.turns.check({ uses: [], altered: [], hasRead: true, since, cachedSince: since }, () => {
+          if (this.#scene === 'watched' && seen > this.read.get(oid)!) this.read.set(oid, seen);
+          this.#begin(node);
+        });
         node.turns.end(statement);
-        this.#begin(node);
       });
-    const need: Need = { oids, onlyRead: new Set(oids), isAll, takesAny: false, isExact: true, isBulk: false };
-    const statement = node.turns.begin(need, () => step(60));
+    const read = new Map(oids.map((one) => [one, false]));
+    const need: Need = { oids, read, readsAny: isAll, takesAny: false, isExact: true, isBulk: false };
+    const statement = node.turns.begin(need, () => step(isExact ? 60 : 15));
   }
 
   #statement(node: Node, transaction: Transaction): void {
@@ -114,19 +125,20 @@ class Run {
     const isAll = !isUnforeseen && rng.chance(0.05);
     const need: Need = {
       oids: isAll || isUnforeseen ? [] : oids,
-      onlyRead: new Set(),
-      isAll,
+      read: new Map(),
+      readsAny: false,
       takesAny: isAll,
       isExact: isAll || isMany,
       isBulk: isMany && rng.chance(0.3),
     };
-    const above = new Map(this.highest);
+    const [above, read] = [new Map(this.highest), new Map(this.read)];
     const step = (left: number): void =>
       node.after(isLong ? rng.wait(40) : rng.wait(0.4), () => {
         const mayTake = !oids.some((oid) => node.server.blocked.has(oid));
         for (const oid of mayTake ? oids : []) {
           transaction.locks.add(oid);
           for (const position of node.server.nextval(oid, isMany ? 1 + rng.below(400) : 1)) {
+            if (position <= read.get(oid)!) throw new Error(`read: ${position} of ${oid} follows ${read.get(oid)}`);
             transaction.values.push({ oid, position, above: above.get(oid)! });
             this.taken.get(oid)!.push(position);
           }
@@ -157,7 +169,7 @@ class Run {
       wasSet: false,
     }));
     node.after(this.#rng.wait(0.3), () => {
-      node.turns.check({ uses, altered: [], since, cachedSince: since }, (lost) =>
+      node.turns.check({ uses, altered: [], hasRead: false, since, cachedSince: since }, (lost) =>
         node.after(this.#rng.wait(2), () => {
           if (lost === undefined) this.#commit(transaction);
           finish();
@@ -198,7 +210,7 @@ export function runSeed(seed: number, scene: Scene): Outcome {
   }
   if ([...active.values()].some((clients) => clients > 0)) return outcome('progress: a client still waits');
   if (loop.now >= DURATION + GRACE) return outcome('rest: the nodes keep working without a client');
-  if ((isCalm(scene) || scene === 'blocked') && counts.lost > 0) return outcome('commits: a commit has failed');
+  if (scene !== 'bulk' && scene !== 'faults' && counts.lost > 0) return outcome('commits: a commit has failed');
   for (const oid of isCalm(scene) ? OIDS.filter((one) => one !== CACHED) : [])
     if (taken.get(oid)!.some((position, at) => position !== 3n + 2n * BigInt(at)))
       return outcome('gapless: a value is missing');

@@ -71,8 +71,17 @@ describe('turns at sequences', () => {
       'if (now < this.#syncAt || this.#round) return;',
     ],
     ['a former holder stays behind', 'quiet', /^follows/, 'mover.ts', 'this.#followLater([...releasable.keys()]);', ''],
-    ['a node parks for a reader', 'reading', /^position/, 'turns.ts', 'need.onlyRead.has(oid)', 'false'],
-    ["a reader's server follows the reservation", 'reading', /^position/, 'mover.ts', '?.isRead === true', '=== null'],
+    ['a node parks for a reader', 'reading', /^position/, 'turns.ts', 'need.read.get(oid) !== false', 'true'],
+    ['a spot that was read is given up', 'watched', /^read/, 'sequence.ts', 'running?.isRead === true', 'false'],
+    ["a reader's commit does not wait", 'watched', /^read/, 'turns.ts', 'commit.hasRead ?', 'false ?'],
+    [
+      "a reader's server follows the reservation",
+      'reading',
+      /^position/,
+      'mover.ts',
+      '(sequence)?.isRead === true',
+      '(sequence) === null',
+    ],
   ] as const)('are found wrong if %s', async (name, scene, rule, file, from, to) => {
     const run = await load({ name, edits: [[`${CORE}/${file}`, from, to]] });
     let seed = 1;

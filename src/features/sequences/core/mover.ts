@@ -46,6 +46,10 @@ export class TurnMover {
   readonly moving = new Set<LocalSequence>();
   /** The held turns that other nodes wait for. */
   readonly recalled = new Set<LocalSequence>();
+  /** The sequences at which a reader may have seen a position that the cluster lacks, each with when that last began. */
+  readonly shown = new Map<LocalSequence, number>();
+  /** The sequences whose last move has failed. */
+  readonly locked = new WeakSet<LocalSequence>();
   /** The keys that the last request for all turns has not got, because they are locked. */
   skipped: ReadonlySet<string> = new Set();
   /** The number of requests for all turns that have been answered. */
@@ -253,6 +257,7 @@ export class TurnMover {
     const moves = new Map<LocalSequence, Move>();
     for (const [sequence, running] of releasable) {
       if (running !== undefined) sequence.mayHaveMoved();
+      if (running?.isRead === true && running.takes !== 'none') this.shown.set(sequence, this.#node.now());
       const move = sequence.beginReleasing(running?.takes === 'named' || contended.has(sequence));
       if (move !== undefined) moves.set(sequence, move);
     }
@@ -263,7 +268,7 @@ export class TurnMover {
       this.recalled.delete(sequence);
       const moved = results.get(sequence);
       if (moves.has(sequence) && moved === undefined) locked.push(sequence.key);
-      else records.push(sequence.release(moved, running !== undefined));
+      else records.push(sequence.release(moved, running));
       if (!sequence.isParked) continue;
       this.#parked.set(sequence, this.#node.now() + TURN_TIMES.visit);
       this.#users.count('parked');
@@ -282,8 +287,8 @@ export class TurnMover {
   *#beginEras(): Work {
     const eras = new Map([...this.#eras].filter(([sequence]) => sequence.isHeld));
     this.#eras.clear();
-    const reads = new Map(Array.from(eras.keys(), (one) => [one, { oid: one.oid, file: one.file }]));
-    for (const [sequence, moved] of yield* this.#move(reads))
+    const moves = new Map(Array.from(eras.keys(), (one) => [one, one.moveForEra()]));
+    for (const [sequence, moved] of yield* this.#move(moves))
       if (moved === undefined) this.#eraAt = this.#node.now() + TURN_TIMES.retry;
       else this.#users.reserve(sequence, sequence.beginEra(moved, eras.get(sequence)!));
   }
@@ -325,7 +330,7 @@ export class TurnMover {
     this.describedAt = this.#node.now();
     const obsolete = this.#catalog.update(request, answer);
     for (const sequence of obsolete)
-      for (const known of [this.recalled, this.#arrived, this.#parked, this.#eras]) known.delete(sequence);
+      for (const known of [this.recalled, this.shown, this.#arrived, this.#parked, this.#eras]) known.delete(sequence);
     this.#sendRelease({ obsolete: obsolete.map(({ key }) => key) });
     if (this.#followAt === Infinity) return;
     for (const [oid] of answer ?? []) {
@@ -351,6 +356,8 @@ export class TurnMover {
       Array.from(moves.keys(), (sequence, at) => {
         const moved = answer?.at(at);
         if (moved === 'outdated') this.#catalog.describe(sequence.oid);
+        if (typeof moved === 'object') this.locked.delete(sequence);
+        else this.locked.add(sequence);
         return [sequence, typeof moved === 'object' ? moved : undefined];
       }),
     );

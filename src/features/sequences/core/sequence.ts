@@ -56,6 +56,8 @@ export class LocalSequence {
   #expected: Position;
   #taken: Position | undefined;
   #parked: { readonly id: string; readonly count: bigint } | undefined;
+  /** The highest spot that a reader may have seen, and the cluster's position when this node parked there. */
+  #shown: { readonly at: Position; readonly from: Position } | undefined;
   /** The values that this node may take without the turn. It admits statements until they pass the middle. */
   #lane: { readonly middle: Position; readonly end: Position; isOpen: boolean } | undefined;
   /** The values that this node has taken since its last lane began. */
@@ -200,6 +202,8 @@ export class LocalSequence {
       this.#cross(from, before);
       turn.count += this.#valuesBetween(from, before);
     }
+    // After setval() has moved the sequence back, a later value may be below a position that was read.
+    if (this.#shown !== undefined && after < this.#shown.from) this.#shown = undefined;
     turn.position = after;
     [this.#isDirty, this.#located, this.#admitted] = [before !== from, undefined, new WeakSet()];
   }
@@ -271,19 +275,31 @@ export class LocalSequence {
     turn.position = position;
   }
 
+  /** The held turn's position, unless a reader may have seen a higher one. An era then begins there. */
+  get positionForReaders(): Position | undefined {
+    const position = this.#held?.position;
+    return position === undefined || position < (this.#shown?.at ?? position) ? undefined : position;
+  }
+
+  /** Returns the move that precedes an era. */
+  moveForEra(): Move {
+    return { oid: this.oid, file: this.file, floor: this.#shown?.at };
+  }
+
   /**
    * Begins an era at the server's position, which allows a lower reservation. `isExact` reserves no further value.
    * Returns the reservation to commit.
    */
-  beginEra({ before }: Result, isExact: boolean): Reservation {
+  beginEra({ before, after }: Result, isExact: boolean): Reservation {
     // The distance that setval() has covered does not count as values taken.
     const [turn, credit] = [this.#held!, this.#credit];
     const { count } = turn;
     this.reads += 1;
     this.#observe(before);
-    [turn.count, this.#credit] = [count, credit];
+    [turn.count, turn.position, this.#credit, this.#shown] = [count, after, credit, undefined];
+    if (after !== before) this.mayHaveMoved();
     const era = ++turn.era;
-    return isExact ? { era, position: before } : this.reservations.next(before, era, this.#node.now());
+    return isExact ? { era, position: after } : this.reservations.next(after, era, this.#node.now());
   }
 
   /** Whether a transaction that has found the server at this position must begin an era before it commits. */
@@ -307,7 +323,7 @@ export class LocalSequence {
     return { oid, file, floor, ahead };
   }
 
-  release(result: Result | undefined, isRunning: boolean): TurnRecord {
+  release(result: Result | undefined, running: { readonly isRead: boolean } | undefined): TurnRecord {
     const turn = this.#held!;
     const { before, after } = result ?? { before: turn.position, after: turn.position };
     const { self } = this.#node;
@@ -318,7 +334,9 @@ export class LocalSequence {
     if (after !== before) {
       this.#parked = { id: `${self} ${view} ${this.#serial}`, count: turn.count };
       turn.spots.push({ id: this.#parked.id, node: self, epoch: members.get(self)!, at: after });
-    } else if (!isRunning && turn.spots.length === 0) this.#leaveLane(turn);
+      if (running?.isRead === true && !this.#definition.isCycle)
+        this.#shown = { at: max(after, this.#shown?.at ?? after), from: before };
+    } else if (running === undefined && turn.spots.length === 0) this.#leaveLane(turn);
     return (this.#released = { key: this.key, serial: this.#serial, view, state: encodeTurn(turn) });
   }
 
@@ -372,6 +390,7 @@ export class LocalSequence {
    */
   locate(use: Use): Position | 'none' | 'unknown' {
     const { position } = use;
+    if (use.wasSet) this.#shown = undefined;
     if (this.#held !== undefined) {
       if (this.#mayHaveReturned(use)) this.mayHaveMoved();
       this.#located = max(this.#located ?? position, position);

@@ -1,7 +1,7 @@
 import { SequenceCatalog } from './catalog.ts';
 import { TurnMover, type MoverEffects, type MoverUsers } from './mover.ts';
 import type { LocalSequence, Surroundings } from './sequence.ts';
-import { TURN_TIMES } from './types.ts';
+import { needsAll, TURN_TIMES } from './types.ts';
 import type { Commit, FromArbiter, Need, Position, Reservation, TurnEnvelope, Use } from './types.ts';
 
 export interface TurnEffects extends MoverEffects {
@@ -36,11 +36,22 @@ interface OpenUse {
   replacedEra?: number;
 }
 
+/** A position that a statement may have read without the turn. The cluster must continue after it. */
+interface ShownPosition {
+  readonly sequence: LocalSequence;
+  /** The sequence's entry in the mover's `shown`, and when the reader ended. */
+  readonly shownAt: number;
+  readonly since: number;
+  /** The cluster's position, once that is at least as high. */
+  reached?: Position | undefined;
+}
+
 /** A transaction that waits for the verdict on its values. */
 export interface Check {
   readonly commit: Commit;
   readonly since: number;
   open: readonly OpenUse[];
+  readonly shown: readonly ShownPosition[];
   /** `lost` is the OID of a sequence whose values must not commit. */
   readonly answer: (lost: number | undefined) => void;
 }
@@ -57,6 +68,7 @@ export class DatabaseTurns {
   readonly #waiting = new Set<Statement>();
   readonly #running = new Set<Statement>();
   readonly #checks = new Set<Check>();
+  readonly #shown = new Set<ShownPosition>();
   #toReserve = new Map<LocalSequence, Reservation>();
   #reserving: ReadonlyMap<LocalSequence, Reservation> | undefined;
   /** When a reservation last failed. */
@@ -70,7 +82,7 @@ export class DatabaseTurns {
     this.#catalog = new SequenceCatalog(node, cachesLostAt);
     this.#mover = new TurnMover(this.#catalog, node, effects, {
       running: () => this.#runningAt(),
-      hasWaiters: () => this.#waiting.size + this.#checks.size > 0,
+      hasWaiters: () => this.#waiting.size + this.#checks.size + this.#shown.size > 0,
       serve: () => this.#serve(),
       reserve: (sequence, reservation) => this.#toReserve.set(sequence, reservation),
       count: (event) => effects.count(event),
@@ -96,7 +108,7 @@ export class DatabaseTurns {
   begin(need: Need, admit: () => void): Statement {
     const { descriptions, allGranted } = this.#mover;
     const statement = { need, admit, since: this.#node.now(), described: descriptions.begun, allGranted };
-    if (need.isAll) this.#catalog.describeAll();
+    if (needsAll(need)) this.#catalog.describeAll();
     for (const oid of need.oids) if (this.#catalog.find(oid) === undefined) this.#catalog.describe(oid);
     this.#waiting.add(statement);
     this.advance();
@@ -104,7 +116,8 @@ export class DatabaseTurns {
   }
 
   check(commit: Commit, answer: Check['answer']): Check {
-    const check = { commit, answer, since: this.#node.now(), open: commit.uses.map((use) => ({ use })) };
+    const shown = commit.hasRead ? this.#keepShown(commit.since, () => true) : [];
+    const check = { commit, answer, shown, since: this.#node.now(), open: commit.uses.map((use) => ({ use })) };
     // An ALTER SEQUENCE keeps the server's position, which must therefore be beyond the values of all nodes.
     const stale = commit.altered.find((oid) => {
       const sequence = this.#catalog.lastKnown(oid);
@@ -124,11 +137,12 @@ export class DatabaseTurns {
   }
 
   #statementEnded(statement: Statement, uses: readonly Use[]): void {
-    const { isAll, oids } = statement.need;
+    const { need, since } = statement;
     const byOid = new Map(uses.map((use) => [use.oid, use]));
-    for (const sequence of isAll ? this.#catalog.all : oids.flatMap((oid) => this.#catalog.lastKnown(oid) ?? []))
-      sequence.ended(statement, byOid.get(sequence.oid));
-    if (this.#mover.recalled.size > 0) this.advance();
+    const used = needsAll(need) ? this.#catalog.all : need.oids.flatMap((oid) => this.#catalog.lastKnown(oid) ?? []);
+    for (const sequence of used) sequence.ended(statement, byOid.get(sequence.oid));
+    if (this.#mover.shown.size > 0) this.#keepShown(since, ({ oid }) => need.readsAny || need.read.has(oid));
+    if (this.#mover.recalled.size + this.#shown.size > 0) this.advance();
   }
 
   onMessage(message: TurnEnvelope<FromArbiter>): void {
@@ -157,7 +171,7 @@ export class DatabaseTurns {
   /** Ends the epoch. The waiting statements are admitted without a turn, so nothing that they take can commit. */
   close(): void {
     for (const statement of this.#waiting) statement.admit();
-    for (const check of this.#checks) this.#answer(check, check.open[0].use.oid);
+    for (const check of this.#checks) this.#answer(check, check.open.at(0)?.use.oid ?? check.shown[0].sequence.oid);
     this.#waiting.clear();
   }
 
@@ -175,6 +189,7 @@ export class DatabaseTurns {
 
   #serve(): void {
     this.#retryAt = Infinity;
+    for (const shown of this.#shown) if (this.#isKept(shown)) this.#shown.delete(shown);
     for (const check of this.#checks) this.#judge(check);
     if (!this.#catalog.hasDue && this.#mover.descriptions.begun === this.#mover.descriptions.ended)
       for (const statement of this.#waiting) this.#tryToAdmit(statement);
@@ -189,12 +204,13 @@ export class DatabaseTurns {
     let [anySince, takesAny, readsAny] = [-Infinity, false, false];
     // The statements are in the order in which they began.
     for (const { need, since } of this.#running) {
-      if (need.isAll) anySince = since;
+      if (needsAll(need)) anySince = since;
       takesAny ||= need.takesAny;
-      readsAny ||= need.isAll && !need.takesAny;
+      readsAny ||= need.readsAny;
       for (const oid of need.oids) {
         named.set(oid, since);
-        (need.onlyRead.has(oid) ? read : taken).add(oid);
+        if (need.read.has(oid)) read.add(oid);
+        if (need.read.get(oid) !== false) taken.add(oid);
       }
     }
     return ({ oid }) => {
@@ -208,9 +224,9 @@ export class DatabaseTurns {
   #tryToAdmit(statement: Statement): void {
     const { need, since } = statement;
     const now = this.#node.now();
-    const isPatient = now - since < TURN_TIMES.lockWait;
-    const sequences = need.isAll ? [...this.#catalog.all] : [];
-    for (const oid of need.isAll ? [] : need.oids) {
+    const [isPatient, isAll] = [now - since < TURN_TIMES.lockWait, needsAll(need)];
+    const sequences = isAll ? [...this.#catalog.all] : [];
+    for (const oid of isAll ? [] : need.oids) {
       const found = this.#catalog.find(oid);
       const known = this.#catalog.lastKnown(oid);
       if (known !== undefined) sequences.push(known);
@@ -218,12 +234,12 @@ export class DatabaseTurns {
     }
     const { moving, recalled, skipped, allGranted } = this.#mover;
     const needed = sequences.filter((one) => {
-      if (one.granted !== undefined && !moving.has(one)) return !need.isAll && isPatient;
-      if (need.isAll) return one.isHeld || allGranted === statement.allGranted || !skipped.has(one.key);
+      if (one.granted !== undefined && !moving.has(one)) return !isAll && isPatient;
+      if (isAll) return one.isHeld || allGranted === statement.allGranted || !skipped.has(one.key);
       return need.isExact || !one.hasOpenLane || moving.has(one);
     });
     const missing = needed.filter((one) => !one.isHeld || recalled.has(one));
-    if (missing.length > 0) return this.#ask(missing, need.isAll ? undefined : needed);
+    if (missing.length > 0) return this.#ask(missing, isAll ? undefined : needed);
     if (needed.some((one) => moving.has(one))) return;
     const hasRoom = !need.isBulk || needed.filter((one) => !one.makeRoomForBulk()).length === 0;
     if (!hasRoom && isPatient) return this.#retryIn(TURN_TIMES.retry);
@@ -255,6 +271,37 @@ export class DatabaseTurns {
     this.#retryAt = Math.min(this.#retryAt, this.#node.now() + delay);
   }
 
+  // ---- positions that were read without the turn
+
+  /** Makes the cluster continue after the positions that a reader may have seen since it began. */
+  #keepShown(began: number, isRead: (sequence: LocalSequence) => boolean): ShownPosition[] {
+    const since = this.#node.now();
+    const found = [...this.#mover.shown].flatMap(([sequence, shownAt]) =>
+      shownAt >= began && isRead(sequence) ? { sequence, shownAt, since } : [],
+    );
+    for (const shown of found) this.#shown.add(shown);
+    return found;
+  }
+
+  #isKept(shown: ShownPosition): boolean {
+    const { sequence, shownAt, since } = shown;
+    if (this.#catalog.lastKnown(sequence.oid) !== sequence) return true;
+    if (shown.reached === undefined) {
+      if (this.#mover.moving.has(sequence)) return false;
+      // The reader's own transaction may have the lock, to give the sequence a new position or to drop it.
+      if (this.#mover.locked.has(sequence) && this.#node.now() - since >= TURN_TIMES.lockWait) return true;
+      shown.reached = sequence.positionForReaders;
+    }
+    if (shown.reached === undefined) {
+      if (sequence.isHeld) this.#mover.beginEra(sequence);
+      else this.#ask([sequence], [sequence]);
+      return false;
+    }
+    if (!this.#isReserved(sequence, shown.reached)) return this.#failedAt - since >= TURN_TIMES.reserving;
+    if (this.#mover.shown.get(sequence) === shownAt) this.#mover.shown.delete(sequence);
+    return true;
+  }
+
   // ---- commits
 
   #judge(check: Check): void {
@@ -265,7 +312,7 @@ export class DatabaseTurns {
       if (verdict === 'open') open.push(one);
     }
     check.open = open;
-    if (open.length === 0) this.#answer(check, undefined);
+    if (open.length === 0 && !check.shown.some((one) => this.#shown.has(one))) this.#answer(check, undefined);
   }
 
   #answer(check: Check, lost: number | undefined): void {

@@ -98,16 +98,18 @@ export const TURN_TIMES = {
 /** What a statement needs before it runs. */
 export interface Need {
   readonly oids: readonly number[];
-  /** Those of `oids` whose position it reads, and from which it is not known to take a value. */
-  readonly onlyRead: ReadonlySet<number>;
-  /** Whether it may use any sequence of the database. Without `takesAny`, it only reads those that it does not name. */
-  readonly isAll: boolean;
+  /** Those of `oids` whose position it reads, each with whether it may also take a value. */
+  readonly read: ReadonlyMap<number, boolean>;
+  /** Whether it may take values from any sequence of the database, and read the position of any. */
   readonly takesAny: boolean;
+  readonly readsAny: boolean;
   /** Whether a lane is not enough, because it may read or set a position, or take many values. */
   readonly isExact: boolean;
   /** Whether it may take so many values that a parked node must leave room for them. */
   readonly isBulk: boolean;
 }
+
+export const needsAll = ({ takesAny, readsAny }: Need): boolean => takesAny || readsAny;
 
 /** A sequence that a committing transaction may have used, and the position at which it has found the server. */
 export interface Use {
@@ -121,6 +123,8 @@ export interface Commit {
   readonly uses: readonly Use[];
   /** The existing sequences that the transaction has altered or restarted. */
   readonly altered: readonly number[];
+  /** Whether one of its statements may have read a position. */
+  readonly hasRead: boolean;
   /** When the transaction began, and when its session last had no cached values. */
   readonly since: number;
   readonly cachedSince: number;

@@ -3,12 +3,12 @@ import type { NamedSequence } from '../../../sql/scopes/sequences.ts';
 
 export const NO_SEQUENCE: SequenceNeed = {
   sequences: [],
-  isAll: false,
   takesAny: false,
+  readsAny: false,
   isExact: false,
   isBulk: false,
 };
-export const ANY_SEQUENCE: SequenceNeed = { ...NO_SEQUENCE, isAll: true, takesAny: true, isExact: true };
+export const ANY_SEQUENCE: SequenceNeed = { ...NO_SEQUENCE, takesAny: true, isExact: true };
 
 interface TableName {
   readonly schema: string;
@@ -71,6 +71,8 @@ export class SequenceFailures {
 export class SequenceTurnState {
   /** The names and OIDs of the sequences that have got a new key in this transaction. */
   defined: { readonly names: readonly string[]; readonly oids: readonly number[] } | undefined;
+  /** Whether a statement may have read a position. */
+  hasRead = false;
   #deferred = NO_SEQUENCE;
   /** The turns of the statements that may still be running. */
   readonly #turns: SequenceWait[] = [];
@@ -94,19 +96,20 @@ export class SequenceTurnState {
     return this.#next?.grant?.refused;
   }
 
-  defer(more: readonly NamedSequence[], takesAny: boolean, isAll = takesAny): void {
-    if (more.length === 0 && !isAll) return;
+  defer(more: readonly NamedSequence[], takesAny: boolean, readsAny: boolean): void {
+    if (more.length === 0 && !takesAny && !readsAny) return;
     const known = this.#deferred;
     const sequences = new Map(known.sequences.map((one) => [one.oid, one]));
     for (const one of more) {
       const first = sequences.get(one.oid) ?? one;
-      sequences.set(one.oid, one.isOnlyRead === true ? first : { ...first, isOnlyRead: false });
+      const isOnlyRead = first.isOnlyRead === true && one.isOnlyRead === true;
+      sequences.set(one.oid, { ...first, isRead: first.isRead ?? one.isRead, isOnlyRead });
     }
     this.#deferred = {
       ...ANY_SEQUENCE,
       sequences: [...sequences.values()],
-      isAll: isAll || known.isAll,
       takesAny: takesAny || known.takesAny,
+      readsAny: readsAny || known.readsAny,
     };
   }
 

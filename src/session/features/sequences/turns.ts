@@ -2,6 +2,7 @@ import type { Claims } from '../../../ports/lease.ts';
 import type { SequenceMover, SequenceNeed } from '../../../ports/schema.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { takesSnapshot } from '../../../sql/kinds.ts';
+import { namesPosition } from '../../../sql/scopes/sequences.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { Demand } from '../../backend/statements.ts';
 import type { ContextWith, Coroutine } from '../../context.ts';
@@ -67,7 +68,7 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
   const found = analysis.analyzer?.sequencesOf(source, link, searchPath);
   if (searchPath.isWanted) return undefined;
   transaction.lease.scopesFound();
-  if (found === undefined) return ANY_SEQUENCE;
+  if (found === undefined) return { ...ANY_SEQUENCE, readsAny: namesPosition(source.text.toString('latin1')) };
   const isReading = isReadOnly(context);
   const sequences = found.sequences
     .filter(({ isRead }) => !isReading || isRead !== undefined)
@@ -75,10 +76,10 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
   // The analysis cannot see this transaction's schema changes, or has failed to foresee a value that was lost.
   const isBlind = transaction.schema.changesDefinitions || context.sequenceFailures.isCautious;
   const takesAny = !isReading && (found.takesAny || isBlind || kind.type === 'ddl');
-  const isAll = found.readsAny || takesAny;
-  if (sequences.length === 0 && !isAll) return NO_SEQUENCE;
+  const readsAny = found.readsAny || (found.namesPosition && (found.takesAny || isBlind));
+  if (sequences.length === 0 && !takesAny && !readsAny) return NO_SEQUENCE;
   if (declaresCursor(demand)) {
-    sequenceTurn.defer(sequences, takesAny, isAll);
+    sequenceTurn.defer(sequences, takesAny, readsAny);
     return sequenceTurn.deferred;
   }
   const defersAny = found.defersAny || (isBlind && classifier.defersTriggers !== false);
@@ -86,11 +87,12 @@ function needOf(context: TurnContext, demand: Demand): SequenceNeed | undefined 
     sequenceTurn.defer(
       sequences.filter(({ isDeferred }) => isDeferred),
       defersAny,
+      defersAny && readsAny,
     );
   const head = source.text.toString('latin1', 0, SHORT_STATEMENT);
   const isBulk = COPIES.test(head) || context.sequenceFailures.isCautious;
   const isExact = found.isExact || isBulk || head.length === SHORT_STATEMENT || TAKES_MANY.test(head);
-  return { sequences, isAll, takesAny, isExact, isBulk };
+  return { sequences, takesAny, readsAny, isExact, isBulk };
 }
 
 /** Requests a statement's turn at its sequences (docs/internals/sequences.md). Returns true once it has the answer. */
@@ -101,7 +103,8 @@ function requestTurn(context: TurnContext, mover: SequenceMover, demand: Demand)
   if (context.isSettled) sequenceTurn.statementsEnded();
   const need = needOf(context, demand);
   if (need === undefined) return false;
-  if (need.sequences.length === 0 && !need.isAll) return true;
+  if (need.sequences.length === 0 && !need.takesAny && !need.readsAny) return true;
+  sequenceTurn.hasRead ||= need.readsAny || need.sequences.some(({ isRead }) => isRead !== undefined);
   return sequenceTurn.request(mover.beginTurn(database, need), context.wake);
 }
 

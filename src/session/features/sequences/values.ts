@@ -26,12 +26,18 @@ export function* verdictOn(
   altered: readonly number[] = [],
 ): Coroutine<string | PgError | undefined> {
   const { ddl, database, sequenceFailures, transaction } = context;
-  const { cachedSince } = sequenceFailures;
-  const check = ddl.sequenceMover?.check(database, { uses, altered, since: transaction.since, cachedSince });
-  transaction.sequenceTurn.willPrepare(uses);
+  const [{ cachedSince }, { since, sequenceTurn }] = [sequenceFailures, transaction];
+  const check = ddl.sequenceMover?.check(database, {
+    uses,
+    altered,
+    hasRead: sequenceTurn.hasRead,
+    since,
+    cachedSince,
+  });
+  sequenceTurn.willPrepare(uses);
   if (!(check?.granted instanceof Promise)) return check?.granted.refused;
   const verdict = watch(context, check.granted);
-  transaction.sequenceTurn.keep(check);
+  sequenceTurn.keep(check);
   const error = yield* waitFor(context, 'sequence check', verdict);
   check.end();
   return error ?? (verdict.isOver() ? verdict.value().refused : undefined);
@@ -48,7 +54,7 @@ export function* checkValues(
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   if (verdict instanceof PgError) return yield* abortWith(context, style, errorResponse(verdict));
   if (verdict === undefined) {
-    context.sequenceFailures.valuesChecked();
+    if (uses.length + altered.length > 0) context.sequenceFailures.valuesChecked();
     return undefined;
   }
   context.recordLoss();
