@@ -10,6 +10,7 @@ import {
   objectName,
   objectTypeOf,
   quotedName,
+  stringOf,
   stringsOf,
   unwrap,
   unwrapAll,
@@ -25,6 +26,9 @@ const PARTS: readonly ObjectType[] = [
   'OBJECT_TABCONSTRAINT',
 ];
 const ROUTINES: readonly ObjectType[] = ['OBJECT_FUNCTION', 'OBJECT_PROCEDURE', 'OBJECT_ROUTINE'];
+const OF_SEQUENCE = /^(?:next|curr|set)val$/;
+/** A name that can be that of a temporary relation. For other texts, to_regclass() can fail. */
+const TEMPORARY_NAME = /^(?:pg_temp\.)?(?:"(?:[^"]|"")+"|[\p{L}_][\p{L}\d_$]*)$/iu;
 /** The statements whose target table has no RangeVar wrapper, so that a search for RangeVar nodes misses it. */
 const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'] as const;
 
@@ -46,9 +50,11 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
       const parameters = [...descendants(node, 'FunctionParameter')].map((one) => one.argType);
       const inBody = [...descendants(node.sql_body, 'RangeVar')].map(ofRelation);
       const changed = WRITES.flatMap((type) => [...descendants(node.sql_body, type)]).map((one) => one.relation);
-      return [...[...parameters, node.returnType].map(ofRowType), ...inBody, ...changed.map(ofRelation)];
+      const types = [...parameters, node.returnType].map(ofRowType);
+      return [...types, ...inBody, ...changed.map(ofRelation), ...inExpressions(node)];
     }
     case 'ViewStmt':
+      return [...queried(node.query), ...inExpressions(node.query)];
     case 'CreateTableAsStmt':
       return queried(node.query);
     case 'SelectStmt':
@@ -66,6 +72,18 @@ function queried(query: Node | SelectStmt | undefined): string[] {
   const isHidden = (one: RangeVar): boolean =>
     one.schemaname === undefined && hidden.includes(one.relname) && !inner.includes(one);
   return [...descendants(query, 'RangeVar')].filter((one) => !isHidden(one)).map(ofRelation);
+}
+
+/** Returns the relations that expressions name, by their row type or in a constant of type regclass. */
+function inExpressions(tree: object | undefined): string[] {
+  const casts = [...descendants(tree, 'TypeCast')];
+  const calls = [...descendants(tree, 'FuncCall')];
+  const names = [
+    ...casts.filter(({ typeName }) => stringOf(typeName?.names?.at(-1)) === 'regclass').map(({ arg }) => arg),
+    ...calls.filter(({ funcname }) => OF_SEQUENCE.test(stringOf(funcname?.at(-1)))).map(({ args }) => args?.at(0)),
+  ].flatMap((name) => TEMPORARY_NAME.exec(unwrap(name, 'A_Const')?.sval?.sval ?? '')?.[0] ?? []);
+  const named = names.map((name) => `pg_catalog.to_regclass(${plainLiteral(name)})`);
+  return [...new Set([...casts.map(({ typeName }) => ofRowType(typeName)), ...named])];
 }
 
 function changedRelations(statement: StatementNode): string[] {

@@ -464,6 +464,50 @@ describe('temporary tables', () => {
     await cluster.expectSame();
   });
 
+  it('make the views and functions local whose expressions name them, or a temporary sequence', async () => {
+    const { run, client } = await session();
+    await run('CREATE SEQUENCE shadowed');
+    await client.query('CREATE TEMP SEQUENCE shadowed START 7; CREATE TEMP TABLE typed (a int)');
+    for (const definition of [
+      `VIEW of_value AS SELECT nextval('shadowed')`,
+      'VIEW of_type AS SELECT (NULL::typed).a',
+      `VIEW of_name AS SELECT 'pg_temp.typed'::regclass::text`,
+      `FUNCTION of_value() RETURNS int RETURN nextval('"shadowed"')`,
+      `FUNCTION of_value() RETURNS int RETURN nextval('shadowed') + 100`,
+      `FUNCTION of_default(a bigint DEFAULT currval('shadowed')) RETURNS int RETURN a`,
+      'FUNCTION of_type() RETURNS int RETURN (NULL::typed).a',
+    ])
+      await run(`CREATE OR REPLACE ${definition}`);
+    await run(`DO $$ BEGIN CREATE FUNCTION in_block() RETURNS int RETURN nextval('shadowed'); END $$`);
+    expect([await run('TABLE of_value'), await run('SELECT of_value()')]).toEqual([['7'], [108]]);
+    await run('DROP FUNCTION of_default');
+    const other = await session(2);
+    await expect(other.run('TABLE of_value')).rejects.toMatchObject(MISSING);
+    await expect(other.run('SELECT of_value()')).rejects.toMatchObject({ code: '42883' });
+    await Promise.all([client.end(), other.client.end()]);
+    await cluster.expectSame();
+  });
+
+  it.each([
+    'CREATE OR REPLACE FUNCTION lasting() RETURNS int RETURN (SELECT count(*) FROM passing)',
+    `CREATE OR REPLACE FUNCTION lasting() RETURNS int RETURN pg_relation_size('passing')`,
+    'DO $$ BEGIN CREATE OR REPLACE FUNCTION lasting() RETURNS int RETURN (SELECT count(*) FROM passing); END $$',
+    `CREATE VIEW sized AS SELECT pg_relation_size('passing')`,
+    `CREATE VIEW labelled AS SELECT 'a'::pg_temp.label`,
+    'CREATE FUNCTION labelled(pg_temp.label) RETURNS int RETURN 1',
+    'CREATE CAST (pg_temp.label AS int) WITH INOUT',
+  ])('cannot be used by an object that the other nodes have or get: %s', async (statement) => {
+    const { run, client } = await session();
+    await run('CREATE OR REPLACE FUNCTION lasting() RETURNS int RETURN 1');
+    await client.query(`CREATE TEMP TABLE passing (); CREATE TYPE pg_temp.label AS ENUM ('a')`);
+    await expect(run(statement)).rejects.toMatchObject({
+      code: '0A000',
+      message: 'a permanent object cannot depend on a temporary one in a coordinated database',
+    });
+    await client.end();
+    await cluster.expectSame();
+  });
+
   it('have functions beside them, which write to permanent ones and are replaced and dropped', async () => {
     const { run, client } = await session(2);
     const make = (table: string) =>

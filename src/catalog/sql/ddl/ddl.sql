@@ -193,8 +193,9 @@ BEGIN
       USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
   ELSE
     PERFORM multimaster.tell_owners();
-    -- Record which functions depend on temporary tables. After the DROP, the catalogs no longer show that.
-    IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
+    -- Record which functions depend on temporary tables. After the statement, the catalogs no longer show that.
+    IF tg_tag ~ '^(CREATE|DROP) (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
+      PERFORM multimaster.set_sealed('created_functions', statement_timestamp_here(), {{created_functions}});
       PERFORM multimaster.set_sealed('passing_functions', statement_timestamp_here(),
         ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
@@ -247,6 +248,9 @@ BEGIN
     THEN
       IF multimaster.is_active() THEN PERFORM multimaster.refuse_nested(tg_tag); END IF;
     END IF;
+    IF tg_tag IN ('CREATE VIEW', 'CREATE FUNCTION', 'CREATE PROCEDURE') AND pg_my_temp_schema() <> 0 THEN
+      IF multimaster.is_active() THEN PERFORM multimaster.refuse_turning_temporary('{}'); END IF;
+    END IF;
     RETURN;
   END IF;
   IF tg_tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'CREATE RULE') AND {{is_client}} THEN
@@ -273,6 +277,13 @@ BEGIN
   ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c WHERE lower(c.object_type) = 'large object') THEN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
+    -- A routine that was replaced instead of created exists on the other nodes, unless it was local before.
+    IF tg_tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE')
+      AND multimaster.get_sealed('created_functions', statement_timestamp_here()) IN ('', {{created_functions}})
+    THEN
+      PERFORM multimaster.refuse_turning_temporary({{former_passing_functions}})
+      FROM pg_event_trigger_ddl_commands() c WHERE c.schema_name <> 'pg_temp';
+    END IF;
     PERFORM set_config('multimaster.has_temporary', 'on', false), multimaster.report_temporary_locking(tg_tag);
     IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'ALTER TABLE', 'CREATE INDEX') THEN
       {{mark_unattributed_changes}}
@@ -366,7 +377,7 @@ DECLARE
   stack text := multimaster.get_sealed('ddl_stack', statement_timestamp_here());
   permanent text;
   has_temporary boolean;
-  passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp_here()), ''), '{}');
+  passing oid[] := {{former_passing_functions}};
 BEGIN
   IF pg_my_temp_schema() <> 0 THEN
     -- If a temporary object was dropped, lock the temporary schema as a marker. parking_obstacle() finds that lock, and
@@ -396,6 +407,12 @@ BEGIN
   PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp_here(), stack);
 END
 $function$;
+
+-- @define former_passing_functions
+coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp_here()), ''), '{}')::oid[]
+
+-- @define created_functions
+pg_stat_get_xact_tuples_inserted('pg_proc'::regclass)::text
 
 -- @define is_unannounced
 -- Whether the event triggers must send the current statement to the other nodes, because the proxy has not done so.

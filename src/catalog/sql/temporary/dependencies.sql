@@ -6,7 +6,7 @@
 -- @install
 
 -- Fails if the transaction has made a permanent object depend on a temporary one. A function that depends on a
--- temporary table is allowed, but is not replicated; see passing_functions().
+-- temporary relation is allowed, but is not replicated; see passing_functions().
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_once}} AS $function$
 DECLARE
@@ -22,8 +22,6 @@ BEGIN
   ) o (catalog, object), LATERAL (
     SELECT x.* FROM pg_depend x
     WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND {{is_own_row(x)}}
-      AND x.classid = ANY (
-        '{pg_class,pg_type,pg_attrdef,pg_constraint,pg_policy,pg_rewrite,pg_trigger}'::regclass[]::oid[])
     OFFSET 0
   ) d
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
@@ -34,6 +32,22 @@ BEGIN
       DETAIL = format('%s would depend on %s, which the other nodes do not have.', use.object, use.used),
       HINT = 'Create both as permanent objects, or both as temporary ones.';
   END IF;
+END
+$function$;
+
+-- Fails if a statement has made a view or routine temporary, unless that is one of `allowed`. It is called if the other
+-- nodes have the object, or have received the statement.
+CREATE OR REPLACE FUNCTION multimaster.refuse_turning_temporary(allowed oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  object text := (SELECT pg_describe_object(c.classid, c.objid, 0) FROM pg_event_trigger_ddl_commands() c
+    WHERE c.objid <> ALL (allowed) AND multimaster.is_temporary(c.classid, c.objid, c.schema_name) LIMIT 1);
+BEGIN
+  IF object IS NULL THEN RETURN; END IF;
+  RAISE feature_not_supported USING
+    MESSAGE = 'a permanent object cannot depend on a temporary one in a coordinated database',
+    DETAIL = format('%s would depend on an object that the other nodes do not have.', object),
+    HINT = 'Create both as permanent objects, or both as temporary ones.';
 END
 $function$;
 

@@ -2,12 +2,12 @@
 
 -- @install
 
--- Returns the functions that depend on a temporary table: by using its row type in their signature, or by naming it in
--- a BEGIN ATOMIC body. Such a function is dropped with the table, whatever its schema, so it is not replicated.
+-- Returns the functions that depend on a temporary relation: by using its row type in their signature, or by naming it
+-- in a BEGIN ATOMIC body. Such a function is dropped with the relation, whatever its schema, so it is not replicated.
 CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid
-    JOIN pg_type t ON t.oid = c.reltype
+  SELECT d.objid, c.oid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid
+    LEFT JOIN pg_type t ON t.oid = c.reltype
     CROSS JOIN LATERAL (VALUES ('pg_type'::regclass, t.oid), ('pg_type', t.typarray), ('pg_class', c.oid))
       used (catalog, object)
     JOIN pg_depend d ON d.refclassid = used.catalog AND d.refobjid = used.object AND d.classid = 'pg_proc'::regclass
