@@ -265,6 +265,41 @@ describe('notifications', () => {
       await client.end();
     });
 
+    const WRITE = 'INSERT INTO commands VALUES (NULL); DELETE FROM commands WHERE command IS NULL';
+    const committing = (command: string): string => `DO $$ BEGIN ${WRITE}; PERFORM run('${command}'); COMMIT; END $$`;
+
+    it.each([
+      ['in a block that commits', [committing('NOTIFY a')], 1],
+      ['in a session that listens', ['LISTEN a', committing('NOTIFY a')], 1],
+      ['after an exported snapshot', ['BEGIN', 'SELECT pg_export_snapshot()', HIDDEN, WRITE, 'COMMIT'], 1],
+      ['beside a true temporary table', [`SELECT run('CREATE TEMP TABLE own (); ${WRITE}; NOTIFY a')`], 1],
+      ['but not for LISTEN or UNLISTEN', [committing('LISTEN a'), committing('UNLISTEN a'), committing('SELECT')], 0],
+    ])('are a warning after an unprepared write %s', async (_, statements, warnings) => {
+      const client = await openClient(cluster.node(1).uri);
+      const notices: unknown[] = [];
+      client.on('notice', ({ severity, hint }) => notices.push(`${severity}: ${hint}`));
+      for (const statement of statements) await client.query(statement);
+      expect(notices).toEqual(Array(warnings).fill('WARNING: Use pg_notify().'));
+      await client.end();
+    });
+
+    it('are an error after a LISTEN in an unprepared write', async () => {
+      const client = await openClient(cluster.node(1).uri);
+      await client.query(committing('LISTEN a'));
+      await expect(client.query(HIDDEN)).rejects.toMatchObject({ code: '0A000' });
+      await client.end();
+    });
+
+    it('are found for a role that may not call age()', async () => {
+      const superuser = await openClient(cluster.node(1).uri.replace(`//${cluster.role}@`, '//postgres@'));
+      await superuser.query('REVOKE EXECUTE ON FUNCTION age(xid) FROM PUBLIC');
+      const client = await openClient(cluster.node(1).uri);
+      await client.query('LISTEN a');
+      await expect(client.query(HIDDEN)).rejects.toMatchObject({ code: '0A000' });
+      await superuser.query('GRANT EXECUTE ON FUNCTION age(xid) TO PUBLIC');
+      await Promise.all([client.end(), superuser.end()]);
+    });
+
     it('are not suspected after LISTEN, UNLISTEN or a rollback, and the check sends no messages', async () => {
       const client = await openClient(cluster.node(1).uri.replace(`//${cluster.role}@`, '//postgres@'));
       const notices: unknown[] = [];

@@ -215,6 +215,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'It changes a setting that any role may change, and takes the weakest lock on an empty table.',
   'notify(text,text)': 'It does what the statement NOTIFY does, which needs no privilege.',
   'open_temporary_schema()': 'To create something in that schema still needs TEMPORARY.',
+  'notify_evidence()': "It counts the session's own channels, and shows transaction IDs that any snapshot shows.",
   'ready_to_hold()': 'It changes settings that any role may change, and writes and deletes a row that nobody reads.',
   'ready_to_park(text,integer)': "It checks and marks only the caller's transaction.",
   'refresh_concurrently(regclass,text)': "It needs the owner's privileges, and runs the view's query as the owner.",

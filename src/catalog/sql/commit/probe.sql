@@ -140,8 +140,7 @@ GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
 -- @export end_as_read
 -- An expression that readies a transaction for a COMMIT on this node alone. It keeps the queries of cursors from
 -- writing, and makes the COMMIT report a real NOTIFY (session/features/notifications/local-notify.ts).
-pg_catalog.concat(pg_catalog.set_config('transaction_read_only', 'on', true),
-  pg_catalog.set_config('trace_notify', 'on', true), pg_catalog.set_config('client_min_messages', 'debug1', true))
+pg_catalog.concat(pg_catalog.set_config('transaction_read_only', 'on', true), {{trace_notify}})
 
 -- @define was_read(sequence)
 -- Whether the backend has read the sequence's page. nextval() always does, unless the session has cached values.

@@ -52,8 +52,20 @@ BEGIN
 END
 $function$;
 
+-- What a session compares before and after a COMMIT (session/features/notifications/local-notify.ts). The transaction
+-- can get no lower ID than `lowest_xid`, and `xmax` follows the highest ID that has ended. Both are modulo 2^32.
+CREATE OR REPLACE FUNCTION multimaster.notify_evidence(OUT channels bigint, OUT lowest_xid bigint, OUT xmax xid)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  channels := (SELECT count(*) FROM pg_listening_channels());
+  lowest_xid := age('3'::xid)::bigint + 3;
+  xmax := pg_snapshot_xmax(pg_current_snapshot_here())::xid;
+END
+$function$;
+
 -- @grants
 
+GRANT EXECUTE ON FUNCTION multimaster.notify_evidence() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.notify(text, text) TO PUBLIC;
 
 -- @uninstall
@@ -61,6 +73,11 @@ GRANT EXECUTE ON FUNCTION multimaster.notify(text, text) TO PUBLIC;
 {{restore_displaced(pg_notify, (text, text), void PARALLEL RESTRICTED, pg_notify)}}
 
 {{restore_built_in(pg_listening_channels, ())}}
+
+-- @export trace_notify
+-- An expression that makes the transaction's COMMIT report a real NOTIFY.
+pg_catalog.concat(
+  pg_catalog.set_config('trace_notify', 'on', true), pg_catalog.set_config('client_min_messages', 'debug1', true))
 
 -- @define notify_body
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$

@@ -160,7 +160,7 @@ BEGIN
     RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
   END IF;
   PERFORM pg_replication_origin_session_setup(origin);
-  PERFORM pg_replication_origin_xact_setup(place, to_timestamp(at));
+  PERFORM pg_replication_origin_xact_setup(place, to_timestamp(at)), {{trace_notify}};
 END
 $function$;
 

@@ -4,21 +4,20 @@
 // A function's LISTEN or UNLISTEN can leave the same trace. It differs in two ways: it usually changes the number of
 // channels, and it takes no transaction ID, as NOTIFY does during COMMIT.
 import { PgError } from '../../../runtime/errors.ts';
+import { noticeResponse } from '../../../wire/backend-messages.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { InjectedSegment } from '../../backend/segments.ts';
-import { answered, type BaseContext, type Coroutine } from '../../context.ts';
+import { answered, answeredOrLost, type BaseContext, type Coroutine } from '../../context.ts';
 
-const STAYED_LOCAL = new PgError('0A000', 'NOTIFY has reached only the listeners of one node', {
-  detail: 'It was run as dynamic SQL, or in another language than SQL and PL/pgSQL. The transaction has committed.',
-  hint: 'Use pg_notify().',
-});
+const stayedLocal = (severity: 'ERROR' | 'WARNING'): PgError =>
+  new PgError('0A000', 'NOTIFY has reached only the listeners of one node', {
+    severity,
+    detail: 'It was run as dynamic SQL, or in another language than SQL and PL/pgSQL. The transaction has committed.',
+    hint: 'Use pg_notify().',
+  });
+const STAYED_LOCAL = stayedLocal('ERROR');
 
-const CHANNELS = 'SELECT pg_catalog.count(*) FROM pg_catalog.pg_listening_channels()';
-/** The second column is the lowest transaction ID that this transaction can get, modulo 2^32. */
-const BEFORE = `SELECT (${CHANNELS}), pg_catalog.age('3'::pg_catalog.xid)::pg_catalog.int8 OPERATOR(pg_catalog.+) 3`;
-/** The second column follows the highest ID of any transaction that has ended. */
-const AFTER = `SELECT (${CHANNELS}),
-  pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot_here())::pg_catalog.xid`;
+const EVIDENCE = 'SELECT * FROM multimaster.notify_evidence()';
 
 interface CheckedCommit {
   readonly commit: InjectedSegment;
@@ -33,21 +32,37 @@ export function* commitAndFindNotify(
   sendCommit: () => InjectedSegment,
 ): Coroutine<CheckedCommit> {
   const { notifyTrace } = context.link;
-  const before = notifyTrace.hasListened ? context.injectFixed(style, BEFORE) : undefined;
+  const before = notifyTrace.hasListened ? context.injectFixed(style, EVIDENCE) : undefined;
   const commit = sendCommit();
   // Without a round trip in between, other transactions have almost no time to get an ID and end.
-  let after = before && context.gate === undefined ? context.injectFixed(style, AFTER) : undefined;
+  let after = before && context.gate === undefined ? context.injectFixed(style, EVIDENCE) : undefined;
   yield* answered(after ?? commit);
   const hasWork = notifyTrace.take();
   if (before?.failed !== undefined) return { commit: before, stayedLocal: undefined };
   if (!hasWork) return { commit, stayedLocal: undefined };
-  after ??= context.injectFixed(style, AFTER);
+  after ??= context.injectFixed(style, EVIDENCE);
   yield* answered(after);
   if (after.error !== undefined) return { commit, stayedLocal: after.error };
-  const [channels, xmax] = after.rows[0].map(Number);
+  const [channels, , xmax] = after.rows[0].map(Number);
   notifyTrace.hasListened ||= channels > 0;
   if (before === undefined) return { commit, stayedLocal: notifyTrace.hasListened ? undefined : STAYED_LOCAL };
   const [channelsBefore, lowestXid] = before.rows[0].map(Number);
   const hasNotified = channels === channelsBefore && ((xmax - lowestXid) | 0) > 0;
   return { commit, stayedLocal: hasNotified ? STAYED_LOCAL : undefined };
+}
+
+/** An expression for the number of the session's channels. */
+export const CHANNEL_COUNT = '(multimaster.notify_evidence()).channels';
+
+/**
+ * Reports a NOTIFY after the COMMIT of an unprepared transaction, before which CHANNEL_COUNT was `channels`. An error
+ * would make the client repeat writes that have committed.
+ */
+export function* warnOfNotify(context: BaseContext, style: Style, channels: string | null): Coroutine {
+  const { notifyTrace } = context.link;
+  if (!notifyTrace.take()) return;
+  const after = context.injectFixed(style, EVIDENCE);
+  yield* answeredOrLost(context, after);
+  // If the query fails, a LISTEN cannot be told from a NOTIFY.
+  if ((after.rows.at(0)?.at(0) ?? channels) === channels) context.client.push(noticeResponse(stayedLocal('WARNING')));
 }

@@ -8,6 +8,7 @@ import type { Style } from '../../backend/injected.ts';
 import type { UnpreparedTransaction, LentOrigin, PendingCommit } from '../../../ports/commits.ts';
 import { injectOnBehalf } from '../../query/client-request.ts';
 import { waitFor } from '../../wait.ts';
+import { CHANNEL_COUNT, warnOfNotify } from '../notifications/local-notify.ts';
 
 type UnpreparedContext = ContextWith<'isSerializable'>;
 
@@ -43,9 +44,9 @@ export function staysUnprepared(
 export function* beginUnprepared(context: UnpreparedContext, style: Style): Coroutine<UnpreparedInSession | Buffer> {
   const deferred =
     context.gate === undefined ? injectOnBehalf(context, style, 'SELECT multimaster.fire_deferred()') : undefined;
-  const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
+  const ready = context.injectFixed(style, `SELECT multimaster.ready_to_hold(), ${CHANNEL_COUNT}`);
   yield* answered(ready);
-  return deferred?.failed ?? ready.failed ?? new UnpreparedInSession(context, style, BigInt(ready.rows[0][0] ?? 0));
+  return deferred?.failed ?? ready.failed ?? new UnpreparedInSession(context, style, ready.rows[0]);
 }
 
 /**
@@ -56,14 +57,16 @@ export class UnpreparedInSession implements UnpreparedTransaction {
   readonly xid: bigint;
   readonly #context: UnpreparedContext;
   readonly #style: Style;
+  readonly #channels: string | null;
   #endRequest: EndRequest | undefined;
   readonly #toConfirm: (() => void)[] = [];
   #isOver = false;
 
-  constructor(context: UnpreparedContext, style: Style, xid: bigint) {
+  constructor(context: UnpreparedContext, style: Style, [xid, channels]: readonly (string | null)[]) {
     this.#context = context;
     this.#style = style;
-    this.xid = xid;
+    this.xid = BigInt(xid ?? 0);
+    this.#channels = channels;
   }
 
   /**
@@ -131,7 +134,11 @@ export class UnpreparedInSession implements UnpreparedTransaction {
     const origin = this.#endRequest?.origin;
     const isDone = isOpen() && (yield* origin === undefined ? this.#rollBack() : this.#commit(origin));
     this.#isOver = true;
-    if (isDone) return this.#endRequest?.done();
+    if (isDone) {
+      this.#endRequest?.done();
+      if (origin !== undefined) yield* warnOfNotify(context, this.#style, this.#channels);
+      return;
+    }
     this.lose();
     pending.lost(SESSION_LOST);
     // A cancel request may have left a failed transaction block open.
