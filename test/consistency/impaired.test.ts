@@ -14,7 +14,7 @@ import { bank, uniqueRace, writeSkew } from './workloads/small.ts';
 const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
 const KINDS = [listAppend('strict'), bank, writeSkew(true), monotonic, uniqueRace];
 
-describe.runIf(has('gcc'))(`consistency with impaired nodes, seed ${SEED}`, { timeout: 900_000 }, () => {
+describe.runIf(has('gcc'))(`consistency with impaired nodes, seed ${SEED}`, () => {
   it.each([
     [3, 'SERIALIZABLE'],
     [5, 'READ COMMITTED'],

@@ -90,7 +90,7 @@ describe.runIf(has('postgresql-15', 'curl', 'mount namespaces (root)'))('the adv
     }
   }
 
-  it.each(Object.entries(ACCIDENTS))('works when %s', { timeout: 180_000 }, async (_, accident) => {
+  it.each(Object.entries(ACCIDENTS))('works when %s', async (_, accident) => {
     const [one, two, three] = nodes;
     await accident({ one, two, three, follow });
     await expectEqualMembers();

@@ -62,29 +62,25 @@ describe('a node whose data or log has been lost or replaced', () => {
     expect(report.differences).toEqual([]);
   }
 
-  it(
-    'is refused with an old data directory, and readmitted with the one that it had',
-    { timeout: 180_000 },
-    async () => {
-      await cluster.dev('kill', '3', 'both');
-      await copyDirectory(data(3), `${data(3)}.old`);
-      await cluster.dev('start', '3', 'both');
-      await back(3);
-      for (let i = 0; i < 3; i++) await write(3);
-      // The proxy persists its committed index once a second.
-      await waitFor('the commits are noted down', () => identityHas(3), PATIENCE);
-      await stop(3);
-      renameSync(data(3), `${data(3)}.new`);
-      await copyDirectory(`${data(3)}.old`, data(3));
-      await refusedWith(3, 'went-back');
-      await stop(3);
-      rmSync(data(3), { recursive: true });
-      renameSync(`${data(3)}.new`, data(3));
-      await cluster.dev('start', '3', 'both');
-      await back(3);
-      await expectSame();
-    },
-  );
+  it('is refused with an old data directory, and readmitted with the one that it had', async () => {
+    await cluster.dev('kill', '3', 'both');
+    await copyDirectory(data(3), `${data(3)}.old`);
+    await cluster.dev('start', '3', 'both');
+    await back(3);
+    for (let i = 0; i < 3; i++) await write(3);
+    // The proxy persists its committed index once a second.
+    await waitFor('the commits are noted down', () => identityHas(3), PATIENCE);
+    await stop(3);
+    renameSync(data(3), `${data(3)}.new`);
+    await copyDirectory(`${data(3)}.old`, data(3));
+    await refusedWith(3, 'went-back');
+    await stop(3);
+    rmSync(data(3), { recursive: true });
+    renameSync(`${data(3)}.new`, data(3));
+    await cluster.dev('start', '3', 'both');
+    await back(3);
+    await expectSame();
+  });
 
   /** Whether the node's identity.json records everything that its PostgreSQL has committed. */
   async function identityHas(node: number): Promise<boolean> {
@@ -107,34 +103,30 @@ describe('a node whose data or log has been lost or replaced', () => {
     }
   }
 
-  it(
-    "is refused with another node's data, and admitted once an operator adopts it as a copy",
-    { timeout: 180_000 },
-    async () => {
-      await write(2);
-      await stop(3);
-      await cluster.dev('kill', '2', 'both');
-      await replaceData(cluster, 3, 2);
-      await cluster.dev('start', '2', 'both');
-      await back(2);
-      await refusedWith(3, 'other-node');
-      await cluster.dev('kill', '3', 'proxy');
-      // As if node 2 had been extending a block of a sequence when it was copied.
-      await direct(
-        3,
-        `BEGIN; SET LOCAL session_replication_role = replica; UPDATE multimaster.sequence_run SET first = first;
+  it("is refused with another node's data, and admitted once an operator adopts it as a copy", async () => {
+    await write(2);
+    await stop(3);
+    await cluster.dev('kill', '2', 'both');
+    await replaceData(cluster, 3, 2);
+    await cluster.dev('start', '2', 'both');
+    await back(2);
+    await refusedWith(3, 'other-node');
+    await cluster.dev('kill', '3', 'proxy');
+    // As if node 2 had been extending a block of a sequence when it was copied.
+    await direct(
+      3,
+      `BEGIN; SET LOCAL session_replication_role = replica; UPDATE multimaster.sequence_run SET first = first;
          PREPARE TRANSACTION 'pgmm:dev:2:1:zz:1'`,
-      );
-      expect(await adopt(cluster, 3)).toContain('a copy of node 2');
-      expect((await direct(3, `SELECT FROM pg_prepared_xacts WHERE gid LIKE '%:zz:1'`)).rowCount).toBe(0);
-      await cluster.dev('start', '3', 'proxy');
-      await back(3);
-      await write(3);
-      await expectSame();
-    },
-  );
+    );
+    expect(await adopt(cluster, 3)).toContain('a copy of node 2');
+    expect((await direct(3, `SELECT FROM pg_prepared_xacts WHERE gid LIKE '%:zz:1'`)).rowCount).toBe(0);
+    await cluster.dev('start', '3', 'proxy');
+    await back(3);
+    await write(3);
+    await expectSame();
+  });
 
-  it('does not vote without its log, until an operator allows it', { timeout: 180_000 }, async () => {
+  it('does not vote without its log, until an operator allows it', async () => {
     await stop(3);
     rmSync(join(own(3), 'raft'), { recursive: true });
     await refusedWith(3, 'log-lost');
@@ -150,7 +142,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     await expectSame();
   });
 
-  it('is refused by its peers when both its data and its log are reverted', { timeout: 180_000 }, async () => {
+  it('is refused by its peers when both its data and its log are reverted', async () => {
     await cluster.dev('kill', '3', 'both');
     await copyDirectory(data(3), `${data(3)}.old`);
     await copyDirectory(own(3), `${own(3)}.old`);
@@ -193,7 +185,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     return ((await response.json()) as ClusterStatus).log.committed;
   }
 
-  it('is refused as a standby, and once it was promoted', { timeout: 180_000 }, async () => {
+  it('is refused as a standby, and once it was promoted', async () => {
     await stop(3);
     writeFileSync(join(data(3), 'standby.signal'), '');
     await run('chown', ['--reference', data(3), join(data(3), 'standby.signal')]);

@@ -206,7 +206,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     expect(await origins(3)).toEqual([]);
   });
 
-  it('know exactly what is committed after PostgreSQL or the proxy has crashed', { timeout: 300_000 }, async () => {
+  it('know exactly what is committed after PostgreSQL or the proxy has crashed', async () => {
     for (let round = 0; round < ROUNDS; round++) {
       write([1, 2, 3]);
       await more(200);
@@ -219,7 +219,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     }
   });
 
-  it('serve as donors for an absent node, and catch up themselves', { timeout: 300_000 }, async () => {
+  it('serve as donors for an absent node, and catch up themselves', async () => {
     await kill(3, 'both');
     write([1, 2]);
     await more(500);
@@ -254,7 +254,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     expect(await origins(3)).toEqual(['0of2', '1of2']);
   });
 
-  it('can return to the order "strict", and change the number of committers', { timeout: 300_000 }, async () => {
+  it('can return to the order "strict", and change the number of committers', async () => {
     write([1, 2, 3]);
     await more(100);
     await setOrder(1, { order: 'strict' });

@@ -6,7 +6,7 @@ import { startCluster } from '../support/cluster.ts';
 import { freeFirstPort } from '../support/free-ports.ts';
 import { startWriters } from '../support/writers.ts';
 
-it('a playground keeps changed roles at its next start, and gains a follower', { timeout: 500_000 }, async () => {
+it('a playground keeps changed roles at its next start, and gains a follower', async () => {
   const settings = { session: { drain_delay: '0s' } };
   const options = { nodes: 2, asSuperuser: true, firstPort: await freeFirstPort(4), settings };
   const first = await startCluster({ ...options, followers: 1 });

@@ -10,7 +10,6 @@ const PATIENCE = { timeout: 60_000 };
 
 it.runIf(has('redis-server') && installedBin !== undefined)(
   'a follower joins two nodes with a referee, outlasts their leader, and leaves without a majority',
-  { timeout: 300_000 },
   async () => {
     const redis = await TestRedis.start();
     const all = await Promise.all([1, 2, 3].map(() => Machine.create()));

@@ -9,7 +9,7 @@ import { REQUEST_FILE } from '../../src/features/reclone/recloner.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-describe("the operator's commands with a follower", { timeout: 120_000 }, () => {
+describe("the operator's commands with a follower", () => {
   let member: Machine;
   let follower: Machine;
 
@@ -64,7 +64,7 @@ describe("the operator's commands with a follower", { timeout: 120_000 }, () => 
     await untilFollowing();
     await member.values('INSERT INTO t DEFAULT VALUES');
     await untilEqual();
-  }, 120_000);
+  });
   afterAll(() => Promise.all([member, follower].map((machine) => machine.remove())));
 
   it('shows the follower in the status, the metrics and the view of each node', async () => {

@@ -6,7 +6,7 @@ import { Machine, startAll } from '../support/machine.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-describe.runIf(has('postgresql-15'))('the survivor of a lost majority', { timeout: 120_000 }, () => {
+describe.runIf(has('postgresql-15'))('the survivor of a lost majority', () => {
   let one: Machine;
   let two: Machine;
   let three: Machine;
@@ -83,7 +83,7 @@ describe.runIf(has('postgresql-15'))('the survivor of a lost majority', { timeou
   });
 });
 
-describe.runIf(has('postgresql-15'))('a lost node that joins again', { timeout: 180_000 }, () => {
+describe.runIf(has('postgresql-15'))('a lost node that joins again', () => {
   let machines: Machine[];
   beforeAll(async () => {
     machines = [await Machine.create(), await Machine.create()];

@@ -61,7 +61,6 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
 
   it.each([...PLAYED].map((at) => ({ down: ORDERS[at], up: ORDERS[(at * 5 + SEED) % ORDERS.length] })))(
     'down in the order $down, up in the order $up',
-    { timeout: 400_000 },
     async ({ down, up }) => {
       for (const node of down) {
         await write(node);

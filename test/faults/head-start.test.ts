@@ -9,7 +9,7 @@ import { waitFor } from '../support/wait-for.ts';
 const NODES = [1, 2, 3];
 const LIMIT = { timeoutMs: 90_000 };
 
-describe('a head start', { timeout: 240_000 }, () => {
+describe('a head start', () => {
   const c = useCluster({ relays: true, defaultTimers: true });
   let servers: pg.Client[];
   let batch: pg.Client;
@@ -35,7 +35,7 @@ describe('a head start', { timeout: 240_000 }, () => {
     for (const node of NODES) await waitFor(`node ${node} is ready`, () => isReady(c.cluster, node), LIMIT);
     await c.expectSame(LIMIT.timeoutMs);
     for (const node of NODES) await ends(node);
-  }, 200_000);
+  });
 
   it('ends on a node that is cut off, which gets the commit when it returns', async () => {
     await c.cluster.dev('partition', '3', '1,2');

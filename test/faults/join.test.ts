@@ -43,7 +43,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     const client = await connect(cluster.node(1).uri);
     await client.query('CREATE TABLE t (id text PRIMARY KEY)');
     await client.end();
-  }, 400_000);
+  });
   afterAll(async () => {
     if (proxy?.exitCode === null && proxy.signalCode === null) {
       const ended = new Promise((resolve) => proxy?.once('exit', resolve));
@@ -84,7 +84,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   const configOf = (node: number): string => new PlaygroundDirectory(cluster.dir).node(node).config;
   const read = (path: string): FileConfig => parse(readFileSync(path, 'utf8')) as FileConfig;
 
-  it('becomes a node under load, with the same data', { timeout: 400_000 }, async () => {
+  it('becomes a node under load, with the same data', async () => {
     // Any error fails the test, because a join must not disturb clients.
     const clients = await Promise.all([1, 2, 3].map((node) => connect(cluster.node(node).uri)));
     writers = startWriters(clients, (one, n) => one.query('INSERT INTO t VALUES ($1)', [n]));

@@ -14,7 +14,7 @@ const EXPRESS = `SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_n
 const LIVE = `SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_name LIKE 'pgmm_live%'`;
 const LONG = { timeoutMs: 60_000 };
 
-describe.each(BOTH_VERSIONS)('on $name', { timeout: 120_000 }, ({ postgresBin }) => {
+describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
   const c = useCluster({ ...WITH_WORKERS, postgresBin });
   const clients: pg.Client[] = [];
   const paused: number[] = [];

@@ -55,13 +55,13 @@ describe.runIf(CAN_RUN)('two nodes and a witness that the last release has set u
     await startAll([one]);
     await joinNodeAndWitness(one, two, witness);
     await waitFor('the witness votes', () => [one, two].every(({ log }) => log.includes('node 3 is now a voter')));
-  }, 400_000);
+  });
   afterAll(async () => {
     await Promise.all(all.map((machine) => machine.remove()));
     removeTempDir(dir);
   });
 
-  it('are upgraded under writes, and end with recorded voters and encrypted links', { timeout: 400_000 }, async () => {
+  it('are upgraded under writes, and end with recorded voters and encrypted links', async () => {
     onTestFailed(() => console.log(all.map(({ log }) => log.slice(-3000)).join('\n')));
     for (const machine of all) {
       const writing = [one, two].filter((other) => other !== machine);

@@ -15,7 +15,7 @@ import { waitFor } from '../support/wait-for.ts';
 const run = promisify(execFile);
 const NODES = [1, 2, 3];
 
-describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_000 }, () => {
+describe.runIf(has('postgresql-15'))('the lineage of a server', () => {
   let cluster: TestCluster;
   const dataDir = (node: number) => join(cluster.dir, `node${node}`, 'pgmm');
   const saved = (name: string) => `${dataOf(cluster, 3)}.${name}`;
@@ -98,7 +98,7 @@ describe.runIf(has('postgresql-15'))('the lineage of a server', { timeout: 240_0
     await copyDirectory(dataDir(3), saved('former-log'));
     await dev('start', [3], 'both');
     await expectMembers();
-  }, 240_000);
+  });
   afterAll(() => cluster.stop());
 
   it('admits founders with equal rows, in whatever order, without a copy', async () => {

@@ -8,7 +8,7 @@ import { waitFor } from '../support/wait-for.ts';
 const TEXT = 'a confidential value';
 const TABLE = 'confidential_table';
 
-it('sends no row, name or verifier in clear text with the default settings', { timeout: 400_000 }, async () => {
+it('sends no row, name or verifier in clear text with the default settings', async () => {
   const all = await Promise.all([1, 2, 3].map(() => Machine.create()));
   const [one, two, three] = all;
   onTestFinished(async () => {

@@ -206,7 +206,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     expect(existsSync(note())).toBe(false);
   }
 
-  it('ends equal to the others, despite crashes and concurrent writes', { timeout: 900_000 }, async () => {
+  it('ends equal to the others, despite crashes and concurrent writes', async () => {
     await app.query(`INSERT INTO shop.big SELECT i, md5(i::text) FROM generate_series(1, ${ROWS}) i`);
     await app.query('DELETE FROM shop.child WHERE id % 16 = 0');
     await leaveBehind(3);
@@ -282,7 +282,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     ['proxy', 'copy.first-replaced'],
     ['postgres', 'copy.first-replaced'],
     ['postgres', 'copy.adopted'],
-  ] as const)('resumes after its %s was killed at %s', { timeout: 600_000 }, async (victim, point) => {
+  ] as const)('resumes after its %s was killed at %s', async (victim, point) => {
     const pid = victim === 'postgres' ? ` ${cluster.node(3).pids.postgres}` : '';
     writeFileSync(join(faults, '3'), `${point}${pid}`);
     writeFileSync(join(cluster.dir, 'node3', 'pgmm', REQUEST_FILE), '');

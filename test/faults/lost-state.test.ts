@@ -18,7 +18,7 @@ const replaceLog = ({ config }: Machine): Promise<string[]> => adopt(loadConfig(
 const causeOn = async ({ config }: Machine): Promise<string> =>
   diagnose(await examineFiles(loadConfig(config), config))[0].code;
 
-describe('lost state on two nodes and a witness', { timeout: 120_000 }, () => {
+describe('lost state on two nodes and a witness', () => {
   let one: Machine;
   let two: Machine;
   let witness: Machine;

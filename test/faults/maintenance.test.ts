@@ -78,7 +78,7 @@ describe('a node in maintenance', () => {
 
   const refused = { code: '57P03', message: 'the database system is not accepting connections' };
 
-  it('lets open transactions finish and refuses new clients', { timeout: 200_000 }, async () => {
+  it('lets open transactions finish and refuses new clients', async () => {
     const open = await connect(AWAY);
     await open.query('BEGIN');
     await open.query("INSERT INTO t VALUES ('open')");
@@ -102,70 +102,62 @@ describe('a node in maintenance', () => {
     await expect(open.query('SELECT 1')).rejects.toThrow(CONNECTION_LOST);
   });
 
-  it(
-    "keeps replaying other nodes' writes, and stays in maintenance after a restart of its proxy",
-    { timeout: 200_000 },
-    async () => {
-      const isMember = async (): Promise<boolean> => {
-        const status = (await (await fetch(new URL('/status', cluster.node(1).metrics))).json()) as ClusterStatus;
-        return status.nodes.some(({ id, state }) => id === AWAY && state === 'member');
-      };
-      const replays = async (): Promise<void> => {
-        const [one, three] = [writers.done[1], writers.done[3]];
-        await waitFor('the others write', () => writers.done[1] > one + 5 && writers.done[3] > three + 5, PATIENCE);
-        const known = [...acknowledged];
-        await waitFor(
-          'it has what they wrote',
-          async () => {
-            const rows = await rowsAt(AWAY);
-            return known.every((id) => rows.has(id));
-          },
-          PATIENCE,
-        );
-      };
-      await replays();
-      await cluster.dev('kill', String(AWAY), 'proxy');
-      await cluster.dev('start', String(AWAY), 'proxy');
-      await waitFor('it is a member again', isMember, PATIENCE);
-      await expect(connect(AWAY)).rejects.toMatchObject(refused);
-      await replays();
-    },
-  );
-
-  it(
-    'accepts clients again only once it can accept their writes, and loses nothing',
-    { timeout: 200_000 },
-    async () => {
-      await cluster.dev('kill', String(AWAY), 'postgres');
+  it("keeps replaying other nodes' writes, and stays in maintenance after a restart of its proxy", async () => {
+    const isMember = async (): Promise<boolean> => {
+      const status = (await (await fetch(new URL('/status', cluster.node(1).metrics))).json()) as ClusterStatus;
+      return status.nodes.some(({ id, state }) => id === AWAY && state === 'member');
+    };
+    const replays = async (): Promise<void> => {
+      const [one, three] = [writers.done[1], writers.done[3]];
+      await waitFor('the others write', () => writers.done[1] > one + 5 && writers.done[3] > three + 5, PATIENCE);
+      const known = [...acknowledged];
       await waitFor(
-        'its proxy misses PostgreSQL',
-        async () => (await askStatus(cluster.node(AWAY).metrics)).reasons.length > 1,
+        'it has what they wrote',
+        async () => {
+          const rows = await rowsAt(AWAY);
+          return known.every((id) => rows.has(id));
+        },
+        PATIENCE,
       );
-      const ended = maintenance('off');
-      await waitFor('the command waits', () => printed.some((line) => line.includes('can accept writes')));
-      await expect(connect(AWAY)).rejects.toMatchObject(refused);
-      await cluster.dev('start', String(AWAY), 'postgres');
-      expect(await ended).toContain(`node ${AWAY} accepts clients again`);
-      expect(await isReady(cluster, AWAY)).toBe(true);
-      expect(await maintenance('off')).toContain(`node ${AWAY} is not in maintenance`);
-      writers.running.push(write(AWAY));
-      const before = writers.done[AWAY];
-      await waitFor('its clients write', () => writers.done[AWAY] > before + 3, PATIENCE);
-      writers.isOver = true;
-      await Promise.all(writers.running);
-      for (const node of [1, 2, 3])
-        await waitFor(
-          `node ${node} has all, and nothing else`,
-          async () => {
-            const rows = await rowsAt(node);
-            return rows.size === acknowledged.size && [...acknowledged].every((id) => rows.has(id));
-          },
-          PATIENCE,
-        );
-    },
-  );
+    };
+    await replays();
+    await cluster.dev('kill', String(AWAY), 'proxy');
+    await cluster.dev('start', String(AWAY), 'proxy');
+    await waitFor('it is a member again', isMember, PATIENCE);
+    await expect(connect(AWAY)).rejects.toMatchObject(refused);
+    await replays();
+  });
 
-  it('keeps a session whose transaction outlasts the maintenance', { timeout: 200_000 }, async () => {
+  it('accepts clients again only once it can accept their writes, and loses nothing', async () => {
+    await cluster.dev('kill', String(AWAY), 'postgres');
+    await waitFor(
+      'its proxy misses PostgreSQL',
+      async () => (await askStatus(cluster.node(AWAY).metrics)).reasons.length > 1,
+    );
+    const ended = maintenance('off');
+    await waitFor('the command waits', () => printed.some((line) => line.includes('can accept writes')));
+    await expect(connect(AWAY)).rejects.toMatchObject(refused);
+    await cluster.dev('start', String(AWAY), 'postgres');
+    expect(await ended).toContain(`node ${AWAY} accepts clients again`);
+    expect(await isReady(cluster, AWAY)).toBe(true);
+    expect(await maintenance('off')).toContain(`node ${AWAY} is not in maintenance`);
+    writers.running.push(write(AWAY));
+    const before = writers.done[AWAY];
+    await waitFor('its clients write', () => writers.done[AWAY] > before + 3, PATIENCE);
+    writers.isOver = true;
+    await Promise.all(writers.running);
+    for (const node of [1, 2, 3])
+      await waitFor(
+        `node ${node} has all, and nothing else`,
+        async () => {
+          const rows = await rowsAt(node);
+          return rows.size === acknowledged.size && [...acknowledged].every((id) => rows.has(id));
+        },
+        PATIENCE,
+      );
+  });
+
+  it('keeps a session whose transaction outlasts the maintenance', async () => {
     const open = await connect(AWAY);
     await open.query('BEGIN');
     const drained = expect(maintenance('on')).rejects.toThrow('maintenance was ended meanwhile');

@@ -21,7 +21,7 @@ const newBin = (await majorOf()) >= 19 ? testedBin : FROM_NPM;
 const canRun = has('postgresql-15') && (await majorOf(newBin)) === 19;
 
 /** The steps of "A major version of PostgreSQL" in docs/how-to/upgrade.md, without systemd. */
-describe.runIf(canRun)('an upgrade to PostgreSQL 19 under writes', { timeout: 600_000 }, () => {
+describe.runIf(canRun)('an upgrade to PostgreSQL 19 under writes', () => {
   let all: Machine[];
   let members: Machine[];
   let follower: Machine;
@@ -83,7 +83,7 @@ describe.runIf(canRun)('an upgrade to PostgreSQL 19 under writes', { timeout: 60
     await client.query(SCHEMA).finally(() => client.end());
     await follower.startProxy();
     await untilFollowing();
-  }, 300_000);
+  });
   afterAll(() => Promise.all(all.map((machine) => machine.remove())));
 
   it('begins with the follower and one member', async () => {

@@ -37,7 +37,7 @@ async function status(node: number): Promise<ClusterStatus> {
   return (await (await fetch(new URL('/status', cluster.node(node).metrics))).json()) as ClusterStatus;
 }
 
-it('votes without its database, reports it missing, and continues once it exists', { timeout: 300_000 }, async () => {
+it('votes without its database, reports it missing, and continues once it exists', async () => {
   const knowsLeader = async () => (await status(1)).leader !== null;
   await waitFor('nodes without their database elect a leader', () => knowsLeader().catch(() => false), PATIENCE);
   await waitFor('the status says what to do', async () =>
@@ -67,25 +67,21 @@ it('records no key for a database whose new name is taken', async () => {
   expect(await query(postgresUri, 'app', labels)).toEqual([]);
 });
 
-it.each(VICTIMS)(
-  'keeps a database from before the cluster when its %s is killed during a rename',
-  { timeout: 300_000 },
-  async (victim) => {
-    const [name, newName] = [`early_${victim}`, `early_${victim}_renamed`];
-    const { uri } = cluster.node(1);
-    await query(uri, name, 'CREATE TABLE t (id int PRIMARY KEY)');
-    writeFileSync(join(faults, '3'), `job.database-altered ${cluster.node(3).pids[victim]}`);
-    await query(uri, 'app', `ALTER DATABASE ${name} RENAME TO ${newName}`);
-    await query(uri, newName, 'INSERT INTO t VALUES (1)');
-    expect(existsSync(join(faults, '3'))).toBe(false);
-    await cluster.dev('start', '3', victim);
-    await waitFor('node 3 takes writes', () => isReady(cluster, 3), PATIENCE);
-    await query(cluster.node(3).uri, newName, 'INSERT INTO t VALUES (3)');
-    expect(await query(cluster.node(3).uri, newName, 'SELECT id FROM t ORDER BY id')).toEqual([1, 3]);
-  },
-);
+it.each(VICTIMS)('keeps a database from before the cluster when its %s is killed during a rename', async (victim) => {
+  const [name, newName] = [`early_${victim}`, `early_${victim}_renamed`];
+  const { uri } = cluster.node(1);
+  await query(uri, name, 'CREATE TABLE t (id int PRIMARY KEY)');
+  writeFileSync(join(faults, '3'), `job.database-altered ${cluster.node(3).pids[victim]}`);
+  await query(uri, 'app', `ALTER DATABASE ${name} RENAME TO ${newName}`);
+  await query(uri, newName, 'INSERT INTO t VALUES (1)');
+  expect(existsSync(join(faults, '3'))).toBe(false);
+  await cluster.dev('start', '3', victim);
+  await waitFor('node 3 takes writes', () => isReady(cluster, 3), PATIENCE);
+  await query(cluster.node(3).uri, newName, 'INSERT INTO t VALUES (3)');
+  expect(await query(cluster.node(3).uri, newName, 'SELECT id FROM t ORDER BY id')).toEqual([1, 3]);
+});
 
-it('reconnects to a database when PostgreSQL crashes while a rename is undone', { timeout: 300_000 }, async () => {
+it('reconnects to a database when PostgreSQL crashes while a rename is undone', async () => {
   const { uri, postgresUri } = cluster.node(1);
   const blocker = await openClient(postgresUri);
   await blocker.query(`BEGIN; COMMENT ON DATABASE early_kept IS 'locked'`);
@@ -109,23 +105,19 @@ it('reconnects to a database when PostgreSQL crashes while a rename is undone', 
   expect(await query(cluster.node(3).uri, 'early_kept', 'TABLE t')).toEqual([1]);
 });
 
-it(
-  'continues after the database with the latest writes is removed from the configuration',
-  { timeout: 300_000 },
-  async () => {
-    const client = await openClient(cluster.node(1).uri.replace(/[^/]*$/, 'old'));
-    await client.query('CREATE TABLE t (id int)');
-    await cluster.dev('kill', '3', 'proxy');
-    const write = () =>
-      client.query('INSERT INTO t VALUES (1)').then(
-        () => true,
-        () => false,
-      );
-    await waitFor('a write that node 3 misses', write, PATIENCE);
-    client.on('error', () => undefined);
-    for (const node of ['1', '2']) await cluster.dev('kill', node, 'proxy');
-    for (const node of NODES) writeFileSync(join(ownSettings, `${node}.json`), JSON.stringify({ databases: ['app'] }));
-    await Promise.all(NODES.map((node) => cluster.dev('start', String(node), 'proxy')));
-    for (const node of NODES) await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
-  },
-);
+it('continues after the database with the latest writes is removed from the configuration', async () => {
+  const client = await openClient(cluster.node(1).uri.replace(/[^/]*$/, 'old'));
+  await client.query('CREATE TABLE t (id int)');
+  await cluster.dev('kill', '3', 'proxy');
+  const write = () =>
+    client.query('INSERT INTO t VALUES (1)').then(
+      () => true,
+      () => false,
+    );
+  await waitFor('a write that node 3 misses', write, PATIENCE);
+  client.on('error', () => undefined);
+  for (const node of ['1', '2']) await cluster.dev('kill', node, 'proxy');
+  for (const node of NODES) writeFileSync(join(ownSettings, `${node}.json`), JSON.stringify({ databases: ['app'] }));
+  await Promise.all(NODES.map((node) => cluster.dev('start', String(node), 'proxy')));
+  for (const node of NODES) await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
+});

@@ -23,7 +23,7 @@ describe('a node that receives messages but cannot send any', () => {
   }
 
   // The next leader waits for an answer to its first entry, so it never sends the entry that excludes this node.
-  it('refuses writes although it does not learn of its exclusion', { timeout: 300_000 }, async () => {
+  it('refuses writes although it does not learn of its exclusion', async () => {
     const mute = await waitFor('a leader', leader);
     const others = NODES.filter((node) => node !== mute);
     await cluster.dev('partition', String(mute), others.join(), '--one-way');

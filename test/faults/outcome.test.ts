@@ -115,7 +115,7 @@ describe('the outcome of a transaction', () => {
     await direct.end();
   });
 
-  it('can be queried after a client got an unknown outcome', { timeout: 180_000 }, async () => {
+  it('can be queried after a client got an unknown outcome', async () => {
     const client = await connect(3);
     const gid = await begin(client, 10);
     await cluster.dev('partition', '3', '1,2');
@@ -148,7 +148,7 @@ describe('the outcome of a transaction', () => {
     await client.end();
   });
 
-  it('survives a restart of the node and its proxy', { timeout: 180_000 }, async () => {
+  it('survives a restart of the node and its proxy', async () => {
     const client = await connect(3);
     const gid = await begin(client, 20);
     await client.query('COMMIT');

@@ -72,7 +72,7 @@ describe('TLS between nodes', () => {
     await isBack(node);
   }
 
-  it('lets a killed node rejoin and catch up', { timeout: 300_000 }, async () => {
+  it('lets a killed node rejoin and catch up', async () => {
     expect(await links(1)).toEqual(encrypted(2, 3));
     for (const node of NODES) await write(node);
     await cluster.dev('kill', '2');
@@ -85,7 +85,7 @@ describe('TLS between nodes', () => {
     expect(await links(2)).toEqual(encrypted(1, 3));
   });
 
-  it('keeps out a node whose certificate has expired, until the file is replaced', { timeout: 300_000 }, async () => {
+  it('keeps out a node whose certificate has expired, until the file is replaced', async () => {
     const own = certificates.get(3)!;
     await stop(3);
     const expired = await authority.issue(nameOf(3), { file: 'expired', days: -1 });
@@ -107,7 +107,7 @@ describe('TLS between nodes', () => {
     expect(await links(3)).toEqual(encrypted(1, 2));
   });
 
-  it('can be enabled node by node, while the others write', { timeout: 600_000 }, async () => {
+  it('can be enabled node by node, while the others write', async () => {
     for (const node of NODES) {
       await stop(node);
       rmSync(join(folder, `${node}.json`));

@@ -51,7 +51,7 @@ describe('a proxy that is stopped on purpose', () => {
     await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
   }
 
-  it('requests its own exclusion, and delays no commit', { timeout: 300_000 }, async () => {
+  it('requests its own exclusion, and delays no commit', async () => {
     const lead = await leader();
     const [stopped, other] = [1, 2, 3].filter((node) => node !== lead);
     await stop(stopped);
@@ -62,7 +62,7 @@ describe('a proxy that is stopped on purpose', () => {
     await write(stopped);
   });
 
-  it('hands over its leadership of the decision log', { timeout: 300_000 }, async () => {
+  it('hands over its leadership of the decision log', async () => {
     const stopped = await leader();
     await stop(stopped);
     expect(cluster.log(stopped, 'proxy')).toMatch(/node \d is now the leader of the decision log/);
@@ -81,7 +81,7 @@ describe('a proxy that is stopped on purpose', () => {
     await write(killed);
   });
 
-  it('leaves and ends without waiting for a PostgreSQL that does not answer', { timeout: 300_000 }, async () => {
+  it('leaves and ends without waiting for a PostgreSQL that does not answer', async () => {
     const lead = await leader();
     const [stopped] = [1, 2, 3].filter((node) => node !== lead);
     await cluster.dev('pause', String(stopped), 'postgres');
@@ -99,7 +99,7 @@ describe('a proxy that is stopped on purpose', () => {
     await write(stopped);
   });
 
-  it('stops without being excluded if too few members would remain', { timeout: 300_000 }, async () => {
+  it('stops without being excluded if too few members would remain', async () => {
     await stop(3);
     await stop(2);
     expect(cluster.log(2, 'proxy')).toContain('stopping as a member');

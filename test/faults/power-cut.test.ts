@@ -15,7 +15,7 @@ const WRITES = [
   (name: string) => `BEGIN; CREATE TEMP TABLE x () ON COMMIT DROP; ${INSERT} ('${name}'); COMMIT`,
 ];
 
-describe.runIf(has('loop devices (root)'))('a power cut of all nodes', { timeout: 400_000 }, () => {
+describe.runIf(has('loop devices (root)'))('a power cut of all nodes', () => {
   const all: Machine[] = [];
   const disks: LoopDisk[] = [];
   const acknowledged: string[] = [];
@@ -77,7 +77,7 @@ describe.runIf(has('loop devices (root)'))('a power cut of all nodes', { timeout
     for (const disk of disks) await disk.flush();
     await start();
     await all[0].values('CREATE TABLE t (id serial PRIMARY KEY, name text UNIQUE)');
-  }, 400_000);
+  });
   afterAll(async () => {
     for (const one of all) await Promise.all([one.stopProxy('SIGKILL'), one.stopPostgres()]);
     for (const disk of disks) await disk.remove();

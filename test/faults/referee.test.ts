@@ -79,7 +79,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     await write(node);
   }
 
-  it('let either node continue alone', { timeout: 300_000 }, async () => {
+  it('let either node continue alone', async () => {
     for (const node of [1, 2])
       await without(node, async (survivor) => {
         await goesOn(survivor);
@@ -105,9 +105,6 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
 
   it.each(['killed', 'paused'])(
     'keep writing while the referee is %s, but a single node then refuses writes',
-    {
-      timeout: 300_000,
-    },
     async (how) => {
       const { term, leader } = await status(1);
       if (how === 'killed') await redis.kill();
@@ -130,7 +127,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     },
   );
 
-  it('count an emptied referee again only after both nodes have initialized it', { timeout: 300_000 }, async () => {
+  it('count an emptied referee again only after both nodes have initialized it', async () => {
     await without(2, async (survivor) => {
       await goesOn(survivor);
       await redis.ask('FLUSHALL');
@@ -152,7 +149,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     await expectEqual();
   });
 
-  it('do not use a referee whose settings could lose a vote', { timeout: 300_000 }, async () => {
+  it('do not use a referee whose settings could lose a vote', async () => {
     await redis.ask('CONFIG', 'SET', 'appendfsync', 'everysec');
     const refused = await waitFor(
       'it is refused',
@@ -168,7 +165,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     for (const node of [1, 2]) await votes(node);
   });
 
-  it("keep the referee's vote after a change of the cluster's secret", { timeout: 300_000 }, async () => {
+  it("keep the referee's vote after a change of the cluster's secret", async () => {
     const lines: string[] = [];
     for (const node of [1, 2]) {
       const { config } = new PlaygroundDirectory(cluster.dir).node(node);
@@ -181,7 +178,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     });
   });
 
-  it('let the referee decide which node continues in a partition', { timeout: 300_000 }, async () => {
+  it('let the referee decide which node continues in a partition', async () => {
     await cluster.dev('partition', '1', '2');
     const survivor = await waitFor(
       'one of them goes on',

@@ -56,11 +56,11 @@ async function openTransaction(node: number): Promise<pg.Client> {
   return client;
 }
 
-describe('pgmm restart', { timeout: 600_000 }, () => {
+describe('pgmm restart', () => {
   beforeAll(async () => {
     cluster = await (await startCluster({ settings, env: { PGMM_AUTO_WORKERS: '1' } })).ready();
     await queryOnce(cluster.node(1).uri, 'CREATE TABLE ledger (n int)');
-  }, 300_000);
+  });
   afterEach(() => allReady());
   afterAll(() => cluster.stop());
 
@@ -164,10 +164,10 @@ describe('pgmm restart', { timeout: 600_000 }, () => {
   });
 });
 
-describe('pgmm restart with a witness', { timeout: 600_000 }, () => {
+describe('pgmm restart with a witness', () => {
   beforeAll(async () => {
     cluster = await (await startCluster({ settings, nodes: 2, witness: true })).ready();
-  }, 300_000);
+  });
   afterAll(() => cluster.stop());
 
   it('restarts it too, and can run there', async () => {

@@ -86,7 +86,7 @@ const FAULTS: [string, () => Promise<unknown>, () => Promise<unknown>][] = [
   ['drains', maintenance('on'), maintenance('off')],
 ];
 
-describe('a router', { timeout: 600_000 }, () => {
+describe('a router', () => {
   it.each(FAULTS)('keeps its sessions and their writes when their node %s', async (fault, begin, end) => {
     const routers = await Promise.all([start(), start({ repeats: 'writes' })]);
     const [usual, repeating] = routers;

@@ -62,7 +62,7 @@ async function underLoad(cluster: TestCluster, work: (advance: (count: number) =
   return state;
 }
 
-describe('the values of a sequence', { timeout: 400_000 }, () => {
+describe('the values of a sequence', () => {
   it('skip at most 100 at a crash, and none at a restart', async () => {
     const { cluster, take, acceptWrites } = await start();
     for (let i = 0; i < 45; i++) await take(NODES[i % 3]);

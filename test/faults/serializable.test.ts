@@ -169,7 +169,7 @@ describe('SERIALIZABLE', () => {
     expect(ends).toEqual(['40001', '40001', undefined]);
   });
 
-  it('retries single statements on all nodes until they commit', { timeout: 120_000 }, async () => {
+  it('retries single statements on all nodes until they commit', async () => {
     await balances(0);
     const add = async (node: number) => {
       const client = await connect(node);
@@ -181,7 +181,7 @@ describe('SERIALIZABLE', () => {
     expect(rows).toEqual([{ balance: 60 }]);
   });
 
-  it('continues on another node when the lease holder dies', { timeout: 300_000 }, async () => {
+  it('continues on another node when the lease holder dies', async () => {
     const notes = async (node: number, id: number) =>
       (await connect(node)).query(`BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO notes VALUES (${id}); COMMIT`);
     await notes(3, 1);

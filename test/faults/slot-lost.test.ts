@@ -86,7 +86,7 @@ describe('a node that is absent while PostgreSQL removes the WAL retained for it
     expect(cluster.log(node, 'proxy')).not.toContain("re-creating this node's decoding slot");
   }
 
-  it('learns of the loss, and copies another node', { timeout: 600_000 }, async () => {
+  it('learns of the loss, and copies another node', async () => {
     await cluster.dev('kill', '3', 'both');
     await waitFor('the others go on', () => write(1, 1).then(() => true), PATIENCE);
     for (const node of [1, 2]) await loseHistorySlot(node);
@@ -95,24 +95,20 @@ describe('a node that is absent while PostgreSQL removes the WAL retained for it
     await expectSame();
   });
 
-  it(
-    'is not offered the lost history by a donor that finds its slot missing at startup',
-    { timeout: 600_000 },
-    async () => {
-      await cluster.dev('kill', '3', 'both');
-      await waitFor('the others go on', () => write(1, 1).then(() => true), PATIENCE);
-      const slots = `SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'pgmm_history%'`;
-      for (const node of [1, 2]) {
-        await cluster.dev('kill', String(node), 'proxy');
-        // Dropping the slot has the same effect as its invalidation.
-        await waitFor('no backend of the proxy uses the slot', () =>
-          direct(node, `SELECT pg_drop_replication_slot(slot_name) FROM (${slots}) s`),
-        );
-      }
-      for (const node of [1, 2]) await cluster.dev('start', String(node), 'proxy');
-      for (const node of [1, 2]) await back(node);
-      await startAndExpectCopy();
-      await expectSame();
-    },
-  );
+  it('is not offered the lost history by a donor that finds its slot missing at startup', async () => {
+    await cluster.dev('kill', '3', 'both');
+    await waitFor('the others go on', () => write(1, 1).then(() => true), PATIENCE);
+    const slots = `SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'pgmm_history%'`;
+    for (const node of [1, 2]) {
+      await cluster.dev('kill', String(node), 'proxy');
+      // Dropping the slot has the same effect as its invalidation.
+      await waitFor('no backend of the proxy uses the slot', () =>
+        direct(node, `SELECT pg_drop_replication_slot(slot_name) FROM (${slots}) s`),
+      );
+    }
+    for (const node of [1, 2]) await cluster.dev('start', String(node), 'proxy');
+    for (const node of [1, 2]) await back(node);
+    await startAndExpectCopy();
+    await expectSame();
+  });
 });

@@ -72,7 +72,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     await waitFor('the others go on', () => written > before + 20, PATIENCE);
   }
 
-  it('is excluded when its link takes two seconds', { timeout: 300_000 }, async () => {
+  it('is excluded when its link takes two seconds', async () => {
     await othersGoOn();
     await cluster.dev('delay', String(SLOW), '2000');
     await waitFor('it is out', async () => !(await isMember()), PATIENCE);
@@ -82,7 +82,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     expect(refused).toBe(0);
   });
 
-  it('is readmitted after growing delays when its votes come late', { timeout: 300_000 }, async () => {
+  it('is readmitted after growing delays when its votes come late', async () => {
     await othersGoOn();
     await cluster.dev('delay', String(SLOW), '900');
     const epochs = new Set<number>();
@@ -103,7 +103,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     expect(refused).toBe(0);
   });
 
-  it("is not excluded when the delay is in the origin's own decoding", { timeout: 300_000 }, async () => {
+  it("is not excluded when the delay is in the origin's own decoding", async () => {
     await othersGoOn();
     const epochs = async () => (await statusOf(1)).nodes.map(({ epoch }) => epoch);
     const before = await epochs();
@@ -122,7 +122,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     expect(refused).toBe(0);
   });
 
-  it('is excluded when its PostgreSQL is stopped', { timeout: 300_000 }, async () => {
+  it('is excluded when its PostgreSQL is stopped', async () => {
     await othersGoOn();
     await cluster.dev('pause', String(SLOW), 'postgres');
     await waitFor('it is out', async () => !(await isMember()), PATIENCE);

@@ -33,7 +33,7 @@ async function startByNames(): Promise<Machine[]> {
 }
 
 describe.runIf(has('gcc'))('names whose lookups stall', () => {
-  it('harm only the connections to those names, in a proxy and in a router', { timeout: 300_000 }, async () => {
+  it('harm only the connections to those names, in a proxy and in a router', async () => {
     const names = await slowNames();
     const [one, two, three] = await startByNames();
     await three.values('CREATE TABLE t (id int PRIMARY KEY)');

@@ -8,7 +8,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const DIRECT = { direct: true };
 
-describe.skipIf(installedBin === undefined)('a primary with standbys', { timeout: 300_000 }, () => {
+describe.skipIf(installedBin === undefined)('a primary with standbys', () => {
   let one: Machine, two: Machine, three: Machine;
   let credentials: string[];
   const init = (...more: string[]) =>

@@ -86,7 +86,7 @@ async function underLoad(sequence: string, work: (advance: (count: number) => Pr
   return found;
 }
 
-describe('strict order beside the last release', { timeout: 400_000 }, () => {
+describe('strict order beside the last release', () => {
   it('counts without a gap at any rate, beside open transactions', async () => {
     const { committed, inversions, errors } = await underLoad('strict', (advance) => advance(250));
     expect([inversions, errors, Math.max(...committed)]).toEqual([[], [], committed.length]);
@@ -166,28 +166,24 @@ describe('strict order beside the last release', { timeout: 400_000 }, () => {
   });
 });
 
-it.each(['strict', 'loose'])(
-  'the values of a %s sequence stay unique through crashes',
-  { timeout: 400_000 },
-  async (sequence) => {
-    const { inversions, committed } = await underLoad(sequence, async (advance) => {
-      for (const [node, what] of [
-        ['1', 'proxy'],
-        ['2', 'both'],
-        ['3', 'postgres'],
-      ]) {
-        await advance(20);
-        await cluster.dev('kill', node, what);
-        await advance(10);
-        await cluster.dev('start', node, what);
-        await allAcceptWrites();
-      }
+it.each(['strict', 'loose'])('the values of a %s sequence stay unique through crashes', async (sequence) => {
+  const { inversions, committed } = await underLoad(sequence, async (advance) => {
+    for (const [node, what] of [
+      ['1', 'proxy'],
+      ['2', 'both'],
+      ['3', 'postgres'],
+    ]) {
       await advance(20);
-    });
-    const repeated = committed.filter((id, at) => committed.indexOf(id) !== at);
-    expect(sequence === 'strict' ? [...repeated, ...inversions] : repeated).toEqual([]);
-  },
-);
+      await cluster.dev('kill', node, what);
+      await advance(10);
+      await cluster.dev('start', node, what);
+      await allAcceptWrites();
+    }
+    await advance(20);
+  });
+  const repeated = committed.filter((id, at) => committed.indexOf(id) !== at);
+  expect(sequence === 'strict' ? [...repeated, ...inversions] : repeated).toEqual([]);
+});
 
 it('a comparison of stored transaction IDs gets one warning if the setting says so', async () => {
   const session = await on(1);

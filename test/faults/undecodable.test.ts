@@ -46,7 +46,7 @@ it.each([
   await expectToGoOn();
 });
 
-it('fails a row of more than 1 GB as text in a table that COMMIT does not scan', { timeout: 180_000 }, async () => {
+it('fails a row of more than 1 GB as text in a table that COMMIT does not scan', async () => {
   await c.run('CREATE TABLE long (data bytea)', 'ALTER TABLE long SET (fillfactor = 10)');
   await c.on(1, `INSERT INTO long SELECT repeat('x', 900)::bytea FROM generate_series(1, 1000)`);
   const refusal = await c.refusal(1, `INSERT INTO long VALUES (convert_to(repeat(repeat('x', 1000), 540000), 'UTF8'))`);
@@ -103,7 +103,7 @@ it('gets past such transactions after a restart, and reports one that has bypass
   await waitFor('the write is reported', () => log().includes('tables that could not be decoded'));
 });
 
-it('fails on the only member too, so that the absent node can catch up', { timeout: 180_000 }, async () => {
+it('fails on the only member too, so that the absent node can catch up', async () => {
   const pair = await Fixture.start({ asSuperuser: true, nodes: 2, witness: true });
   onTestFinished(() => pair.stop());
   await pair.on(1, ...SCHEMA);

@@ -39,7 +39,7 @@ describe('two nodes and a witness', () => {
     return (await response.json()) as ClusterStatus;
   };
 
-  it('let one node continue alone, and hand the leadership to a node with data', { timeout: 300_000 }, async () => {
+  it('let one node continue alone, and hand the leadership to a node with data', async () => {
     await waitFor('a node with data leads', async () => [1, 2].includes((await status()).leader ?? 0), PATIENCE);
     for (const node of [2, 1]) {
       const other = node === 1 ? 2 : 1;
@@ -57,7 +57,7 @@ describe('two nodes and a witness', () => {
     expect(reasons[0]).toContain('witness');
   });
 
-  it('keep writing without the witness, but a single node then refuses writes', { timeout: 300_000 }, async () => {
+  it('keep writing without the witness, but a single node then refuses writes', async () => {
     await cluster.dev('kill', WITNESS);
     await waitFor('writes go on', () => write(1), PATIENCE);
     await write(2);
@@ -73,7 +73,7 @@ describe('two nodes and a witness', () => {
     expect(report.differences).toEqual([]);
   });
 
-  it('survive the death of the witness while it is the leader', { timeout: 600_000 }, async () => {
+  it('survive the death of the witness while it is the leader', async () => {
     // Any voter can win an election, and a witness hands over leadership within a second. Force elections until the
     // witness is seen as the leader.
     await waitFor(
@@ -108,7 +108,7 @@ describe('two nodes and a witness', () => {
     expect(report.differences).toEqual([]);
   });
 
-  it('start a new log on a witness whose data_dir is older than its peers recorded', { timeout: 300_000 }, async () => {
+  it('start a new log on a witness whose data_dir is older than its peers recorded', async () => {
     const directory = join(cluster.dir, `node${WITNESS}`, 'pgmm');
     const notes = (of: string) =>
       JSON.parse(readFileSync(join(of, 'identity.json'), 'utf8')) as {
@@ -136,43 +136,39 @@ describe('two nodes and a witness', () => {
     await back(1);
   });
 
-  it(
-    'elect no node that lacks entries decided with a witness whose data_dir was then emptied',
-    { timeout: 300_000 },
-    async () => {
-      const directory = join(cluster.dir, `node${WITNESS}`, 'pgmm');
-      await cluster.dev('kill', '2', 'both');
-      await waitFor('node 1 goes on with the witness', () => write(1), PATIENCE);
-      for (let i = 0; i < 5; i++) await write(1);
-      // Only node 1 and the witness have the acknowledged commits. Erase the witness's log and kill node 1.
-      await cluster.dev('kill', WITNESS);
-      for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true });
-      await cluster.dev('kill', '1', 'both');
-      await cluster.dev('start', WITNESS);
-      await cluster.dev('start', '2', 'both');
-      const knows = async () => (await status()).voiceless?.includes('has started without it') === true;
-      await waitFor('the witness holds back', knows, PATIENCE);
-      const reason = async () => {
-        const text = await (await fetch(new URL('/readyz', cluster.node(2).metrics))).text();
-        return text.includes(`node ${WITNESS} has a new decision log`);
-      };
-      await waitFor('node 2 says why it takes no writes', reason, PATIENCE);
-      await expect(write(2)).rejects.toMatchObject({ code: '57P03' });
+  it('elect no node that lacks entries decided with a witness whose data_dir was then emptied', async () => {
+    const directory = join(cluster.dir, `node${WITNESS}`, 'pgmm');
+    await cluster.dev('kill', '2', 'both');
+    await waitFor('node 1 goes on with the witness', () => write(1), PATIENCE);
+    for (let i = 0; i < 5; i++) await write(1);
+    // Only node 1 and the witness have the acknowledged commits. Erase the witness's log and kill node 1.
+    await cluster.dev('kill', WITNESS);
+    for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true });
+    await cluster.dev('kill', '1', 'both');
+    await cluster.dev('start', WITNESS);
+    await cluster.dev('start', '2', 'both');
+    const knows = async () => (await status()).voiceless?.includes('has started without it') === true;
+    await waitFor('the witness holds back', knows, PATIENCE);
+    const reason = async () => {
+      const text = await (await fetch(new URL('/readyz', cluster.node(2).metrics))).text();
+      return text.includes(`node ${WITNESS} has a new decision log`);
+    };
+    await waitFor('node 2 says why it takes no writes', reason, PATIENCE);
+    await expect(write(2)).rejects.toMatchObject({ code: '57P03' });
 
-      await cluster.dev('start', '1', 'both');
-      await back(1);
-      await back(2);
-      expect(await count(2)).toBe(await count(1));
-      const counts = async () => (await status()).voiceless === null;
-      await waitFor('the witness is let in', counts, PATIENCE);
-      await cluster.dev('kill', '1', 'both');
-      await waitFor('node 2 goes on with it', () => write(2), PATIENCE);
-      await cluster.dev('start', '1', 'both');
-      await back(1);
-      const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 30_000 });
-      expect(report.differences).toEqual([]);
-    },
-  );
+    await cluster.dev('start', '1', 'both');
+    await back(1);
+    await back(2);
+    expect(await count(2)).toBe(await count(1));
+    const counts = async () => (await status()).voiceless === null;
+    await waitFor('the witness is let in', counts, PATIENCE);
+    await cluster.dev('kill', '1', 'both');
+    await waitFor('node 2 goes on with it', () => write(2), PATIENCE);
+    await cluster.dev('start', '1', 'both');
+    await back(1);
+    const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 30_000 });
+    expect(report.differences).toEqual([]);
+  });
 
   async function count(node: number): Promise<number> {
     const client = await openClient(cluster.node(node).uri);

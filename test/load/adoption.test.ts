@@ -35,7 +35,7 @@ printf 'hostssl %s 10.0.0.0/24 scram-sha-256\\n' 'all all' 'replication postgres
 
 const canRun = canHaveHosts && has('haproxy', 'pgbouncer', 'pgbackrest', 'micromamba');
 
-describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 300_000 }, () => {
+describe.runIf(canRun)('a server in use, with the Debian package', () => {
   let site: Site;
   let one: Host, two: Host, three: Host;
   let nodes: Host[];
@@ -153,7 +153,7 @@ describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 30
     await standby.switchOff();
   });
 
-  it('survives two lost nodes, adds two new ones, and fences one that returns', { timeout: 450_000 }, async () => {
+  it('survives two lost nodes, adds two new ones, and fences one that returns', async () => {
     const inserts = (node: number): string =>
       `seq 100000 | sed 's/.*/INSERT INTO written VALUES (${node}, &) RETURNING concat(node, chr(32), n);/'`;
     const writers = nodes.map((host, at) =>

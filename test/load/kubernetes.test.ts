@@ -84,7 +84,7 @@ describe.runIf(has('kubectl'))('the manifests', () => {
 
 const canRun = canHaveHosts && has('kubectl') && existsSync(join(BIN, 'pg_dump'));
 
-describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
+describe.runIf(canRun)('three pods', () => {
   let site: Site;
   let kubelet: Kubelet;
   let service: ChildProcess | undefined;
@@ -175,7 +175,7 @@ describe.runIf(canRun)('three pods', { timeout: 400_000 }, () => {
     writeFileSync(join(overlay, 'kustomization.yaml'), block('yaml', 'secretGenerator'));
     kubelet = new Kubelet(site, BIN);
     kubelet.apply(kustomize(overlay));
-  }, 300_000);
+  });
 
   beforeEach(({ onTestFailed }) => onTestFailed(() => console.log(kubelet.logs)));
 

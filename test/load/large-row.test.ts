@@ -24,7 +24,7 @@ async function epochs(): Promise<unknown[]> {
   return ((await status.json()) as ClusterStatus).nodes.map(({ id, epoch }) => [id, epoch]);
 }
 
-it('a row of 200 MB reaches all nodes, and no node is excluded meanwhile', { timeout: 300_000 }, async () => {
+it('a row of 200 MB reaches all nodes, and no node is excluded meanwhile', async () => {
   await query(1, 'CREATE TABLE t (id int PRIMARY KEY, body text)');
   const before = await epochs();
   await query(1, 'INSERT INTO t VALUES (1, $1)', ['x'.repeat(SIZE)]);

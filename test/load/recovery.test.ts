@@ -14,7 +14,7 @@ const COUNT = 'SELECT count(*) FROM orders';
 
 const canRun = canHaveHosts && has('systemd', 'pgbackrest', 'micromamba');
 
-describe.runIf(canRun)('a primary with standbys', { timeout: 600_000 }, () => {
+describe.runIf(canRun)('a primary with standbys', () => {
   let site: Site;
   let one: Host, two: Host, three: Host, spare: Host;
   const target = { wrong: '', right: '', count: '' };
@@ -59,7 +59,7 @@ describe.runIf(canRun)('a primary with standbys', { timeout: 600_000 }, () => {
     await direct(one, `ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'; SELECT pg_reload_conf()`);
     for (const [at, host] of [two, three].entries())
       await paste(host, block(STANDBY, 'pg_basebackup').replace(' -R', ` -R -C -S standby${at}`));
-  }, 600_000);
+  });
   afterAll(() => site.remove());
 
   it('becomes a cluster under writes', async () => {

@@ -217,7 +217,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
       await expect.poll(async () => (await c.on(node, history)).rows, NEXT_MINUTE).toEqual([{ done: true }]);
     const runs = `SELECT DISTINCT job, count(*)::int FROM run GROUP BY job, date_trunc('minute', at)`;
     expect((await c.on(2, runs)).rows).toEqual([{ job: 'purge', count: 1 }]);
-  }, 300_000);
+  });
 });
 
 describe('pgvector', () => {

@@ -117,7 +117,7 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
     const { differences } = await compareSchemas(snapshots);
     await closeSnapshots(snapshots);
     expect(differences.filter(({ object }) => !object.startsWith('database '))).toEqual([]);
-  }, 180_000);
+  });
 
   it('are sent in empty pieces while pg_dump runs', async () => {
     const copy = await beginCopy();
@@ -217,5 +217,5 @@ describe.skipIf(installedBin === undefined)('more objects than the lock table ha
     await uninstallCatalog(client);
     expect(await value(client, altered)).toBe(0);
     expect(await value(client, 'SELECT count(*)::int FROM pg_trigger')).toBe(0);
-  }, 180_000);
+  });
 });

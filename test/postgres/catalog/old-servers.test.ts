@@ -68,7 +68,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
       },
     });
     await c.on(3, 'CREATE TABLE filler (id uuid PRIMARY KEY DEFAULT gen_random_uuid())');
-  }, 180_000);
+  });
   afterAll(() => c.stop());
 
   async function connect(node: number): Promise<pg.Client> {

@@ -52,7 +52,7 @@ describe.each(['strict', 'relaxed'])('pgmm verify over the peer links, with comm
     ['a view', (n: number) => `ALTER VIEW m.v${n} RENAME TO v${n + 1}`],
     ['an enum label', (n: number) => `ALTER TYPE m.e RENAME VALUE 'a${n}' TO 'a${n + 1}'`],
     ['an index', (n: number) => (n % 2 ? 'DROP INDEX CONCURRENTLY m.i' : 'CREATE INDEX CONCURRENTLY i ON m.t (e)')],
-  ])('reports only the real difference while migrations change %s', { timeout: 300_000 }, async (what, migration) => {
+  ])('reports only the real difference while migrations change %s', async (what, migration) => {
     await c.run(`CREATE SCHEMA m; CREATE TYPE m.e AS ENUM ('a0');
       CREATE TABLE m.t (a0 int UNIQUE CHECK (a0 > 0), e m.e);
       CREATE VIEW m.v0 AS TABLE m.t; CREATE VIEW m.w AS TABLE m.v0; INSERT INTO m.t VALUES (1, 'a0')`);

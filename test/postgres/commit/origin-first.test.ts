@@ -57,4 +57,4 @@ it('spares the only node with clients a wait for its own commits, until another 
   });
   await seen;
   expect(events).toEqual(['node 1 commits', 'node 2 answers true']);
-}, 120_000);
+});

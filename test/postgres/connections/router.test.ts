@@ -519,7 +519,7 @@ describe('logins', () => {
   });
 });
 
-describe('a commit in flight', { timeout: 300_000 }, () => {
+describe('a commit in flight', () => {
   const insert = (n: number) => `INSERT INTO t (n) VALUES (${n})`;
   const cases: [string, (n: number) => { before?: string; messages: Buffer[] }, string][] = [
     ['a Query', (n) => ({ messages: [send.query(`${insert(n)} RETURNING id`)] }), 'T,D |ID,C INSERT 0 1,Z I'],
@@ -1127,7 +1127,7 @@ it('forwards a cancel request to the current node', async () => {
   expect(await cancel(client)).toContain('E ERROR 57014');
 });
 
-it('completes a batch in which each statement needs an acknowledgment', { timeout: 300_000 }, async () => {
+it('completes a batch in which each statement needs an acknowledgment', async () => {
   const client = await raw();
   const execute = [send.bind(['x'.repeat(100_000)]), send.execute()];
   const batch = Array.from({ length: 900 }, () => execute).flat();

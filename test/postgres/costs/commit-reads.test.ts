@@ -182,7 +182,7 @@ describe.each([
         interval: 500,
       });
     await configure(LOG_ROW_READS);
-  }, 300_000);
+  });
 
   afterAll(async () => {
     for (const { session } of small.values()) await session.end();
@@ -222,7 +222,7 @@ describe.each([
       // Each node also reads the added sequences, in the background. A statement that may use any waits for that.
       for (const node of NODES.toReversed())
         await inNewSession(cluster.node(node).uri, ['ALTER TABLE emptied ALTER id SET STATISTICS -1']);
-    }, 300_000);
+    });
 
     it.each(changes)('%s', (name, ...statements) =>
       expectNoGrowth(name, statements, (scan) => isGuardSearch(scan) || isNeededByModel(scan, statements.join())),

@@ -82,7 +82,7 @@ for (const [version, postgresBin] of [['the tested version'], ['PostgreSQL 15', 
       await connect(1);
       await client.query(SCHEMA);
       await client.end();
-    }, 180_000);
+    });
     afterAll(() => cluster.stop());
     beforeEach(() => connect(1));
     afterEach(() => client.end());

@@ -19,7 +19,7 @@ const FIRST_SEED = RUN_SEED + PROGRAMS;
 describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: FIRST_SEED + at * PROGRAMS })))(
   'a cluster and one server of $name',
   ({ postgresBin, firstSeed }) => {
-    it(`agree on the programs from seed ${firstSeed} on`, { timeout: 600_000 }, async () => {
+    it(`agree on the programs from seed ${firstSeed} on`, async () => {
       const [plain, cluster] = await Promise.all([
         startPostgres({ bin: postgresBin }),
         startCluster({ asSuperuser: true, relays: false, env: AUDIT_ALL, postgresBin }),
@@ -51,7 +51,7 @@ const PAUSING_ACTIONS = ACTIONS.filter(({ feature }) => !/temporary|jobs|discard
       : [...action.statements(n), writeAndPause(n)],
 }));
 
-it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`, { timeout: 900_000 }, async () => {
+it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`, async () => {
   const [plain, cluster] = await Promise.all([
     startPostgres(),
     startCluster({
@@ -86,28 +86,24 @@ it(`head starts from the first byte change no answer, from seed ${RUN_SEED} on`,
   expect(used / replays).toBeGreaterThan(0.5);
 });
 
-it(
-  `a router that moves and cuts the programs from seed ${RUN_SEED} on changes no answer`,
-  { timeout: 600_000 },
-  async () => {
-    const [plain, cluster] = await Promise.all([startPostgres(), startCluster({ asSuperuser: true, relays: false })]);
-    onTestFinished(async () => {
-      await Promise.all([plain.stop(), cluster.stop()]);
-    });
-    const [expected, direct] = await prepareTargets(plain, await cluster.ready());
-    for (const repeats of ['unlocked', 'writes'] as const) {
-      const routed = await throughRouter(cluster, direct, repeats);
-      try {
-        const findings: string[] = [];
-        const report = (one: string): number => findings.push(one);
-        const continues = (done: number): boolean => done < PROGRAMS;
-        await search([expected, routed], { firstSeed: RUN_SEED, continues, shown: 1, report });
-        const [planned, idle, repeated] = await routed.moves();
-        expect({ repeats, findings }).toEqual({ repeats, findings: [] });
-        expect(Math.min(planned, idle, repeated)).toBeGreaterThan(0);
-      } finally {
-        await routed.stop();
-      }
+it(`a router that moves and cuts the programs from seed ${RUN_SEED} on changes no answer`, async () => {
+  const [plain, cluster] = await Promise.all([startPostgres(), startCluster({ asSuperuser: true, relays: false })]);
+  onTestFinished(async () => {
+    await Promise.all([plain.stop(), cluster.stop()]);
+  });
+  const [expected, direct] = await prepareTargets(plain, await cluster.ready());
+  for (const repeats of ['unlocked', 'writes'] as const) {
+    const routed = await throughRouter(cluster, direct, repeats);
+    try {
+      const findings: string[] = [];
+      const report = (one: string): number => findings.push(one);
+      const continues = (done: number): boolean => done < PROGRAMS;
+      await search([expected, routed], { firstSeed: RUN_SEED, continues, shown: 1, report });
+      const [planned, idle, repeated] = await routed.moves();
+      expect({ repeats, findings }).toEqual({ repeats, findings: [] });
+      expect(Math.min(planned, idle, repeated)).toBeGreaterThan(0);
+    } finally {
+      await routed.stop();
     }
-  },
-);
+  }
+});

@@ -11,7 +11,7 @@ import { numberFrom, RUN_SEED } from '../../support/seed.ts';
 
 const SCHEDULES = numberFrom('PGMM_SCHEDULES', SCHEMAS.length);
 /** Shrinking repeats the pauses of a schedule many times. */
-const TIMEOUT = { timeout: 600_000 + 10_000 * SCHEDULES };
+const TIMEOUT = { timeout: 900_000 + 10_000 * SCHEDULES };
 const SETTINGS = { fsync: 'off' };
 
 async function findingsOf(pairs: readonly Pair[], pace: Pace): Promise<string[]> {

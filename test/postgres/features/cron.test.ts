@@ -9,7 +9,6 @@ import { queryOnce } from '../../support/query-once.ts';
 
 /** pg_cron starts a job once a minute. */
 const NEXT_MINUTE = { timeout: 150_000, interval: 500 };
-const MINUTES = 400_000;
 
 describe.runIf(has('postgresql-15-cron'))('a job of pg_cron', () => {
   const c = useCluster({
@@ -49,7 +48,7 @@ describe.runIf(has('postgresql-15-cron'))('a job of pg_cron', () => {
     expect(ids).toEqual([1, 1, 1, 2, 2, 2]);
   });
 
-  it('runs once, as its role, even if another job has the same command', { timeout: MINUTES }, async () => {
+  it('runs once, as its role, even if another job has the same command', async () => {
     await c.each(
       'CREATE TABLE run (job text, role text DEFAULT session_user, at timestamptz DEFAULT now())',
       'CREATE ROLE clerk LOGIN',
@@ -68,7 +67,7 @@ describe.runIf(has('postgresql-15-cron'))('a job of pg_cron', () => {
     expect(await rows(2, `SELECT count(*)::int FROM run WHERE job = 'single'`)).toEqual([{ count: 1 }]);
   });
 
-  it('does not start while its last run continues', { timeout: MINUTES }, async () => {
+  it('does not start while its last run continues', async () => {
     const waiting = `SELECT FROM cron.job_run_details WHERE return_message LIKE 'SKIPPED (still running%'`;
     const skips = async () => (await Promise.all([1, 2, 3].map((node) => rows(node, waiting)))).flat().length;
     await expect.poll(skips, NEXT_MINUTE).toBeGreaterThanOrEqual(2);
@@ -97,7 +96,7 @@ describe.runIf(has('postgresql-15-cron'))('a job of pg_cron', () => {
     expect((await client.query('SELECT 1 AS n')).rows).toEqual([{ n: 1 }]);
   });
 
-  it('runs once after the failure of the node that ran it', { timeout: MINUTES }, async () => {
+  it('runs once after the failure of the node that ran it', async () => {
     await c.cluster.dev('kill', '1');
     const ports = 'SELECT DISTINCT nodeport::text FROM cron.job';
     await expect.poll(() => rows(3, ports)).toEqual([{ nodeport: new URL(c.cluster.node(2).uri).port }]);

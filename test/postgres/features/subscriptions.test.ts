@@ -153,7 +153,7 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await expectArrived('later');
   });
 
-  it('applies each row once although its node dies and restarts', { timeout: 180_000 }, async () => {
+  it('applies each row once although its node dies and restarts', async () => {
     await c.client(1).end();
     await whileWritten(async () => {
       await getsOn();

@@ -228,5 +228,5 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     }
     expect(disjoint).toBeGreaterThan(PAIRS / 4);
     expect(blocked).toBeGreaterThan(PAIRS / 15);
-  }, 120_000);
+  });
 });

@@ -268,7 +268,7 @@ describe.each(BOTH_VERSIONS)('a value that is computed for a row, on $name', ({ 
     expect(await c.rows('SELECT array_agg(n ORDER BY n) FROM seen')).toEqual([['{-3,1,2,3}']]);
   });
 
-  it('does not keep a node from catching up on such rows', { timeout: 180_000 }, async () => {
+  it('does not keep a node from catching up on such rows', async () => {
     await c.run('CREATE TABLE offer (id int CHECK (id > 0), expires timestamptz CHECK (expires >= now()))');
     await c.run(`CREATE DOMAIN future AS timestamptz CHECK (VALUE >= now());
       CREATE TABLE booking (at future PRIMARY KEY, more future[], before future REFERENCES booking)`);

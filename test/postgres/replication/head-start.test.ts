@@ -42,7 +42,7 @@ const SCHEMA = `
   CREATE DOMAIN tokyo AS timestamptz CHECK (VALUE::text LIKE '%+09');
   CREATE TABLE zoned (id int PRIMARY KEY, s text, zone text GENERATED ALWAYS AS (zone(id)) STORED)`;
 
-describe.each(BOTH_VERSIONS)('on $name', { timeout: 180_000 }, ({ postgresBin }) => {
+describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
   // The newest version runs its sessions in workers.
   const env = { PGMM_AUTO_WORKERS: postgresBin === undefined ? '2' : '0' };
   const c = useCluster({ postgresBin, env, asSuperuser: true, settings: { apply: { sessions: 4 } } });

@@ -70,7 +70,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   });
 
   // This test would take hours if replay searched for all missing parents after each row.
-  it('accepts children that come before their parents, and that a TRUNCATE removes', { timeout: 90_000 }, async () => {
+  it('accepts children that come before their parents, and that a TRUNCATE removes', async () => {
     await pair.both(`CREATE TABLE late (id int PRIMARY KEY);
       CREATE TABLE early (id int PRIMARY KEY REFERENCES late DEFERRABLE INITIALLY DEFERRED)`);
     const fill = (table: string) => `INSERT INTO ${table} SELECT generate_series(1, 15000)`;
@@ -115,7 +115,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   });
 
   // This test would take minutes if replay searched for the rows one by one.
-  it('changes rows without a key in time proportional to their number', { timeout: 90_000 }, async () => {
+  it('changes rows without a key in time proportional to their number', async () => {
     await pair.both(`CREATE TABLE loose (id int, p point, j json, f float8, t text); ALTER TABLE loose REPLICA IDENTITY FULL;
       CREATE TABLE indexed (id int, p point); CREATE INDEX ON indexed (id); ALTER TABLE indexed REPLICA IDENTITY FULL`);
     await measure(
@@ -165,21 +165,17 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   });
 
   // This test would take minutes if replay kept the plan that was made for the small table.
-  it(
-    'finds rows by their key even though the table was still small at the first lookup',
-    { timeout: 90_000 },
-    async () => {
-      await pair.both('CREATE TABLE grown (id int PRIMARY KEY, n int); INSERT INTO grown VALUES (1, 0), (2, 0)');
-      await pair.b.query('ANALYZE grown');
-      await measure('few', 'INSERT INTO grown SELECT g, 0 FROM generate_series(3, 40) g', 'UPDATE grown SET n = 1');
-      await measure('growth', 'INSERT INTO grown SELECT g, 0 FROM generate_series(41, 150000) g');
-      await measure('many', 'UPDATE grown SET n = 2');
-      expect(await expectSame('grown')).toBe(150_000);
-    },
-  );
+  it('finds rows by their key even though the table was still small at the first lookup', async () => {
+    await pair.both('CREATE TABLE grown (id int PRIMARY KEY, n int); INSERT INTO grown VALUES (1, 0), (2, 0)');
+    await pair.b.query('ANALYZE grown');
+    await measure('few', 'INSERT INTO grown SELECT g, 0 FROM generate_series(3, 40) g', 'UPDATE grown SET n = 1');
+    await measure('growth', 'INSERT INTO grown SELECT g, 0 FROM generate_series(41, 150000) g');
+    await measure('many', 'UPDATE grown SET n = 2');
+    expect(await expectSame('grown')).toBe(150_000);
+  });
 
   // This test would take many minutes with a plan that compares every row with every change.
-  it('finds rows after a VACUUM during their load has recorded the table as empty', { timeout: 90_000 }, async () => {
+  it('finds rows after a VACUUM during their load has recorded the table as empty', async () => {
     const tables = ['vacuumed', 'vacuumed_keyless'];
     await pair.both(`CREATE TABLE vacuumed (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = off);
       CREATE TABLE vacuumed_keyless (id int, n int) WITH (autovacuum_enabled = off);

@@ -26,7 +26,7 @@ beforeAll(async () => {
   nodes = await Fixture.start({ ...versions, asSuperuser: true });
   server = await nodes.direct(PEER);
   await server.query('SET session_replication_role = replica');
-}, 300_000);
+});
 
 afterAll(async () => {
   await server.end();

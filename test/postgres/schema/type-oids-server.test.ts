@@ -124,31 +124,27 @@ describe.each(BOTH_VERSIONS)('type OIDs on one server of $name', ({ postgresBin:
   });
 
   // The PostgreSQL from npm has no client programs.
-  it.runIf(existsSync(join(bin, 'pg_upgrade')))(
-    'survive pg_upgrade, and their types a dump',
-    async () => {
-      const [oids, values] = [await admin.query(OIDS), await admin.query(VALUES)];
-      const target = await startPostgres({ bin, settings: { fsync: 'off' } });
-      try {
-        const [from, to] = [await dataDirectory(admin), await dataDirectory(await target.connect())];
-        const program = (name: string, ...words: string[]) =>
-          promisify(execFile)(join(bin, name), words, { cwd: target.socketDir, ...asUser(runUser()) });
-        await program('pg_dump', '-Fc', '-f', 'dump', server.uri());
-        await Promise.all([server.server.stop(), target.server.stop()]);
-        await program('pg_upgrade', '--no-sync', '-U', 'postgres', '-b', bin, '-d', from, '-D', to);
-        await target.start();
-        const upgraded = await target.connect();
-        expect((await upgraded.query(OIDS)).rows).toEqual(oids.rows);
-        await upgraded.query('CREATE DATABASE restored');
-        await program('pg_restore', '-d', target.uri('restored'), 'dump');
-        for (const session of [upgraded, await target.connect({ database: 'restored' })]) {
-          expect((await session.query(VALUES)).rows).toEqual(values.rows);
-          await session.query(CHECK_CATALOGS);
-        }
-      } finally {
-        await target.stop();
+  it.runIf(existsSync(join(bin, 'pg_upgrade')))('survive pg_upgrade, and their types a dump', async () => {
+    const [oids, values] = [await admin.query(OIDS), await admin.query(VALUES)];
+    const target = await startPostgres({ bin, settings: { fsync: 'off' } });
+    try {
+      const [from, to] = [await dataDirectory(admin), await dataDirectory(await target.connect())];
+      const program = (name: string, ...words: string[]) =>
+        promisify(execFile)(join(bin, name), words, { cwd: target.socketDir, ...asUser(runUser()) });
+      await program('pg_dump', '-Fc', '-f', 'dump', server.uri());
+      await Promise.all([server.server.stop(), target.server.stop()]);
+      await program('pg_upgrade', '--no-sync', '-U', 'postgres', '-b', bin, '-d', from, '-D', to);
+      await target.start();
+      const upgraded = await target.connect();
+      expect((await upgraded.query(OIDS)).rows).toEqual(oids.rows);
+      await upgraded.query('CREATE DATABASE restored');
+      await program('pg_restore', '-d', target.uri('restored'), 'dump');
+      for (const session of [upgraded, await target.connect({ database: 'restored' })]) {
+        expect((await session.query(VALUES)).rows).toEqual(values.rows);
+        await session.query(CHECK_CATALOGS);
       }
-    },
-    120_000,
-  );
+    } finally {
+      await target.stop();
+    }
+  });
 });

@@ -231,7 +231,7 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
   });
 
   if (postgresBin === DEBIAN_BIN)
-    it.runIf(has('postgresql-15-postgis-3'))('are equal for PostGIS', { timeout: 180_000 }, async () => {
+    it.runIf(has('postgresql-15-postgis-3'))('are equal for PostGIS', async () => {
       await c.run('CREATE EXTENSION postgis');
       await expectSameOids();
       expect(await c.rows(`SELECT st_astext((st_dump('MULTIPOINT(1 1)')).geom)`)).toEqual([['POINT(1 1)']]);
@@ -250,5 +250,5 @@ describe.each(BOTH_VERSIONS)('type OIDs in a cluster on $name', ({ postgresBin }
     expect(await onServer(3, OIDS)).toEqual(await onServer(1, OIDS));
     for (const node of NODES) await onServer(node, CHECK_CATALOGS);
     await c.expectSame();
-  }, 120_000);
+  });
 });

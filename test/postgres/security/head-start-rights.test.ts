@@ -45,7 +45,7 @@ it.each([
   ['generated', 'CREATE TABLE $t (s text, n int GENERATED ALWAYS AS (traced(s)) STORED)'],
   ['expression', 'CREATE TABLE $t (s text); CREATE INDEX ON $t (traced(s))'],
   ['predicate', 'CREATE TABLE $t (s text); CREATE INDEX ON $t (s) WHERE traced(s) = 1'],
-])('runs code only after COMMIT, and as the owner: %s', { timeout: 120_000 }, async (kind, definition) => {
+])('runs code only after COMMIT, and as the owner: %s', async (kind, definition) => {
   const table = `with_${kind}`;
   await c.on(1, definition.replaceAll('$t', table));
   const batch = await withHeadStart(`INSERT INTO ${table} VALUES ('${kind}')`);
@@ -55,7 +55,7 @@ it.each([
   await c.expectSame();
 });
 
-it('runs code that a table gets during the head start as the owner', { timeout: 120_000 }, async () => {
+it('runs code that a table gets during the head start as the owner', async () => {
   await c.on(1, 'CREATE TABLE late (s text)', `INSERT INTO late VALUES ('known to the apply sessions')`);
   const batch = await withHeadStart('SELECT');
   await c.on(1, 'ALTER TABLE late ADD CHECK (traced(s) = 1)');

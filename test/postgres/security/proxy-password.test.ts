@@ -16,7 +16,7 @@ const END_ACCESS_SESSION = `SELECT pg_terminate_backend(pid, 30000) FROM pg_stat
 WHERE application_name = 'pgmm access'`;
 const HOST = '127.0.0.1';
 
-describe("changing the proxy's password under writes", { timeout: 120_000 }, () => {
+describe("changing the proxy's password under writes", () => {
   let all: Machine[];
   let inserters: Inserters;
 
