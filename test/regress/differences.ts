@@ -24,7 +24,7 @@ export function forVersion(listed: Readonly<Record<string, Listed>>, major: stri
 }
 
 /** The lines of psql's \d about the publication and the replica identity that the proxy gives to tables. */
-const OWN_LINES = /^[+-](Publications:| {4}"pgmm"|Replica Identity: FULL)$/;
+const OWN_LINES = /^[+-](Publications:|Included in publications:| {4}"pgmm"|Replica Identity: FULL)$/;
 
 type List = Readonly<Partial<Record<string, Expected>>>;
 
