@@ -89,6 +89,7 @@ function inExpressions(tree: object | undefined): string[] {
 function changedRelations(statement: StatementNode): string[] {
   const { name, node } = statement;
   if (name === 'ReindexStmt' && node.kind === 'REINDEX_OBJECT_SCHEMA') return [ofSchema(node.name ?? '')];
+  if (name === 'AlterSeqStmt') return [ofRelation(node.sequence)];
   if (name === 'AlterStatsStmt') return [ofStatistics(stringsOf(node.defnames))];
   if (name === 'AlterFunctionStmt') return [ofFunction(stringsOf(node.func?.objname).at(-1))];
   if (name === 'VacuumStmt') return unwrapAll(node.rels, 'VacuumRelation').map((one) => ofRelation(one.relation));

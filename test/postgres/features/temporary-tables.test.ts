@@ -488,6 +488,21 @@ describe('temporary tables', () => {
     await cluster.expectSame();
   });
 
+  it('have sequences beside them, which ALTER SEQUENCE changes in their session only', async () => {
+    const { run, client } = await session();
+    await run('CREATE SEQUENCE altered');
+    await client.query('CREATE TEMP SEQUENCE altered; CREATE TEMP TABLE owning (a int)');
+    for (const change of ['RESTART WITH 5', 'INCREMENT 3 MAXVALUE 50', 'AS smallint', 'OWNED BY owning.a'])
+      await run(`ALTER SEQUENCE altered ${change}`);
+    expect(await run(`SELECT nextval('altered') FROM generate_series(1, 2)`)).toEqual(['5', '8']);
+    await client.query('BEGIN; ALTER SEQUENCE pg_temp.altered RESTART; UPDATE kept SET v = v; COMMIT');
+    expect(await run(`SELECT nextval('altered')`)).toEqual(['1']);
+    await run('DROP TABLE owning');
+    expect(await run(`SELECT nextval('altered') FROM generate_series(1, 2)`)).toEqual(['1', '2']);
+    await client.end();
+    await cluster.expectSame();
+  });
+
   it.each([
     'CREATE OR REPLACE FUNCTION lasting() RETURNS int RETURN (SELECT count(*) FROM passing)',
     `CREATE OR REPLACE FUNCTION lasting() RETURNS int RETURN pg_relation_size('passing')`,
