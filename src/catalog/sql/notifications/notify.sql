@@ -74,7 +74,7 @@ GRANT EXECUTE ON FUNCTION multimaster.notify(text, text) TO PUBLIC;
 
 {{restore_built_in(pg_listening_channels, ())}}
 
--- @export trace_notify
+-- @define trace_notify
 -- An expression that makes the transaction's COMMIT report a real NOTIFY.
 pg_catalog.concat(
   pg_catalog.set_config('trace_notify', 'on', true), pg_catalog.set_config('client_min_messages', 'debug1', true))

@@ -46,7 +46,7 @@ export class TurnMover {
   readonly moving = new Set<LocalSequence>();
   /** The held turns that other nodes wait for. */
   readonly recalled = new Set<LocalSequence>();
-  /** The sequences at which a reader may have seen a position that the cluster lacks, each with when that last began. */
+  /** The sequences at which a reader may have seen a position that the cluster lacks, each with its release. */
   readonly shown = new Map<LocalSequence, number>();
   /** The sequences whose last move has failed. */
   readonly locked = new WeakSet<LocalSequence>();
